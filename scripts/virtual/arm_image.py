@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 
 from orchestra.hosts.doctor.facts import MachineFacts
-from orchestra.hosts.fleet.bundles.maker import Bundles
+from orchestra.hosts.fleet.bundles.maker import BundleBuilder
 from scripts.virtual.image import bootstrap, cached, make_disk, run
 
 PACKAGES = (
@@ -97,6 +97,8 @@ def unpack_orchestra(folder: Path) -> None:
     facts = MachineFacts(
         user_arch="aarch64", libc="glibc", libc_version=(2, 41), python="python3", python_version=(3, 13)
     )
-    bundle = asyncio.run(Bundles(say=lambda text: print(f"vm: {text}", file=sys.stderr)).for_host(facts))
+    bundle = asyncio.run(
+        BundleBuilder(say=lambda text: print(f"vm: {text}", file=sys.stderr)).for_host(facts)
+    )
     for part in (bundle.code, bundle.libraries):
         run("tar", "-xzf", str(part.archive), "-C", str(folder))

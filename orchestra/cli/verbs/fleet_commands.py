@@ -16,7 +16,7 @@ from orchestra.cli.verbs.fleets import backup_to_restore, operation, saved_fleet
 from orchestra.client.contexts import load_config
 from orchestra.client.credentials import of_context
 from orchestra.hosts.fleet import removal
-from orchestra.hosts.fleet.bundles.maker import Bundles
+from orchestra.hosts.fleet.bundles.maker import BundleBuilder
 from orchestra.hosts.fleet.changes import RollingChanges, copy_release
 from orchestra.hosts.fleet.control import UnlistedMachine
 from orchestra.hosts.fleet.launch import Launch
@@ -73,7 +73,7 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
         operation(session, saved, changes=not options.dry_run) as fleet,
     ):
         await saved.recognize(fleet, are_added=are_added)
-        bundles = Bundles(options.release, say=fleet.print_line)
+        bundles = BundleBuilder(options.release, say=fleet.print_line)
         in_file = {*map(target_and_port, saved.given)} if options.filename else set()
         launch = Launch(fleet, bundles, RollingChanges(fleet, options.settle), restore, in_file)
         await launch.check(masters, fix=options.fix and not options.dry_run)
@@ -173,7 +173,7 @@ async def upgrade(session: Session) -> int:
     options = session.options
     targets = dict[RemoteHost, str]()
 
-    async def prepare(bundles: Bundles, release: str, remote: RemoteHost) -> None:
+    async def prepare(bundles: BundleBuilder, release: str, remote: RemoteHost) -> None:
         if not remote.installed.roles or not remote.installed.release:
             raise OrchestraError("it is not installed: run `orchestra fleet up`")
         if not options.to and is_older(release, remote.installed.release):
@@ -193,7 +193,7 @@ async def upgrade(session: Session) -> int:
     async with operation(session, _saved(session), changes=not options.dry_run) as fleet:
         await _survey(fleet)
         remotes = fleet.select_hosts(session.words)
-        bundles = Bundles(options.to, say=fleet.print_line)
+        bundles = BundleBuilder(options.to, say=fleet.print_line)
         await fleet.run_on_each(remotes, partial(prepare, bundles, await bundles.release()))
         await RollingChanges(fleet, options.settle, options.drain, options.force).upgrade(targets)
         if not session.words and len(fleet.working) == len(fleet.remotes):

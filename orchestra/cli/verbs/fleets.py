@@ -14,14 +14,15 @@ from orchestra.base.system.portability import is_terminal
 from orchestra.cli.daemons import agent, master_flags
 from orchestra.cli.daemons.flag_sources import check_values
 from orchestra.cli.session import Session
-from orchestra.hosts.fleet.inventory.files import Host, Inventory, load_inventory, parse_hosts
+from orchestra.hosts.fleet.inventory.files import load_inventory, parse_hosts
+from orchestra.hosts.fleet.inventory.hosts import Inventory, InventoryHost
 from orchestra.hosts.fleet.labels import agent_flags
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import MANAGED_FLAGS
 from orchestra.hosts.fleet.progress import FleetProgress
 from orchestra.hosts.fleet.restoring import FleetRestore
 from orchestra.hosts.fleet.saved import SavedFleet
-from orchestra.hosts.fleet.ssh.shell import Ssh
+from orchestra.hosts.fleet.ssh.shell import SshPool
 from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.objects.findings.finding import some
 
@@ -65,7 +66,7 @@ async def operation(
     piped = line.decode("utf-8-sig", "surrogateescape").rstrip("\r\n")
     ask = (lambda _: piped) if piped else password if is_terminal(0) else None
     with saved.locked() if changes else nullcontext():
-        async with Ssh(options.ssh_config, ask) as ssh:
+        async with SshPool(options.ssh_config, ask) as ssh:
             yield FleetOperation(saved.hosts, ssh, progress, options.timeout)
 
 
@@ -90,7 +91,7 @@ async def backup_to_restore(session: Session) -> AsyncIterator[FleetRestore | No
         yield FleetRestore(file, keys, tell_contents(session, file).volumes.held > 0)
 
 
-def _check_settings(host: Host) -> None:
+def _check_settings(host: InventoryHost) -> None:
     for role, settings, flags in (
         (MASTER, host.master, master_flags.FLAGS),
         (AGENT, agent_flags(host), agent.FLAGS),

@@ -15,7 +15,7 @@ from functools import partial
 from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
 from orchestra.hosts.fleet.bundles import releases
-from orchestra.hosts.fleet.bundles.maker import Bundles
+from orchestra.hosts.fleet.bundles.maker import BundleBuilder
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import Settings
 from orchestra.hosts.fleet.remote import RemoteHost, poll_until_ok
@@ -23,7 +23,7 @@ from orchestra.hosts.fleet.ssh.shell import Unreachable
 from orchestra.hosts.services.layout import AGENT, MASTER
 
 
-async def copy_release(bundles: Bundles, remote: RemoteHost) -> str:
+async def copy_release(bundles: BundleBuilder, remote: RemoteHost) -> str:
     """Copies a release to a host, without switching to it. Returns the release's name.
 
     Raises: OrchestraError.

@@ -29,9 +29,9 @@ from orchestra.hosts.doctor.host import MIB, host_findings, unwritable_disk_find
 from orchestra.hosts.doctor.purpose import VXLAN_PORT, MachinePurpose, RolePort
 from orchestra.hosts.doctor.script import FACTS_SCRIPT
 from orchestra.hosts.fleet.bundles.platform import dotted
-from orchestra.hosts.fleet.bundles.pythons import OLDEST, can_bring
+from orchestra.hosts.fleet.bundles.pythons import OLDEST_PYTHON, can_download_python
 from orchestra.hosts.fleet.bundles.releases import CURRENT
-from orchestra.hosts.fleet.ssh.shell import Shell
+from orchestra.hosts.fleet.ssh.shell import RemoteShell
 from orchestra.hosts.services.layout import AGENT, INSTALL_DIR, MASTER
 from orchestra.objects.findings.finding import Finding, worst_first
 from orchestra.objects.names import dns_subdomain
@@ -46,7 +46,7 @@ _PROBE_PYTHON_MIN: Final = (3, 6)
 class CandidateHost:
     """A host to be examined, with the name, the address and the roles that it is to get."""
 
-    shell: Shell
+    shell: RemoteShell
     facts: MachineFacts
     name: str
     address: str
@@ -55,12 +55,12 @@ class CandidateHost:
     installed: frozenset[str] = frozenset()
 
 
-def _flags(shell: Shell) -> dict[str, Mapping[str, object]]:
+def _flags(shell: RemoteShell) -> dict[str, Mapping[str, object]]:
     """Returns the flags that the inventory sets for a host, by role."""
     return {MASTER: shell.host.master, AGENT: shell.host.agent}
 
 
-async def gather_facts(shell: Shell) -> MachineFacts:
+async def gather_facts(shell: RemoteShell) -> MachineFacts:
     """Runs the fact-collecting script on a host, and returns the host's facts. Raises: OrchestraError."""
     # This command also opens the connection. Otherwise the time for that would widen the interval in which
     # the host's clock is read.
@@ -95,11 +95,13 @@ def installation_findings(host: ExaminedHost) -> Iterator[Finding]:
         remedy = "give it a `name` in the inventory, of lower-case letters, digits and hyphens"
         yield Finding(f'"{host.name}" cannot be the name of a node', remedy, is_fatal=True)
     facts = host.facts
-    if facts.python_version < OLDEST and not can_bring(facts.user_arch, facts.libc, facts.libc_version):
+    if facts.python_version < OLDEST_PYTHON and not can_download_python(
+        facts.user_arch, facts.libc, facts.libc_version
+    ):
         reason = f"Python {dotted(facts.python_version)} is too old" if facts.python else "Python is missing"
         libc = f"{facts.libc} {dotted(facts.libc_version)}" if facts.libc else "an unknown C library"
         problem = f"{reason}, and none can be downloaded for {facts.user_arch} with {libc}"
-        yield Finding(problem, f"install Python {dotted(OLDEST)} or newer on the host", is_fatal=True)
+        yield Finding(problem, f"install Python {dotted(OLDEST_PYTHON)} or newer on the host", is_fatal=True)
     disk = facts.disks.get(INSTALL_DIR)
     if disk is None or host.purpose.installed:
         return

@@ -9,7 +9,7 @@ As with Kubernetes' NodeRestriction, a node's agent may not set labels such as
 from collections.abc import Mapping
 from typing import Final, cast
 
-from orchestra.hosts.fleet.inventory.files import Host
+from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.objects.names import is_restricted_node_label
 from orchestra.pb import core
 
@@ -18,17 +18,17 @@ from orchestra.pb import core
 MANAGED_LABELS_ANNOTATION: Final = "orchestra.dev/fleet-labels"
 
 
-def _labels_of(host: Host) -> Mapping[str, str]:
+def _labels_of(host: InventoryHost) -> Mapping[str, str]:
     labels = host.agent.get("labels")
     return cast("Mapping[str, str]", labels) if isinstance(labels, Mapping) else {}
 
 
-def restricted_labels(host: Host) -> dict[str, str]:
+def restricted_labels(host: InventoryHost) -> dict[str, str]:
     """Returns the labels of a host that its agent may not set."""
     return {key: value for key, value in _labels_of(host).items() if is_restricted_node_label(key)}
 
 
-def agent_flags(host: Host) -> Mapping[str, object]:
+def agent_flags(host: InventoryHost) -> Mapping[str, object]:
     """Returns the flags that the inventory gives a host's agent, without the restricted labels."""
     restricted = restricted_labels(host)
     if not restricted:
@@ -38,7 +38,7 @@ def agent_flags(host: Host) -> Mapping[str, object]:
     return {**flags, "labels": unrestricted} if unrestricted else flags
 
 
-def label_patch(host: Host, node: core.Node, *, prune: bool) -> dict[str, object] | None:
+def label_patch(host: InventoryHost, node: core.Node, *, prune: bool) -> dict[str, object] | None:
     """Returns the merge patch that gives a node its host's restricted labels, or None if it has them.
 
     With `prune`, the patch also removes labels that the fleet has set earlier and the host no longer has.

@@ -15,7 +15,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
 from orchestra.hosts.fleet import checks, plans
 from orchestra.hosts.fleet.bundles import releases
-from orchestra.hosts.fleet.bundles.maker import Bundles
+from orchestra.hosts.fleet.bundles.maker import BundleBuilder
 from orchestra.hosts.fleet.changes import RollingChanges, copy_release
 from orchestra.hosts.fleet.labels import label_patch, restricted_labels
 from orchestra.hosts.fleet.moves import readdress_masters, redirect_agents
@@ -38,7 +38,7 @@ class Launch:
     """
 
     fleet: FleetOperation
-    bundles: Bundles
+    bundles: BundleBuilder
     changes: RollingChanges
     # The backup from which a new cluster is restored, if there is one.
     restore: FleetRestore | None = None

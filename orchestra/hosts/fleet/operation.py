@@ -10,11 +10,11 @@ from typing import Final
 
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.fleet.control import SshClusterClient
-from orchestra.hosts.fleet.inventory.files import Host
+from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.plans import restart_rank
 from orchestra.hosts.fleet.progress import FleetProgress
 from orchestra.hosts.fleet.remote import RemoteHost
-from orchestra.hosts.fleet.ssh.shell import Ssh
+from orchestra.hosts.fleet.ssh.shell import SshPool
 
 _HOSTS_AT_ONCE: Final = 32
 
@@ -26,7 +26,7 @@ class FleetOperation:
     """
 
     def __init__(
-        self, hosts: Sequence[Host], ssh: Ssh, progress: FleetProgress, timeout_seconds: float
+        self, hosts: Sequence[InventoryHost], ssh: SshPool, progress: FleetProgress, timeout_seconds: float
     ) -> None:
         self.remotes = [RemoteHost(host, ssh.shell(host), progress, timeout_seconds) for host in hosts]
         # Prints a line that concerns no single host.

@@ -16,7 +16,7 @@ from packaging.version import Version
 from orchestra.base.addresses import API_PORT, PEER_PORT, host_and_port, host_port
 from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
-from orchestra.hosts.fleet.inventory.files import Host
+from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.labels import agent_flags
 from orchestra.hosts.services.layout import AGENT, DATA_DIRS, MASTER, ROLES
 
@@ -81,12 +81,12 @@ class MasterInfo(NamedTuple):
         return self.status == "started" and self.role != "learner"
 
 
-def target_and_port(host: Host) -> tuple[str, int]:
+def target_and_port(host: InventoryHost) -> tuple[str, int]:
     """Returns a host's SSH target and port. Only hosts behind different jump hosts can share them."""
     return host.target, host.port
 
 
-def _by_unique_key(hosts: Iterable[Host]) -> dict[tuple[str, int, int], Host]:
+def _by_unique_key(hosts: Iterable[InventoryHost]) -> dict[tuple[str, int, int], InventoryHost]:
     """Returns hosts by their SSH target, their port, and the number of earlier hosts that share both."""
     found = {}
     counts = Counter[tuple[str, int]]()
@@ -96,7 +96,9 @@ def _by_unique_key(hosts: Iterable[Host]) -> dict[tuple[str, int, int], Host]:
     return found
 
 
-def merge_hosts(known: Sequence[Host], given: Sequence[Host], *, from_arguments: bool) -> list[Host]:
+def merge_hosts(
+    known: Sequence[InventoryHost], given: Sequence[InventoryHost], *, from_arguments: bool
+) -> list[InventoryHost]:
     """Returns the known hosts, updated from `given`, followed by the new hosts of `given`.
 
     `from_arguments` says that `given` comes from command-line arguments, which carry no settings. A known
@@ -152,7 +154,7 @@ def assign_roles(requested: Sequence[Collection[str]], masters: int = 0) -> list
     return assigned
 
 
-def settings_of(role: str, host: Host, address: str) -> Settings:
+def settings_of(role: str, host: InventoryHost, address: str) -> Settings:
     """Returns the settings that a host's role should have. `address` is the one that a master advertises."""
     common = {"name": host.name, "data-dir": DATA_DIRS[role]}
     if role == AGENT:
@@ -168,7 +170,7 @@ def settings_of(role: str, host: Host, address: str) -> Settings:
     }
 
 
-def why_unchangeable(host: Host, installed: Installation) -> str:
+def why_unchangeable(host: InventoryHost, installed: Installation) -> str:
     """Returns why an installed host cannot be changed to match the inventory, or "" if it can."""
     if installed.name and installed.name != host.name:
         return f"it is installed under the name {installed.name}"

@@ -6,13 +6,13 @@ A node needs HAProxy to serve Ingresses and Gateways. The user's computer downlo
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.haproxy import why_unfit
 from orchestra.hosts.fleet.bundles import releases
-from orchestra.hosts.fleet.bundles.maker import Bundles
+from orchestra.hosts.fleet.bundles.maker import BundleBuilder
 from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.fleet.ssh.shell import Unreachable
 from orchestra.hosts.services.layout import AGENT
 
 
-async def ensure_haproxy(bundles: Bundles, remote: RemoteHost, *, dry_run: bool = False) -> None:
+async def ensure_haproxy(bundles: BundleBuilder, remote: RemoteHost, *, dry_run: bool = False) -> None:
     """Gives a node Debian's newest HAProxy, if it has no suitable one or has an older one from the fleet.
 
     A cluster works without HAProxy, so a failure is only a warning. Raises: Unreachable.
@@ -22,7 +22,7 @@ async def ensure_haproxy(bundles: Bundles, remote: RemoteHost, *, dry_run: bool 
     # The name of the HAProxy that the fleet has installed on the host earlier, or "" if there is none.
     installed = ""
     try:
-        installed, version_outputs = await releases.haproxies(remote.shell)
+        installed, version_outputs = await releases.find_haproxies(remote.shell)
         # The host's own HAProxy is used if the output of its `haproxy -vv` shows that it is suitable.
         if not installed and not all(map(why_unfit, version_outputs)):
             return

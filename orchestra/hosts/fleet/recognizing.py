@@ -8,7 +8,7 @@ name and its "settings", which are the flags of its master and its agent.
 from collections.abc import Sequence
 from dataclasses import replace
 
-from orchestra.hosts.fleet.inventory.files import Host
+from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.plans import MANAGED_FLAGS, Installation, Settings
 from orchestra.hosts.services.layout import AGENT, DATA_DIRS, MASTER
 
@@ -27,7 +27,7 @@ def find_moved_hosts(saved_names: Sequence[str], installed_names: Sequence[str])
     return {index: vacated.pop(name) for index, name in enumerate(installed_names) if name in vacated}
 
 
-def with_ssh_target(host: Host, reached_as: Host) -> Host:
+def with_ssh_target(host: InventoryHost, reached_as: InventoryHost) -> InventoryHost:
     """Returns `host` with its own name, roles and settings, but with the SSH target of `reached_as`."""
     return replace(
         host,
@@ -38,7 +38,7 @@ def with_ssh_target(host: Host, reached_as: Host) -> Host:
     )
 
 
-def with_installed_settings(host: Host, installed: Installation) -> Host:
+def with_installed_settings(host: InventoryHost, installed: Installation) -> InventoryHost:
     """Completes a host, of which only the SSH target was given, with its installed settings."""
     settings = installed.settings
     address = str(settings.get(AGENT, {}).get("address", ""))

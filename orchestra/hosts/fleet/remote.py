@@ -19,10 +19,10 @@ from orchestra.base.records import dataclass
 from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.fleet import checks
 from orchestra.hosts.fleet.bundles.releases import CURRENT, PROGRAM, ROOT
-from orchestra.hosts.fleet.inventory.files import Host
+from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.plans import Installation, Settings, settings_of
 from orchestra.hosts.fleet.progress import FleetProgress
-from orchestra.hosts.fleet.ssh.shell import CommandFailed, Result, Shell, Unreachable
+from orchestra.hosts.fleet.ssh.shell import CommandFailed, RemoteShell, ScriptResult, Unreachable
 from orchestra.hosts.services.layout import MASTER, ROLES, ServiceLayout
 from orchestra.objects.syntax.documents import read_value
 from orchestra.objects.syntax.tree import Unreadable
@@ -79,8 +79,8 @@ class RemoteHost:
     """
 
     # The host's entry in the inventory.
-    host: Host
-    shell: Shell
+    host: InventoryHost
+    shell: RemoteShell
     progress: FleetProgress
     # The time limit of each step, from --timeout.
     timeout_seconds: float
@@ -149,7 +149,7 @@ class RemoteHost:
 
     async def run_orchestra(
         self, *arguments: str, stdin: bytes = b"", check: bool = True, seconds: float = 0
-    ) -> Result:
+    ) -> ScriptResult:
         """Runs the host's `orchestra` command as root, whom the local master trusts without credentials."""
         return await self.shell.run(
             _ORCHESTRA_SCRIPT,

@@ -20,7 +20,8 @@ from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.system.portability import try_lock
 from orchestra.client.context_writing import save_config
 from orchestra.client.contexts import Context, config_path, load_config
-from orchestra.hosts.fleet.inventory.files import Host, Inventory, inventory_text, load_inventory
+from orchestra.hosts.fleet.inventory.files import inventory_text, load_inventory
+from orchestra.hosts.fleet.inventory.hosts import Inventory, InventoryHost
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import merge_hosts, target_and_port
 from orchestra.hosts.fleet.recognizing import find_moved_hosts, with_installed_settings, with_ssh_target
@@ -147,7 +148,7 @@ class SavedFleet:
                 raise OrchestraError(f'another command changes the fleet "{self.name}": wait for it')
             yield
 
-    def save(self, hosts: Sequence[Host]) -> None:
+    def save(self, hosts: Sequence[InventoryHost]) -> None:
         """Saves the inventory. Without hosts, it forgets the fleet and its context."""
         if hosts:
             replace_file(

@@ -13,7 +13,7 @@ from dataclasses import replace
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra.hosts.fleet.bundles.maker import Bundles
+from orchestra.hosts.fleet.bundles.maker import BundleBuilder
 from orchestra.hosts.fleet.bundles.releases import PARTS
 from tests.integration.fleet.wheels import write_wheel
 from tests.unit.hosts.fleet.test_bundles import PI, content
@@ -47,7 +47,7 @@ def needing(tmp_path, said):
     def make(*requires):
         files = {"orchestra/__init__.py": "", "orchestra/../../outside": ""}
         wheel = write_wheel(tmp_path, "orchestra-cluster", "1.0", files, requires)
-        return Bundles(str(wheel), tmp_path / "cache", said.append)
+        return BundleBuilder(str(wheel), tmp_path / "cache", said.append)
 
     return make
 

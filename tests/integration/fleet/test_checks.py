@@ -7,7 +7,7 @@ from orchestra.hosts.doctor.host import host_findings
 from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.fleet.checks import CandidateHost, examine_hosts, gather_facts
 from orchestra.hosts.fleet.inventory.files import parse_hosts
-from orchestra.hosts.fleet.ssh.shell import Ssh
+from orchestra.hosts.fleet.ssh.shell import SshPool
 from orchestra.objects.findings.finding import Finding
 from tests.integration.fleet.machines import Machines
 from tests.needs import needs_pod_network
@@ -22,7 +22,7 @@ chmod +x /usr/local/bin/date"""
 
 
 async def examined(
-    ssh: Ssh, machines: Machines, installed: frozenset[str] = frozenset()
+    ssh: SshPool, machines: Machines, installed: frozenset[str] = frozenset()
 ) -> list[list[Finding]]:
     """Without what a host shows alone: its disk and its kernel are those of the real machine."""
     shells = [ssh.shell(host) for host in parse_hosts(machines.names)]
@@ -40,7 +40,7 @@ async def examined(
 
 async def test_faults_between_hosts(tmp_path: Path) -> None:
     with Machines(tmp_path, 3) as machines:
-        async with Ssh(str(machines.ssh_config)) as ssh:
+        async with SshPool(str(machines.ssh_config)) as ssh:
             assert await examined(ssh, machines) == [[], [], []]
             assert [machines.run(name, "ss -Hlntu 'sport != :22'") for name in machines.names] == [""] * 3
             # A master that is stopped is no firewall.

@@ -14,12 +14,12 @@ from orchestra.base.system import haproxy as finding
 from orchestra.base.system.portability import processor
 from orchestra.hosts.debian.archive import DebianArchive
 from orchestra.hosts.fleet.bundles import releases
-from orchestra.hosts.fleet.bundles.maker import Bundles
-from orchestra.hosts.fleet.inventory.files import Host
+from orchestra.hosts.fleet.bundles.maker import BundleBuilder
+from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.progress import FleetProgress
 from orchestra.hosts.fleet.proxies import ensure_haproxy
-from orchestra.hosts.fleet.ssh.shell import Ssh
+from orchestra.hosts.fleet.ssh.shell import SshPool
 from orchestra.hosts.local.own_haproxy import OwnHAProxy
 from tests.integration.fleet.debian_mirror import Mirror
 from tests.integration.fleet.machines import Machines
@@ -47,8 +47,10 @@ def let_a_day_pass(cache):
 async def test_a_node_gets_haproxy_only_if_it_needs_one_and_gets_its_fixes(mirror, tmp_path):
     out, cache = io.StringIO(), tmp_path / "cache"
     with Machines(tmp_path, 1) as machines:
-        async with Ssh(str(machines.ssh_config)) as ssh:
-            fleet = FleetOperation([Host("pi1", roles=frozenset(["agent"]))], ssh, FleetProgress(out), 300)
+        async with SshPool(str(machines.ssh_config)) as ssh:
+            fleet = FleetOperation(
+                [InventoryHost("pi1", roles=frozenset(["agent"]))], ssh, FleetProgress(out), 300
+            )
             await fleet.survey()
             (remote,) = fleet.remotes
 
@@ -58,7 +60,7 @@ async def test_a_node_gets_haproxy_only_if_it_needs_one_and_gets_its_fixes(mirro
             async def bring(archive=mirror.archive):
                 before = out.tell()
                 let_a_day_pass(cache)
-                await ensure_haproxy(Bundles(cache=cache, say=fleet.say, debian=archive), remote)
+                await ensure_haproxy(BundleBuilder(cache=cache, say=fleet.say, debian=archive), remote)
                 return out.getvalue()[before:]
 
             away = DebianArchive((tmp_path / "away").as_uri())
@@ -96,7 +98,7 @@ async def test_a_mirror_is_asked_once_a_day_and_only_what_debian_has_signed_is_t
             await response.write(bytes(1 << 20))
 
     async def haproxy(archive, *, may_be_old=False):
-        return await Bundles(cache=cache, debian=archive).haproxy(processor(), may_be_old=may_be_old)
+        return await BundleBuilder(cache=cache, debian=archive).haproxy(processor(), may_be_old=may_be_old)
 
     app, cache = web.Application(), tmp_path / "cache"
     app.router.add_get("/endless/{rest:.*}", endless)
@@ -121,7 +123,7 @@ async def test_a_mirror_is_asked_once_a_day_and_only_what_debian_has_signed_is_t
         shutil.rmtree(mirror.folder)
         assert await haproxy(served, may_be_old=True) == first
     with pytest.raises(OrchestraError, match="brings none for armv6l"):
-        await Bundles(cache=cache).haproxy("armv6l", may_be_old=True)
+        await BundleBuilder(cache=cache).haproxy("armv6l", may_be_old=True)
 
 
 async def test_up_downloads_haproxy_for_its_user_or_says_what_to_install(mirror, tmp_path, monkeypatch):

@@ -7,10 +7,10 @@ import pytest
 
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.fleet.bundles import releases
-from orchestra.hosts.fleet.bundles.maker import Bundles
+from orchestra.hosts.fleet.bundles.maker import BundleBuilder
 from orchestra.hosts.fleet.checks import gather_facts
-from orchestra.hosts.fleet.inventory.files import Host
-from orchestra.hosts.fleet.ssh.shell import Ssh
+from orchestra.hosts.fleet.inventory.hosts import InventoryHost
+from orchestra.hosts.fleet.ssh.shell import SshPool
 from tests.integration.fleet.machines import Machines
 from tests.integration.fleet.wheels import wheel_of
 from tests.needs import needs_root
@@ -47,8 +47,8 @@ def run(machines):
 
 @pytest.fixture
 async def shell(machines):
-    async with Ssh(str(machines.ssh_config)) as ssh:
-        yield ssh.shell(Host("pi1"))
+    async with SshPool(str(machines.ssh_config)) as ssh:
+        yield ssh.shell(InventoryHost("pi1"))
 
 
 @pytest.fixture
@@ -58,7 +58,7 @@ async def bundle_of(shell, cache, tmp_path):
 
     def make(version, edit=""):
         wheel = wheel_of(tmp_path, version, {"orchestra/__init__.py": edit})
-        return Bundles(str(wheel), cache).for_host(facts)
+        return BundleBuilder(str(wheel), cache).for_host(facts)
 
     return make
 

@@ -6,9 +6,9 @@ import os
 
 import pytest
 
-from orchestra.hosts.fleet.inventory.files import Host
+from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.ssh.process import OUTPUT_BYTES_MAX
-from orchestra.hosts.fleet.ssh.shell import TIMED_OUT, CommandFailed, Result, Ssh, Unreachable
+from orchestra.hosts.fleet.ssh.shell import TIMED_OUT, CommandFailed, ScriptResult, SshPool, Unreachable
 from tests.integration.fleet.machine_files import make_key
 from tests.integration.fleet.machines import Machines
 from tests.integration.netns_cluster import until
@@ -16,7 +16,7 @@ from tests.needs import needs_pod_network
 
 pytestmark = needs_pod_network
 
-PI1, PI2 = Host("pi1"), Host("pi2")
+PI1, PI2 = InventoryHost("pi1"), InventoryHost("pi2")
 AWKWARD = "a 'b' \"c\" $d `e` !f \\n\\c %s\nä1 "
 BOOT_ID = "cat /proc/sys/kernel/random/boot_id"
 
@@ -29,7 +29,7 @@ def machines(tmp_path):
 
 @pytest.fixture
 async def ssh(machines):
-    async with Ssh(str(machines.ssh_config)) as made:
+    async with SshPool(str(machines.ssh_config)) as made:
         yield made
 
 
@@ -44,11 +44,11 @@ async def test_a_login_changes_nothing_for_a_script(machines, ssh, login_shell):
     script = 'id -un; umask; command -v reboot; printf "%s|" "$@"; cat >&2; exit 255'
     for root, user in ((True, "root"), (False, "pi")):
         result = await ssh.shell(PI1).run(script, AWKWARD, "", stdin=b"in", root=root, check=False)
-        assert result == Result(255, f"{user}\n0022\n/usr/sbin/reboot\n{AWKWARD}||", "in")
+        assert result == ScriptResult(255, f"{user}\n0022\n/usr/sbin/reboot\n{AWKWARD}||", "in")
 
 
 async def test_scripts_share_a_connection_through_a_jump_host(machines, ssh):
-    shell = ssh.shell(Host("pi2", ssh_options=("-J", "pi1")))
+    shell = ssh.shell(InventoryHost("pi2", ssh_options=("-J", "pi1")))
     results = await asyncio.gather(*(shell.run("echo $SSH_CONNECTION") for _ in range(9)))
     (connection,) = {each.out for each in results}
     assert connection.split()[::2] == [machines.address("pi1"), machines.address("pi2")]
@@ -79,9 +79,9 @@ async def test_a_password_is_asked_again_only_where_it_is_refused(machines, seco
     machines.require_password("pi1", "s3cret $'")
     machines.require_password("pi2", second)
     answers = list(typed)
-    async with Ssh(str(machines.ssh_config), lambda _: answers.pop(0)) as ssh:
+    async with SshPool(str(machines.ssh_config), lambda _: answers.pop(0)) as ssh:
         runs = [ssh.shell(host).run("id -u; cat", stdin=b"in") for host in (PI1, PI2, PI1, PI2)]
-        assert await asyncio.gather(*runs) == [Result(0, "0\nin", "")] * 4
+        assert await asyncio.gather(*runs) == [ScriptResult(0, "0\nin", "")] * 4
         assert not answers
         assert "s3cret" not in (await ssh.shell(PI1).run("cat /proc/*/cmdline /var/log/*", check=False)).out
         machines.run("pi1", "echo 'pi ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/pi")
@@ -92,24 +92,24 @@ async def test_what_keeps_a_user_from_root(machines, ssh):
     machines.require_password("pi1", "right")
     with pytest.raises(Unreachable, match="sudo on pi1 needs a password"):
         await ssh.shell(PI1).run("true")
-    async with Ssh(str(machines.ssh_config), lambda _: "wrong") as other:
+    async with SshPool(str(machines.ssh_config), lambda _: "wrong") as other:
         with pytest.raises(Unreachable, match="refuses the password"):
             await other.shell(PI1).run("true")
     machines.run("pi1", "rm /etc/sudoers.d/pi")
-    async with Ssh(str(machines.ssh_config), lambda _: "right") as other:
+    async with SshPool(str(machines.ssh_config), lambda _: "right") as other:
         with pytest.raises(Unreachable, match="allow that in sudoers"):
             await other.shell(PI1).run("true")
     machines.run("pi1", "rm /usr/bin/sudo")
     with pytest.raises(Unreachable, match="pi1 has no sudo"):
         await ssh.shell(PI1).run("true")
-    assert (await ssh.shell(Host("pi1", "root")).run("id -u")).out == "0\n"
+    assert (await ssh.shell(InventoryHost("pi1", "root")).run("id -u")).out == "0\n"
 
 
 async def test_a_failed_login_names_the_remedy(ssh):
     for host, remedy in (
-        (Host("pi1", "bob"), "`ssh-copy-id bob@pi1`"),
-        (Host("pi1", port=23), "start its SSH server"),
-        (Host("pi1", ssh_options=("-oTypo=1",)), "refuses its settings for pi1: .*typo"),
+        (InventoryHost("pi1", "bob"), "`ssh-copy-id bob@pi1`"),
+        (InventoryHost("pi1", port=23), "start its SSH server"),
+        (InventoryHost("pi1", ssh_options=("-oTypo=1",)), "refuses its settings for pi1: .*typo"),
     ):
         with pytest.raises(Unreachable, match=remedy):
             await ssh.shell(host).run("true")
@@ -121,7 +121,7 @@ async def test_only_a_new_host_key_is_accepted_and_only_if_the_user_lets_it(mach
     with pytest.raises(Unreachable, match=f"has changed.*ssh-keygen -R '{machines.address('pi1')}'"):
         await ssh.shell(PI1).run("true")
     (tmp_path / "strict").write_text("StrictHostKeyChecking yes\n" + machines.ssh_config.read_text())
-    async with Ssh(str(tmp_path / "strict")) as strict:
+    async with SshPool(str(tmp_path / "strict")) as strict:
         with pytest.raises(Unreachable, match="is not known"):
             await strict.shell(PI2).run("true")
         await ssh.shell(PI2).run("true")
@@ -147,7 +147,7 @@ async def test_a_dead_host_is_noticed_and_reached_again(machines, ssh):
 
 
 async def test_a_cancelled_script_leaves_the_connection_and_the_end_closes_it(machines):
-    async with Ssh(str(machines.ssh_config)) as ssh:
+    async with SshPool(str(machines.ssh_config)) as ssh:
         running = asyncio.create_task(
             ssh.shell(PI1).run("echo $SSH_CONNECTION >/opt/ran; sleep 900", stdin=bytes(8 << 20))
         )

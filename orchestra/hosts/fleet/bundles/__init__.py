@@ -1,1 +1,9 @@
-"""Packs Orchestra with all that it needs, and unpacks it on hosts."""
+"""Packs Orchestra with everything that it needs, and installs it on hosts, for `orchestra fleet`.
+
+A "release" is one build of Orchestra's own code. A "bundle" is a release with the libraries for one platform,
+and with a Python if the host has no suitable one. Each of these is a "part": a .tar.gz file that is named by
+a hash, and is sent to a host only once. The user's computer builds the parts, so a host needs no network
+access, pip or venv.
+
+Start at `maker.py`, which builds bundles, and at `releases.py`, which installs them.
+"""

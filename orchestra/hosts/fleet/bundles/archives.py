@@ -1,6 +1,7 @@
-"""Writes the .tar.gz archives that are sent to hosts.
+"""Writes the .tar.gz archives in which `orchestra fleet` sends Orchestra and its libraries to hosts.
 
-They include bytecode where the host can run it, so that a slow host need not compile the sources.
+They include bytecode if the host has the same Python version, so that a slow host need not compile the
+sources.
 """
 
 import hashlib
@@ -17,41 +18,49 @@ from typing import Final
 
 from orchestra.base.records import dataclass
 
-# The cache keeps this many archives of each kind. That is more than a fleet has platforms, so no archive is
-# evicted while it is needed.
-KEPT_MAX: Final = 16
-# The modification time of every packed file, which a .pyc file records for its source. It lies in the past
-# even for a Raspberry Pi that has lost its clock.
+# The local cache keeps this many archives of each kind (code, libraries, Pythons). That is more than the
+# number of platforms among one cluster's hosts, so no archive is evicted while it is needed.
+CACHED_ARCHIVES_MAX: Final = 16
+# The modification time of every packed file. It is fixed because a .pyc file has to record its source's. It
+# is in the past even for a Raspberry Pi whose clock was reset to 1970.
 _MTIME: Final = 1
 
 
 @dataclass(frozen=True)
-class Part:
-    """A .tar.gz file, and the name of its folder on hosts. The same name means the same content."""
+class BundlePart:
+    """A .tar.gz file to send to hosts, and the name of the folder that it is unpacked into there.
+
+    The name contains a hash, so equal names mean equal content.
+    """
 
     name: str
     archive: Path
 
 
 @dataclass(frozen=True)
-class File:
+class PackedFile:
     """A file to be packed into an archive."""
 
+    # Its path within the archive.
     name: str
     content: bytes
-    # A file on this machine that may have the same content. If it has, its cached bytecode is reused.
-    twin: Path | None = None
+    # A file on this computer that may have the same content. If so, that file's cached bytecode is reused.
+    local_copy: Path | None = None
 
 
 def short_hash(key: object) -> str:
+    """Returns twelve hex digits of the hash of a value's `repr`."""
     return hashlib.sha256(ascii(key).encode()).hexdigest()[:12]
 
 
-def pack(archive: Path, files: Iterable[File], with_bytecode: bool) -> None:
+def pack(archive: Path, files: Iterable[PackedFile], with_bytecode: bool) -> None:
+    """Writes the files into a .tar.gz archive, and with `with_bytecode` also a .pyc file for each module."""
     with tarfile.open(archive, "w:gz", compresslevel=1) as tar:
         for file in files:
             _add(tar, file.name, file.content)
-            if with_bytecode and file.name.endswith(".py") and (code := _bytecode(file)):
+            if not (with_bytecode and file.name.endswith(".py")):
+                continue
+            if code := _bytecode(file):
                 path = PurePosixPath(file.name)
                 name = path.parent / "__pycache__" / f"{path.stem}.{sys.implementation.cache_tag}.pyc"
                 _add(tar, str(name), code)
@@ -64,14 +73,14 @@ def _add(tar: tarfile.TarFile, name: str, content: bytes) -> None:
     tar.addfile(entry, io.BytesIO(content))
 
 
-def _bytecode(file: File) -> bytes:
+def _bytecode(file: PackedFile) -> bytes:
     """Returns the content of the .pyc file (PEP 552) for a source file.
 
     The result is empty if the source does not compile. Importing it on the host then reports the error.
     """
     try:
-        if file.twin and file.twin.is_file() and file.twin.read_bytes() == file.content:
-            code = SourceFileLoader("twin", str(file.twin)).get_code("twin")
+        if file.local_copy and file.local_copy.is_file() and file.local_copy.read_bytes() == file.content:
+            code = SourceFileLoader("packed", str(file.local_copy)).get_code("packed")
         else:
             code = compile(file.content, file.name, "exec", dont_inherit=True)
     except (SyntaxError, ValueError):

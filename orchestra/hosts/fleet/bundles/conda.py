@@ -1,6 +1,10 @@
-"""A program that downloads a conda channel's Python and what it needs, for any processor.
+"""A helper program that downloads Python and its dependencies from a conda channel, for any architecture.
 
-It is a process of its own because py-rattler may be in the cache only, and its threads cannot be cancelled.
+`pythons.py` runs it, by this module's name, when `orchestra fleet` needs a Python for a host. It is a
+separate process because the conda library py-rattler may be installed only in Orchestra's cache, and because
+that library's threads cannot be cancelled.
+
+Its arguments are those of `_download`, followed by folders to add to the import path.
 """
 
 import asyncio
@@ -14,11 +18,16 @@ from urllib.request import url2pathname
 
 
 async def _download(channel: str, subdir: str, glibc: str, python: str, folder: str) -> None:
-    """Downloads the packages of a Python from a conda channel into the subfolder `packages` of `folder`."""
+    """Downloads the packages of a Python from a conda channel into the subfolder `packages` of `folder`.
+
+    `subdir` is conda's name of the platform, such as "linux-64". `glibc` is the host's version of glibc, and
+    `python` is the wanted version of Python, such as "3.13".
+    """
     import rattler
     from rattler.package_streaming import download_to_path
 
-    system = [
+    # conda's "virtual packages" describe the target system to the solver.
+    virtual_packages = [
         rattler.GenericVirtualPackage(
             rattler.PackageName(name), rattler.Version(version), rattler.BuildString("0")
         )
@@ -27,11 +36,11 @@ async def _download(channel: str, subdir: str, glibc: str, python: str, folder: 
     client = rattler.Client.default_client()
     records = await rattler.solve(
         [channel],
-        # The build without the global lock ends in "t", and needs other wheels.
+        # The pattern excludes the free-threaded build, whose name ends in "t" and which needs other wheels.
         [f"python {python}.* *_cp{python.replace('.', '')}"],
         gateway=rattler.Gateway(cache_dir=Path(folder, "index"), client=client),
         platforms=[rattler.Subdir(subdir), "noarch"],
-        virtual_packages=system,
+        virtual_packages=virtual_packages,
     )
     Path(folder, "packages").mkdir(parents=True)
 
@@ -45,7 +54,7 @@ async def _download(channel: str, subdir: str, glibc: str, python: str, folder: 
         if record.sha256 and hashlib.sha256(path.read_bytes()).digest() != record.sha256:
             raise ValueError(f"{record.file_name} has another checksum than the channel's index says")
 
-    # Packages of Python code for any platform, such as pip, are of no use to hosts.
+    # Hosts do not need the pure-Python packages that come with it, such as pip.
     await asyncio.gather(*(fetch(each) for each in records if not each.noarch.python))
 
 
@@ -53,5 +62,5 @@ if __name__ == "__main__":
     sys.path += sys.argv[6:]
     sys.tracebacklimit = 0
     asyncio.run(_download(*sys.argv[1:6]))
-    # py-rattler's threads are still there, and must not call into a Python that is shutting down.
+    # Skip the normal shutdown, because py-rattler's threads still run and could call into the interpreter.
     os._exit(0)

@@ -1,7 +1,10 @@
-"""Reads the files of conda's packages as they are to be on a host.
+"""Reads the files in conda packages, and adapts them to the path at which a host will have them.
 
-They never touch this computer's disk, which may know no links or modes, and may ignore the case of names.
-Source: conda's documentation, "Package specification".
+`orchestra fleet` uses this to repack conda-forge's Python for hosts that have no suitable Python. A conda
+package contains a "placeholder" wherever a file has to name the installation's path, its "prefix".
+
+The files stay in memory, because this computer's file system may lack links and modes, or ignore the case of
+names. Source: conda's documentation, "Package specification".
 """
 
 import json
@@ -18,8 +21,8 @@ if sys.version_info >= (3, 14):
 else:
     from backports import zstd
 
-# What reading a damaged package raises, besides OSError.
-DAMAGE = (
+# The exceptions that reading a damaged package may raise, besides OSError.
+CORRUPTION_ERRORS = (
     tarfile.TarError,
     zipfile.BadZipFile,
     zstd.ZstdError,
@@ -28,6 +31,7 @@ DAMAGE = (
     LookupError,
     RuntimeError,
 )
+# The placeholder of old packages that do not name their own.
 _OLD_PLACEHOLDER = "/opt/anaconda1anaconda2anaconda3"
 
 
@@ -45,30 +49,31 @@ def files_of(
 
 
 def relocated(content: bytes, placeholder: bytes, prefix: bytes, *, is_binary: bool) -> bytes:
-    """Writes the real prefix into a file. In a binary, each string is padded to its former length."""
+    """Replaces the placeholder by the prefix. In a binary, each C string is padded to its former length."""
     if not is_binary:
         return content.replace(placeholder, prefix)
     if len(prefix) > len(placeholder):
         raise ValueError(f"a program has no room for the path {prefix.decode()}")
     return re.sub(
         re.escape(placeholder) + rb"[^\0]*",
-        lambda found: found[0].replace(placeholder, prefix).ljust(len(found[0]), b"\0"),
+        lambda match: match[0].replace(placeholder, prefix).ljust(len(match[0]), b"\0"),
         content,
     )
 
 
 def _placeholders(package: Path) -> dict[str, tuple[str, bool]]:
-    """Returns, for each file that names the prefix, what stands for it and whether the file is a binary."""
-    lists = ("info/paths.json", "info/has_prefix")
-    paths, has_prefix = map(
-        {each.name: data for each, data in _entries(package, "info-", lists.__contains__)}.get, lists
-    )
+    """Returns, by path, each file's placeholder and whether the file is a binary, if it has a placeholder."""
+    wanted = ("info/paths.json", "info/has_prefix")
+    metadata = {entry.name: data for entry, data in _entries(package, "info-", lambda name: name in wanted)}
+    paths = metadata.get("info/paths.json")
+    has_prefix = metadata.get("info/has_prefix")
     if paths:
         return {
             each["_path"]: (each["prefix_placeholder"], each.get("file_mode") == "binary")
             for each in json.loads(paths)["paths"]
             if each.get("prefix_placeholder")
         }
+    # Older packages have only has_prefix, in which a line is either `PLACEHOLDER MODE PATH` or `PATH`.
     lines = [shlex.split(line) for line in (has_prefix or b"").decode().splitlines() if line.strip()]
     return {
         words[-1]: (words[0], words[1] == "binary") if len(words) == 3 else (_OLD_PLACEHOLDER, False)
@@ -79,18 +84,26 @@ def _placeholders(package: Path) -> dict[str, tuple[str, bool]]:
 def _entries(
     package: Path, part: str, is_wanted: Callable[[str], bool]
 ) -> Iterator[tuple[tarfile.TarInfo, bytes]]:
-    """Yields entries of a .tar.bz2 package, or of that archive in a .conda whose name starts with `part`."""
+    """Yields the wanted entries of a package with their content.
+
+    A .conda package is a zip file with two tar archives, and `part` selects one: "pkg-" for the files, or
+    "info-" for the metadata. An older .tar.bz2 package has both in one archive.
+    """
     if package.suffix != ".conda":
         with tarfile.open(package, "r|bz2") as tar:
-            yield from _wanted(tar, is_wanted)
+            yield from _read_wanted(tar, is_wanted)
         return
     with zipfile.ZipFile(package) as outer:
         (name,) = (each for each in outer.namelist() if each.startswith(part))
-        with outer.open(name) as packed, zstd.open(packed) as plain, tarfile.open(None, "r|", plain) as tar:
-            yield from _wanted(tar, is_wanted)
+        with (
+            outer.open(name) as packed,
+            zstd.open(packed) as decompressed,
+            tarfile.open(None, "r|", decompressed) as tar,
+        ):
+            yield from _read_wanted(tar, is_wanted)
 
 
-def _wanted(
+def _read_wanted(
     tar: tarfile.TarFile, is_wanted: Callable[[str], bool]
 ) -> Iterator[tuple[tarfile.TarInfo, bytes]]:
     for entry in tar:

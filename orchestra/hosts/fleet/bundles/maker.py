@@ -1,4 +1,9 @@
-"""Makes what a host needs to run Orchestra without a network, pip or venv."""
+"""Builds the bundles that `orchestra fleet` sends to hosts, and caches them on the user's computer.
+
+A "release" is one build of Orchestra's own code. A "bundle" is a release with the libraries for one platform,
+and with a Python if the host has no suitable one, so that the host needs no network, pip or venv. Each of
+these is a "part": a .tar.gz file that is named by a hash. HAProxy is supplied as a part too.
+"""
 
 import asyncio
 import contextlib
@@ -11,20 +16,19 @@ from orchestra.hosts.debian.archive import DebianArchive
 from orchestra.hosts.debian.haproxy import cached_haproxy, newest_haproxy
 from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.fleet.bundles import pythons, wheels
-from orchestra.hosts.fleet.bundles.archives import KEPT_MAX, Part, pack
-from orchestra.hosts.fleet.bundles.platform import Platform, dotted
+from orchestra.hosts.fleet.bundles.archives import CACHED_ARCHIVES_MAX, BundlePart, pack
+from orchestra.hosts.fleet.bundles.platform import HostPlatform, dotted
 from orchestra.hosts.fleet.bundles.releases import Bundle
-from orchestra.hosts.fleet.bundles.source import Source, read_source
+from orchestra.hosts.fleet.bundles.source import ReleaseSource, read_source
 from orchestra.images.workplace import Workplace, workplace
 
-__all__ = ["Bundle", "Bundles"]
 
-
-class Bundles:
+class BundleBuilder:
     """Builds the bundles of one release, once for each platform that a host has.
 
-    `source` names a wheel or a checkout; if it is empty, the running Orchestra is packed. `say` is called to
-    tell the user about downloads. HAProxy comes from `debian`. All methods raise OrchestraError.
+    `source` names a wheel or a checkout; if it is empty, the running Orchestra is packed. `cache` replaces
+    the default cache folder. `say` shows the user a line about a slow download. `debian` is the package
+    archive that HAProxy comes from. All methods raise OrchestraError.
     """
 
     def __init__(
@@ -35,26 +39,29 @@ class Bundles:
         debian: DebianArchive | None = None,
     ) -> None:
         self._debian = debian or DebianArchive()
-        self._haproxies: dict[str, Part | OrchestraError] = {}
-        self._downloading = asyncio.Lock()
-        self._named = source
+        # The newest HAProxy by architecture, or the error of its download.
+        self._haproxies: dict[str, BundlePart | OrchestraError] = {}
+        self._haproxy_lock = asyncio.Lock()
+        self._source_path = source
         self._cache = cache
         self._say = say
-        self._source: Source | None = None
-        self._reading = asyncio.Lock()
-        self._building: dict[Platform, asyncio.Lock] = {}
-        # Failures are remembered too. Otherwise each host in turn would wait for the same failure.
-        self._built: dict[tuple[Platform, bool], Bundle | OrchestraError] = {}
+        self._source: ReleaseSource | None = None
+        self._source_lock = asyncio.Lock()
+        self._build_locks: dict[HostPlatform, asyncio.Lock] = {}
+        # The bundles, by their platform and by whether the host has its own Python. Failures are remembered
+        # too, or else each host in turn would wait for the same failure.
+        self._built: dict[tuple[HostPlatform, bool], Bundle | OrchestraError] = {}
 
     async def release(self) -> str:
         """Returns the release's name: its version and a hash of its content, the same on all platforms."""
-        return (await self._read()).release
+        return (await self._get_source()).release
 
     async def for_host(self, facts: MachineFacts) -> Bundle:
-        has_python = bool(facts.python) and facts.python_version >= pythons.OLDEST
+        """Returns the bundle for a host with these facts. It is built once for each platform."""
+        has_python = bool(facts.python) and facts.python_version >= pythons.OLDEST_PYTHON
         platform = _platform_of(facts, has_python)
         key = platform, has_python
-        async with self._building.setdefault(platform, asyncio.Lock()):
+        async with self._build_locks.setdefault(platform, asyncio.Lock()):
             if key not in self._built:
                 try:
                     self._built[key] = await self._build(platform, has_python)
@@ -65,44 +72,51 @@ class Bundles:
             raise built
         return replace(built, python=facts.python) if has_python else built
 
-    async def haproxy(self, arch: str, *, may_be_old: bool) -> Part:
-        """Returns the newest HAProxy for a processor, or with `may_be_old` at least the cached one."""
-        async with self._downloading:
+    async def haproxy(self, arch: str, *, may_be_old: bool) -> BundlePart:
+        """Returns the newest HAProxy for an architecture.
+
+        If the download fails, `may_be_old` allows an older one from the cache instead of the error.
+        """
+        async with self._haproxy_lock:
             if arch not in self._haproxies:
                 try:
-                    with self._place() as place:
-                        self._haproxies[arch] = Part(*await newest_haproxy(arch, place, self._debian))
+                    with self._workplace() as place:
+                        self._haproxies[arch] = BundlePart(*await newest_haproxy(arch, place, self._debian))
                 except OrchestraError as error:
                     self._haproxies[arch] = error
-        found = self._haproxies[arch]
-        if isinstance(found, Part):
-            return found
-        with self._place() as place:
-            if may_be_old and (old := cached_haproxy(arch, place, self._debian)):
-                return Part(*old)
-        raise found
+        part_or_error = self._haproxies[arch]
+        if isinstance(part_or_error, BundlePart):
+            return part_or_error
+        with self._workplace() as place:
+            cached = cached_haproxy(arch, place, self._debian) if may_be_old else None
+            if cached:
+                return BundlePart(*cached)
+        raise part_or_error
 
-    async def _read(self) -> Source:
-        async with self._reading:
+    async def _get_source(self) -> ReleaseSource:
+        async with self._source_lock:
             if self._source is None:
-                with self._place() as place:
-                    self._source = await read_source(self._named, place)
+                with self._workplace() as place:
+                    self._source = await read_source(self._source_path, place)
             return self._source
 
-    async def _build(self, platform: Platform, has_python: bool) -> Bundle:
-        source = await self._read()
-        with self._place() as place:
+    async def _build(self, platform: HostPlatform, has_python: bool) -> Bundle:
+        source = await self._get_source()
+        with self._workplace() as place:
             python = "" if has_python else await pythons.python_for(platform, source.version, place)
-            libraries = await wheels.libraries(source, platform, place)
-            code = place.cached("releases", (source.release, platform.runs_own_bytecode and platform.python))
+            libraries = await wheels.pack_libraries(source, platform, place)
+            # The archive of Orchestra's code depends on the Python version only if it includes bytecode.
+            bytecode_version = platform.python if platform.runs_local_bytecode else False
+            code = place.cached("releases", (source.release, bytecode_version))
             if not code.exists():
-                made = place.new_path()
-                await asyncio.to_thread(pack, made, source.files, platform.runs_own_bytecode)
-                place.keep(made, code, KEPT_MAX)
-        return Bundle(platform, Part(source.release, code), libraries, python)
+                scratch_file = place.new_path()
+                await asyncio.to_thread(pack, scratch_file, source.files, platform.runs_local_bytecode)
+                place.keep(scratch_file, code, CACHED_ARCHIVES_MAX)
+        return Bundle(platform, BundlePart(source.release, code), libraries, python)
 
     @contextlib.contextmanager
-    def _place(self) -> Iterator[Workplace]:
+    def _workplace(self) -> Iterator[Workplace]:
+        """Provides the cache and a scratch folder for the block, and converts an OSError in it."""
         try:
             with workplace(self._say, self._cache) as place:
                 yield place
@@ -111,13 +125,13 @@ class Bundles:
             raise OrchestraError(f"cannot make a bundle: {where}{error.strerror or error}") from error
 
 
-def _platform_of(facts: MachineFacts, has_python: bool) -> Platform:
+def _platform_of(facts: MachineFacts, has_python: bool) -> HostPlatform:
     if facts.libc not in ("glibc", "musl") or len(facts.libc_version) < 2:
         raise OrchestraError("the host's C library is unknown: Orchestra needs glibc or musl")
-    if not has_python and not pythons.can_bring(facts.user_arch, facts.libc, facts.libc_version):
+    if not has_python and not pythons.can_download_python(facts.user_arch, facts.libc, facts.libc_version):
         raise OrchestraError(
-            f"the host needs Python {dotted(pythons.OLDEST)} or newer, and conda-forge has none for "
+            f"the host needs Python {dotted(pythons.OLDEST_PYTHON)} or newer, and conda-forge has none for "
             f"{facts.user_arch} with {facts.libc} {dotted(facts.libc_version)}: install one on the host"
         )
-    python = facts.python_version[:2] if has_python else pythons.BROUGHT
-    return Platform(facts.user_arch, facts.libc, facts.libc_version[:2], python)
+    python = facts.python_version[:2] if has_python else pythons.DOWNLOADED_PYTHON
+    return HostPlatform(facts.user_arch, facts.libc, facts.libc_version[:2], python)

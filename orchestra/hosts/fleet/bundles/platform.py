@@ -1,4 +1,8 @@
-"""What decides which files run on a host: its processor, its C library and its Python."""
+"""Describes a host's platform: its architecture, its C library and its Python version.
+
+`orchestra fleet` uses the platform to choose the wheels that it sends to a host, which may differ from those
+of the user's own computer.
+"""
 
 import sys
 
@@ -9,38 +13,46 @@ from orchestra.base.records import dataclass
 
 
 def dotted(version: tuple[int, ...]) -> str:
+    """Formats a version: (3, 13) becomes "3.13"."""
     return ".".join(map(str, version))
 
 
 @dataclass(frozen=True)
-class Platform:
+class HostPlatform:
     """A kind of host. Hosts of the same platform get the same files.
 
     Both versions consist of a major and a minor number.
     """
 
+    # Linux's name of the architecture, such as "aarch64".
     arch: str
+    # "glibc" or "musl".
     libc: str
     libc_version: tuple[int, ...]
+    # The version of Python.
     python: tuple[int, ...]
 
     def __str__(self) -> str:
         return f"Python {dotted(self.python)} on {self.arch} with {self.libc} {dotted(self.libc_version)}"
 
     @property
-    def runs_own_bytecode(self) -> bool:
+    def runs_local_bytecode(self) -> bool:
         """Whether the platform can run the bytecode that this process compiles."""
         return self.python == sys.version_info[:2] and not sys.flags.optimize
 
-    def systems(self) -> list[str]:
+    def platform_tags(self) -> list[str]:
         """Returns the platform tags of the wheels that run on this platform, the best first."""
         return wheel_platform_tags(self.arch, self.libc, self.libc_version)
 
     def tags(self) -> frozenset[Tag]:
+        """Returns the full compatibility tags (PEP 425) of the wheels that run on this platform."""
         name = f"cp{self.python[0]}{self.python[1]}"
-        systems = self.systems()
+        platform_tags = self.platform_tags()
         return frozenset(
-            (*cpython_tags(self.python, [name], systems), *compatible_tags(self.python, name, systems))
+            (
+                *cpython_tags(self.python, [name], platform_tags),
+                *compatible_tags(self.python, name, platform_tags),
+            )
         )
 
     def markers(self) -> dict[str, str]:

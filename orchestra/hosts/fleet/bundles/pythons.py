@@ -1,4 +1,8 @@
-"""A Python from conda-forge, for hosts whose own is missing or too old."""
+"""Downloads and repacks a Python from conda-forge, for hosts whose own Python is missing or too old.
+
+`orchestra fleet` sends the resulting archive to such hosts along with Orchestra. The parameter `place`
+provides a download cache, a scratch folder, and a callback for messages to the user.
+"""
 
 import asyncio
 import importlib.util
@@ -13,31 +17,36 @@ from typing import Final
 from orchestra.aio.python_programs import run_pip, run_python
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.portability import processor
-from orchestra.hosts.fleet.bundles.archives import KEPT_MAX, Part, short_hash
-from orchestra.hosts.fleet.bundles.platform import Platform, dotted
+from orchestra.hosts.fleet.bundles.archives import CACHED_ARCHIVES_MAX, BundlePart, short_hash
+from orchestra.hosts.fleet.bundles.platform import HostPlatform, dotted
 from orchestra.hosts.fleet.bundles.releases import PARTS
 from orchestra.images.workplace import Workplace
 
-OLDEST: Final = (3, 11)
-BROUGHT: Final = (3, 13)
+# The oldest version of Python that Orchestra runs on, and the version that is downloaded.
+OLDEST_PYTHON: Final = (3, 11)
+DOWNLOADED_PYTHON: Final = (3, 13)
 _CHANNEL: Final = "https://conda.anaconda.org/conda-forge"
+# conda's name of the platform, by architecture.
 _SUBDIRS: Final = {"x86_64": "linux-64", "aarch64": "linux-aarch64"}
+# The library that resolves and downloads conda packages.
 _RATTLER: Final = "py-rattler>=0.30,<0.31"
-_FETCH_S: Final = 900
-_KEPT: Final = re.compile(r"bin/python[\d.]*$|(lib|ssl|share/licenses)/")
-# The program has libpython linked in. ICU serves sqlite alone.
-_LEFT_OUT: Final = re.compile(
+_DOWNLOAD_SECONDS: Final = 900
+# A file of a package is packed if it matches the first of these patterns and not the second.
+_INCLUDED: Final = re.compile(r"bin/python[\d.]*$|(lib|ssl|share/licenses)/")
+# libpython is not needed, because the executable is linked statically with it. Only sqlite needs ICU.
+_EXCLUDED: Final = re.compile(
     r"\.a$|^lib/(terminfo|pkgconfig|cmake|(lib)?(i?tcl|tk|tdbc|sqlite)|libpython|libicu)"
     r"|/(idlelib|tkinter|ensurepip|__pycache__)(/|$)|(^|/)\.\./"
 )
 
 
-def can_bring(arch: str, libc: str, libc_version: tuple[int, ...]) -> bool:
-    # conda's Python lacks os.memfd_create, so Orchestra calls glibc's function, which came with 2.27.
+def can_download_python(arch: str, libc: str, libc_version: tuple[int, ...]) -> bool:
+    """Whether conda-forge has a Python that can run Orchestra on such a host."""
+    # conda's Python lacks os.memfd_create, so Orchestra calls glibc's function, which was added in 2.27.
     return arch in _SUBDIRS and libc == "glibc" and libc_version >= (2, 27)
 
 
-async def python_for(platform: Platform, version: str, place: Workplace) -> Part:
+async def python_for(platform: HostPlatform, version: str, place: Workplace) -> BundlePart:
     """Returns an archive with a Python for the platform, and downloads it unless it is cached.
 
     `version` is Orchestra's version. It is part of the cache key, so that a new Orchestra gets Python's
@@ -51,29 +60,30 @@ async def python_for(platform: Platform, version: str, place: Workplace) -> Part
     if not archive.exists():
         place.say(f"downloading {platform}")
         folder = place.new_path()
-        made = place.new_path()
+        scratch_path = place.new_path()
         await _fetch(channel, platform, folder, place)
-        await asyncio.to_thread(_pack, folder / "packages", f"{PARTS}/{name}", made)
-        place.keep(made, archive, KEPT_MAX)
-    return Part(name, archive)
+        await asyncio.to_thread(_pack, folder / "packages", f"{PARTS}/{name}", scratch_path)
+        place.keep(scratch_path, archive, CACHED_ARCHIVES_MAX)
+    return BundlePart(name, archive)
 
 
-async def _fetch(channel: str, platform: Platform, folder: Path, place: Workplace) -> None:
-    words = [channel, _SUBDIRS[platform.arch], dotted(platform.libc_version), dotted(platform.python)]
-    words += [str(folder), *await _rattler(place)]
+async def _fetch(channel: str, platform: HostPlatform, folder: Path, place: Workplace) -> None:
+    """Downloads the conda packages into `folder`/packages, by running the program `conda.py`."""
+    arguments = [channel, _SUBDIRS[platform.arch], dotted(platform.libc_version), dotted(platform.python)]
+    arguments += [str(folder), *await _ensure_rattler(place)]
     try:
-        async with asyncio.timeout(_FETCH_S):
-            failure = await run_python("-m", "orchestra.hosts.fleet.bundles.conda", *words)
+        async with asyncio.timeout(_DOWNLOAD_SECONDS):
+            failure = await run_python("-m", "orchestra.hosts.fleet.bundles.conda", *arguments)
     except TimeoutError:
-        failure = f"it takes more than {_FETCH_S // 60} minutes"
+        failure = f"it takes more than {_DOWNLOAD_SECONDS // 60} minutes"
     if failure:
         raise OrchestraError(
-            f"cannot download {platform}: install Python {dotted(OLDEST)} or newer on the host, or name a "
-            f"mirror of conda-forge in ORCHESTRA_CONDA_CHANNEL\n{failure}"
+            f"cannot download {platform}: install Python {dotted(OLDEST_PYTHON)} or newer on the host, or "
+            f"name a mirror of conda-forge in ORCHESTRA_CONDA_CHANNEL\n{failure}"
         )
 
 
-async def _rattler(place: Workplace) -> list[str]:
+async def _ensure_rattler(place: Workplace) -> list[str]:
     """Makes py-rattler available, and returns the folders to add to the import path for it.
 
     It is installed into the cache on demand, because it is larger than all other libraries and few users need
@@ -83,17 +93,17 @@ async def _rattler(place: Workplace) -> list[str]:
         return []
     folder = place.cached("rattler", (_RATTLER, sys.version, processor()))
     if not folder.exists():
-        made = place.new_path()
-        words = "--only-binary=:all:", f"--target={made}", _RATTLER
-        if failure := await run_pip("install", *words, needed_by="a Python for hosts"):
+        scratch_path = place.new_path()
+        arguments = "--only-binary=:all:", f"--target={scratch_path}", _RATTLER
+        if failure := await run_pip("install", *arguments, needed_by="a Python for hosts"):
             raise OrchestraError(f"pip cannot install py-rattler, which downloads a Python:\n{failure}")
-        place.keep(made, folder, 2)
+        place.keep(scratch_path, folder, 2)
     return [str(folder)]
 
 
 def _pack(packages: Path, prefix: str, archive: Path) -> None:
-    """Packs what hosts need of conda's packages. `prefix` is the path at which they will have it."""
-    from orchestra.hosts.fleet.bundles.conda_packages import DAMAGE, files_of
+    """Packs the needed files of the conda packages in a folder. `prefix` is their future path on hosts."""
+    from orchestra.hosts.fleet.bundles.conda_packages import CORRUPTION_ERRORS, files_of
 
     with tarfile.open(archive, "w:gz", compresslevel=1) as tar:
         for package in sorted(packages.iterdir()):
@@ -106,9 +116,9 @@ def _pack(packages: Path, prefix: str, archive: Path) -> None:
                     entry.pax_headers = {}
                     entry.mode = 0o755 if entry.mode & 0o100 else 0o644
                     tar.addfile(entry, io.BytesIO(content))
-            except DAMAGE as error:
+            except CORRUPTION_ERRORS as error:
                 raise OrchestraError(f"conda's package {package.name} cannot be used: {error}") from error
 
 
 def _is_for_hosts(name: str) -> bool:
-    return bool(_KEPT.match(name)) and not _LEFT_OUT.search(name)
+    return bool(_INCLUDED.match(name)) and not _EXCLUDED.search(name)

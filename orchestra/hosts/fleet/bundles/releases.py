@@ -1,8 +1,15 @@
-"""Unpacks, switches and removes the releases on a host. All functions raise OrchestraError.
+"""Installs, switches and removes releases of Orchestra on a host, with shell scripts that run over SSH.
 
-A release is a virtual environment, written without the venv module. Its program names the release's own
-Python by its full path. So a process and its children import from the release that it started from,
-wherever `current` points later, and they need no variable that pods could inherit.
+`orchestra fleet` is the caller. All functions raise OrchestraError. A host has this layout in /opt/orchestra:
+
+    releases/NAME       a "release": one build of Orchestra's own code, as a virtual environment
+    parts/NAME          a "part" that releases share: a set of libraries, a Python, or an HAProxy
+    current, previous   links to the release in use, and to the one before it
+    haproxy             a link to the part with the newest HAProxy, if the host has no suitable one of its own
+
+A release is written without the venv module, which a host may lack. Its `orchestra` script names the
+release's own Python by its full path. So a process and its children keep importing from the release that they
+started from, even after `current` has changed, and need no environment variable that pods could inherit.
 """
 
 from pathlib import Path
@@ -12,9 +19,9 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
 from orchestra.base.system.haproxy import LINK, SYSTEM_FOLDERS
 from orchestra.base.system.haproxy import PROGRAM as HAPROXY
-from orchestra.hosts.fleet.bundles.archives import Part
-from orchestra.hosts.fleet.bundles.platform import Platform, dotted
-from orchestra.hosts.fleet.ssh.shell import Shell
+from orchestra.hosts.fleet.bundles.archives import BundlePart
+from orchestra.hosts.fleet.bundles.platform import HostPlatform, dotted
+from orchestra.hosts.fleet.ssh.shell import RemoteShell
 from orchestra.hosts.services.layout import INSTALL_DIR
 
 ROOT: Final = INSTALL_DIR
@@ -23,15 +30,17 @@ CURRENT: Final = f"{ROOT}/current"
 PREVIOUS: Final = f"{ROOT}/previous"
 PROGRAM: Final = f"{CURRENT}/bin/orchestra"
 # The time limit of a script. Tens of megabytes may have to go over a Raspberry Pi's Wi-Fi onto its SD card.
-_SECONDS: Final = 1200.0
+_SCRIPT_SECONDS: Final = 1200.0
 
+# Every script below runs after this prelude of variables and functions.
 _PRELUDE: Final = (
     f"""set -eu
 root={ROOT} program={PROGRAM} command=/usr/local/bin/orchestra haproxy={LINK} haproxy_program={HAPROXY}
 """
     + r"""
 umask 022
-# One script at a time works here, so that .new and .old are its own, or what an interrupted one has left.
+# Changes into the root folder and locks it. With the lock, the temporary names .new and .old are this
+# script's own, and anything there was left by an interrupted script.
 enter() {
     cd "$root"
     if command -v flock >/dev/null; then exec 9<.; flock 9; fi
@@ -39,15 +48,16 @@ enter() {
     trap 'rm -rf "$root/.new" "$root/.old"' EXIT
 }
 flush() { sync -f "$root" 2>/dev/null || sync; }
-# A folder has its name only while it is whole, also after a power cut.
+# Both functions work by renaming, so that a folder under its final name is complete even after a power cut.
 discard() { mv "$1" .old; rm -rf .old; }
 publish() {
     flush
     [ ! -e "$2" ] || mv "$2" .old
     mv "$1" "$2"
 }
+# Atomically points the link $2 to $1.
 link() { ln -s "$1" .new; mv -fT .new "$2"; }
-# Errors of `cat` are ignored, because a process may end while its command line is read.
+# Prints the arguments of all processes. Errors are ignored, because a process may exit meanwhile.
 running() { printf '%s\n' /proc/[0-9]*/cmdline | xargs cat 2>/dev/null | tr '\0' '\n'; }
 # Removes the parts whose names begin with $1, unless a release, the link to HAProxy or a process needs them.
 prune_parts() {
@@ -57,6 +67,7 @@ prune_parts() {
         [ ! -d "$part" ] || grep -qsxF "${part#parts/}" releases/*/parts || discard "$part"
     done
 }
+# Tests that the release in the folder $1 can import its compiled libraries and run a command.
 starts() {
     "$1/bin/python" -I -X utf8 -c '
 import ctypes, runpy, ssl, sys
@@ -66,9 +77,9 @@ runpy.run_path(sys.argv.pop(1), run_name="__main__")' "$1/bin/orchestra" version
 """
 )
 
-# Prints the names of the release and the parts that have to be sent. If the release is there but does not
-# start, all are sent again, because any part may be the cause.
-_WANTED: Final = r"""
+# Given the names of a release and of its parts, prints those that have to be sent. If the release is there
+# but does not start, all are sent again, because any part may be the cause.
+_LIST_MISSING: Final = r"""
 release=$1
 shift
 if [ -d "$root/releases/$release" ]; then
@@ -79,18 +90,21 @@ else
 fi
 """
 
+# Unpacks the archive on standard input as the part $1.
 _ADD_PART: Final = r"""
 mkdir -p "$root/parts"
 enter
 mkdir .new
 tar -xzf - -C .new
-# A Python that is brought along trusts the authorities that the host trusts.
+# If the part is a Python, make it trust the host's certificate authorities instead of its own.
 for file in /etc/ssl/ca-bundle.pem /etc/pki/tls/certs/ca-bundle.crt /etc/ssl/certs/ca-certificates.crt; do
     if [ -e .new/ssl/cert.pem ] && [ -s "$file" ]; then ln -sf "$file" .new/ssl/cert.pem; fi
 done
 publish .new "parts/$1"
 """
 
+# Unpacks the archive on standard input as a release. The arguments are its name, the path and the version of
+# its Python, and the names of its parts, the libraries first. The file `parts` records those for pruning.
 _ADD_RELEASE: Final = r"""
 release=$1 python=$2 version=$3 libraries=$4
 shift 3
@@ -101,7 +115,7 @@ mkdir -p .new/bin "$packages"
 tar -xzf - -C "$packages"
 printf '%s\n' "$@" >.new/parts
 echo "$root/parts/$libraries" >"$packages/libraries.pth"
-# Past a version manager's script, and past python3, which may come to mean another version.
+# Link to the real executable: not to a shim such as pyenv's, nor to python3, which may change its version.
 python=$("$python" -I -S -c 'import os, sys; print(os.path.realpath(sys.executable))')
 ln -s "$python" .new/bin/python
 printf 'home = %s\ninclude-system-site-packages = false\n' "${python%/*}" >.new/pyvenv.cfg
@@ -113,6 +127,7 @@ starts "$root/.new"
 publish .new "releases/$release"
 """
 
+# Makes the release $1 the current one. An `orchestra` command that was installed by hand is moved aside.
 _SWITCH: Final = r"""
 fail() { echo "it is not on the host" >&2; exit 1; }
 case $1 in '' | .* | */*) fail ;; esac
@@ -131,9 +146,9 @@ link "releases/$1" current
 sync "$root"
 """
 
-# Prints the name of the brought HAProxy if it runs, and then what each HAProxy in the named folders says of
-# itself. Each text ends with a zero byte.
-_HAPROXIES: Final = r"""
+# Prints the name of the HAProxy part if there is one that runs, and then the output of `haproxy -vv` for each
+# of the given folders that has an HAProxy. Each text ends with a NUL byte.
+_LIST_HAPROXIES: Final = r"""
 if "$root/$haproxy/$haproxy_program" -v >/dev/null 2>&1; then basename "$(readlink "$root/$haproxy")"; fi
 printf '\0'
 for folder; do
@@ -141,6 +156,7 @@ for folder; do
 done
 """
 
+# Unpacks the archive on standard input as the HAProxy part $1, and prunes older HAProxy parts.
 _ADD_HAPROXY: Final = r"""
 mkdir -p "$root/parts"
 enter
@@ -164,7 +180,8 @@ done
 prune_parts ''
 """
 
-# Removes only what a fleet has installed: a manual installation may share the folder or own the command.
+# Removes only what these scripts have installed, because a manual installation may share the folder, or own
+# the `orchestra` command.
 _REMOVE: Final = r"""
 if [ "$(readlink "$command")" = "$program" ]; then
     rm "$command"
@@ -185,18 +202,19 @@ cd /
 class Bundle:
     """Everything that a host of one platform needs to run a release."""
 
-    platform: Platform
-    code: Part
-    libraries: Part
-    # The path of the host's own Python, or the archive of one that is brought along.
-    python: str | Part
+    platform: HostPlatform
+    # Orchestra's own code. Its name is the release's name.
+    code: BundlePart
+    libraries: BundlePart
+    # The path of the host's own Python, or the part with a downloaded Python.
+    python: str | BundlePart
 
     @property
     def release(self) -> str:
         return self.code.name
 
 
-async def unpack(shell: Shell, bundle: Bundle) -> None:
+async def unpack(shell: RemoteShell, bundle: Bundle) -> None:
     """Installs a release on a host, and sends only the parts that the host lacks.
 
     The release's folder gets its name only after its program has started there. The link `current` does not
@@ -204,53 +222,57 @@ async def unpack(shell: Shell, bundle: Bundle) -> None:
     """
     shared = [bundle.libraries]
     python = bundle.python
-    if isinstance(python, Part):
+    if isinstance(python, BundlePart):
         shared.append(python)
         python = f"{PARTS}/{python.name}/bin/python3"
     names = [each.name for each in shared]
     what = f"install release {bundle.release}"
-    wanted = (await _run(shell, what, _WANTED, bundle.release, *names)).split()
+    missing = (await _run(shell, what, _LIST_MISSING, bundle.release, *names)).split()
     for part in shared:
-        if part.name in wanted:
+        if part.name in missing:
             await _run(shell, what, _ADD_PART, part.name, stdin=part.archive)
-    if bundle.release in wanted:
-        words = bundle.release, python, dotted(bundle.platform.python), *names
-        await _run(shell, what, _ADD_RELEASE, *words, stdin=bundle.code.archive)
+    if bundle.release in missing:
+        arguments = bundle.release, python, dotted(bundle.platform.python), *names
+        await _run(shell, what, _ADD_RELEASE, *arguments, stdin=bundle.code.archive)
 
 
-async def haproxies(shell: Shell) -> tuple[str, list[str]]:
-    """Returns the name of a host's brought HAProxy or "", and the output of `haproxy -vv` for each other."""
-    brought, *reports, _ = (await _run(shell, "look for HAProxy", _HAPROXIES, *SYSTEM_FOLDERS)).split("\0")
-    return brought.strip(), reports
+async def find_haproxies(shell: RemoteShell) -> tuple[str, list[str]]:
+    """Returns the name of a host's HAProxy part or "", and `haproxy -vv` of each HAProxy of its system."""
+    part_name, *reports, _ = (await _run(shell, "look for HAProxy", _LIST_HAPROXIES, *SYSTEM_FOLDERS)).split(
+        "\0"
+    )
+    return part_name.strip(), reports
 
 
-async def add_haproxy(shell: Shell, part: Part) -> None:
-    """Makes a part the host's HAProxy if it runs there. A former one stays while a proxy runs from it."""
+async def add_haproxy(shell: RemoteShell, part: BundlePart) -> None:
+    """Installs a part as the host's HAProxy, if it runs there. An older part stays while it is in use."""
     await _run(shell, "install HAProxy", _ADD_HAPROXY, part.name, stdin=part.archive)
 
 
-async def switch(shell: Shell, release: str) -> None:
+async def switch(shell: RemoteShell, release: str) -> None:
     """Points `current` to a release and `previous` to the former one, unless it is current already."""
     await _run(shell, f"switch to release {release}", _SWITCH, release)
 
 
-async def prune(shell: Shell) -> None:
+async def prune(shell: RemoteShell) -> None:
     """Removes the releases and parts that a host does not need.
 
     It keeps `current`, `previous`, every release that a process runs from, and the parts of all these.
-    It keeps the newest HAProxy, and one that a proxy runs from.
+    It also keeps the newest HAProxy, and any that still runs.
     """
     await _run(shell, "remove old releases", _PRUNE)
 
 
-async def remove_all(shell: Shell) -> None:
+async def remove_all(shell: RemoteShell) -> None:
+    """Removes all releases and parts, and restores an `orchestra` command that was there before."""
     await _run(shell, "remove the releases", _REMOVE)
 
 
-async def _run(shell: Shell, what: str, script: str, *words: str, stdin: bytes | Path = b"") -> str:
-    result = await shell.run(_PRELUDE + script, *words, stdin=stdin, seconds=_SECONDS, check=False)
+async def _run(shell: RemoteShell, what: str, script: str, *arguments: str, stdin: bytes | Path = b"") -> str:
+    """Runs a script after the prelude, and returns its output. `what` completes the error "cannot ..."."""
+    result = await shell.run(_PRELUDE + script, *arguments, stdin=stdin, seconds=_SCRIPT_SECONDS, check=False)
     if result.code:
-        # The frames of a traceback are indented.
+        # Of a Python traceback, keep only the exception: the lines of its frames are indented.
         lines = [each for each in result.err.splitlines() if each and not each.startswith((" ", "Traceback"))]
         raise OrchestraError(f"cannot {what}: {'; '.join(lines[-3:]) or f'exit code {result.code}'}")
     return result.out

@@ -1,4 +1,8 @@
-"""Collects Orchestra's own files for a release, from the running program, a wheel or a checkout."""
+"""Collects Orchestra's own files, so that `orchestra fleet` can install them on hosts.
+
+They come from the running program, from a wheel, or from a checkout. Together they form a "release", which is
+named by Orchestra's version and a hash of the files.
+"""
 
 import asyncio
 import email
@@ -20,87 +24,94 @@ from orchestra import __version__
 from orchestra.aio.python_programs import run_pip
 from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
-from orchestra.hosts.fleet.bundles.archives import File, short_hash
+from orchestra.hosts.fleet.bundles.archives import PackedFile, short_hash
 from orchestra.images.workplace import Workplace
 
 _DISTRIBUTION: Final = "orchestra-cluster"
 _PACKAGES: Final = ("orchestra", "orchestra_agent")
 # Files with these endings are not packed: hosts need no type stubs, and editors leave files in a checkout.
-_LEFT_OUT: Final = (".pyi", ".pyc", ".swp", ".orig", "~")
+_EXCLUDED_SUFFIXES: Final = (".pyi", ".pyc", ".swp", ".orig", "~")
 
 
 @dataclass(frozen=True)
-class Source:
+class ReleaseSource:
     """The part of a release that is the same on all platforms."""
 
     version: str
+    # The libraries that it depends on (PEP 508), without optional ones.
     requirements: tuple[str, ...]
-    # The files of Orchestra's packages, and its metadata, with which a host can pass its release on to
+    # The files of Orchestra's packages, and a METADATA file. That lets a host install its own release on
     # further hosts.
-    files: tuple[File, ...]
+    files: tuple[PackedFile, ...]
 
     @cached_property
     def release(self) -> str:
+        """The release's name: VERSION-HASH."""
         digests = sorted((each.name, hashlib.sha256(each.content).digest()) for each in self.files)
         return f"{self.version}-{short_hash(digests)}"
 
 
-async def read_source(source: str, place: Workplace) -> Source:
+async def read_source(source: str, place: Workplace) -> ReleaseSource:
     """Reads Orchestra's files from a wheel or a checkout, or from the running program if `source` is empty.
+
+    `place` provides a scratch folder for building a checkout.
 
     Raises: OrchestraError, OSError.
     """
     path = Path(source).resolve()
-    if not source or path == _homes()["orchestra"]:
+    if not source or path == _package_parents()["orchestra"]:
         return await asyncio.to_thread(running_source)
     if not path.exists():
         raise OrchestraError(f"{source} does not exist: name a wheel or a checkout of Orchestra")
-    return await asyncio.to_thread(_of_wheel, await _build(path, place) if path.is_dir() else path)
+    return await asyncio.to_thread(_read_wheel, await _build_wheel(path, place) if path.is_dir() else path)
 
 
-def running_source() -> Source:
+def running_source() -> ReleaseSource:
+    """Collects the files of the Orchestra that runs this code. Raises: OrchestraError, OSError."""
     try:
         requirements = importlib.metadata.requires(_DISTRIBUTION) or ()
     except importlib.metadata.PackageNotFoundError:
         raise OrchestraError(
             "this Orchestra is not installed: install it with pip, or name a wheel"
         ) from None
-    files = (
-        File(name, path.read_bytes(), path)
-        for package, home in _homes().items()
-        for path in sorted((home / package).rglob("*"))
-        if _travels(name := path.relative_to(home).as_posix()) and path.is_file()
-    )
-    return _source(__version__, requirements, files)
+    files = []
+    for package, parent in _package_parents().items():
+        for path in sorted((parent / package).rglob("*")):
+            name = path.relative_to(parent).as_posix()
+            if _is_shipped(name) and path.is_file():
+                files.append(PackedFile(name, path.read_bytes(), path))
+    return _with_metadata(__version__, requirements, files)
 
 
-def _homes() -> dict[str, Path]:
+def _package_parents() -> dict[str, Path]:
     """Returns the folder that contains each of Orchestra's packages. In a checkout these differ."""
-    homes = {}
+    parents = {}
     for package in _PACKAGES:
         spec = importlib.util.find_spec(package)
         if spec is None or spec.origin is None:
             raise OrchestraError(f"this Orchestra lacks its package {package}: install it again")
-        homes[package] = Path(spec.origin).resolve().parents[1]
-    return homes
+        parents[package] = Path(spec.origin).resolve().parents[1]
+    return parents
 
 
-def _travels(name: str) -> bool:
+def _is_shipped(name: str) -> bool:
+    """Whether the file with this relative path belongs in a release."""
     package, *rest = name.split("/")
     is_hidden = any(each.startswith(".") or each in ("", "__pycache__") for each in rest)
-    return package in _PACKAGES and not is_hidden and not name.endswith(_LEFT_OUT)
+    return package in _PACKAGES and not is_hidden and not name.endswith(_EXCLUDED_SUFFIXES)
 
 
-def _source(version: str, requirements: Iterable[str], files: Iterable[File]) -> Source:
+def _with_metadata(version: str, requirements: Iterable[str], files: Iterable[PackedFile]) -> ReleaseSource:
+    """Returns the release of these files, with a generated METADATA file added."""
     needed = sorted(str(each) for each in map(Requirement, requirements) if "extra" not in str(each.marker))
     lines = ["Metadata-Version: 2.1", f"Name: {_DISTRIBUTION}", f"Version: {version}"]
     lines += [*(f"Requires-Dist: {each}" for each in needed), ""]
-    metadata = File(f"orchestra_cluster-{version}.dist-info/METADATA", "\n".join(lines).encode())
-    return Source(version, tuple(needed), (*files, metadata))
+    metadata = PackedFile(f"orchestra_cluster-{version}.dist-info/METADATA", "\n".join(lines).encode())
+    return ReleaseSource(version, tuple(needed), (*files, metadata))
 
 
-def _of_wheel(path: Path) -> Source:
-    homes = _homes()
+def _read_wheel(path: Path) -> ReleaseSource:
+    parents = _package_parents()
     try:
         with zipfile.ZipFile(path) as wheel:
             names = sorted(wheel.namelist())
@@ -109,22 +120,23 @@ def _of_wheel(path: Path) -> Source:
             if canonicalize_name(metadata.get("Name", "")) != _DISTRIBUTION:
                 raise OrchestraError(f"{path} is not a wheel of {_DISTRIBUTION}")
             files = (
-                File(name, wheel.read(name), homes[name.partition("/")[0]] / name)
-                for name in filter(_travels, names)
+                PackedFile(name, wheel.read(name), parents[name.partition("/")[0]] / name)
+                for name in filter(_is_shipped, names)
             )
             version = Version(metadata.get("Version", ""))
-            return _source(str(version), metadata.get_all("Requires-Dist", ()), files)
+            return _with_metadata(str(version), metadata.get_all("Requires-Dist", ()), files)
     except (zipfile.BadZipFile, zlib.error, EOFError, ValueError) as error:
         raise OrchestraError(f"{path} is not a wheel, or is damaged: {error}") from error
 
 
-async def _build(checkout: Path, place: Workplace) -> Path:
+async def _build_wheel(checkout: Path, place: Workplace) -> Path:
+    """Builds a wheel of a checkout with pip, and returns the wheel's path."""
     if not all((checkout / name).exists() for name in ("pyproject.toml", "orchestra/__init__.py")):
         raise OrchestraError(f"{checkout} is not a checkout of Orchestra")
     place.say(f"pip builds a wheel of {checkout}")
     folder = place.new_path()
-    words = "--no-deps", f"--wheel-dir={folder}", str(checkout)
-    if failure := await run_pip("wheel", *words, needed_by=str(checkout)):
+    arguments = "--no-deps", f"--wheel-dir={folder}", str(checkout)
+    if failure := await run_pip("wheel", *arguments, needed_by=str(checkout)):
         raise OrchestraError(f"pip cannot build a wheel of {checkout}:\n{failure}")
     (wheel,) = folder.glob("*.whl")
     return wheel

@@ -1,4 +1,9 @@
-"""Collects the libraries of a release: the ones installed here if they suit the host, or else wheels."""
+"""Collects the Python libraries that Orchestra needs on a host, for `orchestra fleet` to send there.
+
+If all libraries that are installed on the user's computer suit the host's platform, those are packed.
+Otherwise pip downloads wheels for that platform. The parameter `place` provides a download cache, a scratch
+folder, and a callback for messages to the user.
+"""
 
 import asyncio
 import os
@@ -18,49 +23,58 @@ from packaging.utils import canonicalize_name
 
 from orchestra.aio.python_programs import run_pip
 from orchestra.base.errors import OrchestraError
-from orchestra.hosts.fleet.bundles.archives import KEPT_MAX, File, Part, pack, short_hash
-from orchestra.hosts.fleet.bundles.platform import Platform, dotted
-from orchestra.hosts.fleet.bundles.source import Source
+from orchestra.hosts.fleet.bundles.archives import (
+    CACHED_ARCHIVES_MAX,
+    BundlePart,
+    PackedFile,
+    pack,
+    short_hash,
+)
+from orchestra.hosts.fleet.bundles.platform import HostPlatform, dotted
+from orchestra.hosts.fleet.bundles.source import ReleaseSource
 from orchestra.images.workplace import Workplace
 
 _PIWHEELS: Final = "https://www.piwheels.org/simple"
-# Hosts do not need scripts, bytecode, files for compilers and type checkers, or the installer's records.
-_LEFT_OUT: Final = re.compile(
+# Files that are not packed: those outside site-packages (scripts), bytecode, files for compilers and type
+# checkers, and the installer's records.
+_EXCLUDED: Final = re.compile(
     r"^/|(^|/)\.\./|\.(pyc|pyi|pyx|pxd|pxi|c|cpp|h)$|\.dist-info/(INSTALLER|REQUESTED|direct_url\.json)$"
-    # These are 48 MB that no master loads.
+    # The extensions of the CEL library take 48 MB, and Orchestra loads none of them.
     r"|^cel_expr_python/ext/"
 )
-# Masters need these only for expressions. Their wheels need glibc 2.27, which no environment marker can say.
+# These libraries are needed only to evaluate CEL expressions. Their wheels need glibc 2.27, which an
+# environment marker cannot express.
 _ONLY_WITH_GLIBC: Final = frozenset({"cel-expr-python", "google-re2"})
 
 
-async def libraries(source: Source, platform: Platform, place: Workplace) -> Part:
+async def pack_libraries(source: ReleaseSource, platform: HostPlatform, place: Workplace) -> BundlePart:
     """Returns an archive of the libraries that a release needs on a platform.
 
     Raises: OrchestraError, OSError.
     """
-    found, missing = await asyncio.to_thread(_installed, source.requirements, platform)
+    found, missing = await asyncio.to_thread(_resolve_installed, source.requirements, platform)
     if missing:
-        settings = sorted(each for each in os.environ.items() if each[0].startswith("PIP_"))
-        # The key includes the version, so that a new Orchestra gets the libraries' latest fixes.
-        key = source.version, source.requirements, platform, settings, extra_indexes(platform)
+        # pip's variables select the index. The key also has Orchestra's version, so that a new Orchestra gets
+        # the libraries' latest fixes.
+        pip_variables = sorted((name, value) for name, value in os.environ.items() if name.startswith("PIP_"))
+        key = source.version, source.requirements, platform, pip_variables, extra_indexes(platform)
         folder = place.cached("wheels", key)
         if not folder.exists():
-            place.keep(await _download(source.requirements, platform, place), folder, KEPT_MAX)
-        found, missing = _closure(source.requirements, platform, [str(folder)], platform.tags())
+            place.keep(await _download(source.requirements, platform, place), folder, CACHED_ARCHIVES_MAX)
+        found, missing = _resolve(source.requirements, platform, [str(folder)], platform.tags())
         if missing:
             raise OrchestraError(f"{folder} lacks {missing[0]}: remove this folder of the cache")
     content = sorted((each.name, each.version, sorted(map(str, _tags_of(each)))) for each in found)
     name = f"libraries-{short_hash((content, platform.python))}"
-    archive = place.cached("libraries", (name, platform.runs_own_bytecode))
+    archive = place.cached("libraries", (name, platform.runs_local_bytecode))
     if not archive.exists():
-        made = place.new_path()
-        await asyncio.to_thread(pack, made, _files(found), platform.runs_own_bytecode)
-        place.keep(made, archive, KEPT_MAX)
-    return Part(name, archive)
+        scratch_file = place.new_path()
+        await asyncio.to_thread(pack, scratch_file, _files(found), platform.runs_local_bytecode)
+        place.keep(scratch_file, archive, CACHED_ARCHIVES_MAX)
+    return BundlePart(name, archive)
 
 
-def extra_indexes(platform: Platform) -> list[str]:
+def extra_indexes(platform: HostPlatform) -> list[str]:
     """Returns the package indexes that pip searches besides its own for a platform.
 
     PyPI has few wheels for 32-bit Arm, so these come from piwheels, as they do on Raspberry Pi OS.
@@ -69,15 +83,20 @@ def extra_indexes(platform: Platform) -> list[str]:
     return [index] if index and platform.arch in ("armv6l", "armv7l") and platform.libc == "glibc" else []
 
 
-def _installed(requirements: Sequence[str], platform: Platform) -> tuple[list[Distribution], list[str]]:
+def _resolve_installed(
+    requirements: Sequence[str], platform: HostPlatform
+) -> tuple[list[Distribution], list[str]]:
+    """Resolves requirements against the libraries on this computer. Returns the suitable, and the missing."""
     tags = platform.tags()
     if libc_ver() != (platform.libc, dotted(platform.libc_version)):
-        # A wheel that was compiled on this machine does not say which C library it needs.
+        # A wheel with a plain linux_* tag was compiled locally, and may need this computer's C library.
         tags = frozenset(each for each in tags if not each.platform.startswith("linux_"))
-    return _closure(requirements, platform, sys.path, tags)
+    return _resolve(requirements, platform, sys.path, tags)
 
 
-def _applying(requirements: Iterable[str], platform: Platform, extra: str = "") -> Iterator[Requirement]:
+def _applicable(
+    requirements: Iterable[str], platform: HostPlatform, extra: str = ""
+) -> Iterator[Requirement]:
     """Yields the requirements whose environment marker holds on the host, with the marker removed."""
     has_glibc = platform.libc == "glibc" and platform.libc_version >= (2, 27)
     for each in map(Requirement, requirements):
@@ -88,8 +107,8 @@ def _applying(requirements: Iterable[str], platform: Platform, extra: str = "") 
             yield each
 
 
-def _closure(
-    requirements: Sequence[str], platform: Platform, path: list[str], tags: frozenset[Tag]
+def _resolve(
+    requirements: Sequence[str], platform: HostPlatform, path: list[str], tags: frozenset[Tag]
 ) -> tuple[list[Distribution], list[str]]:
     """Resolves requirements and their dependencies against the libraries in `path`.
 
@@ -98,18 +117,23 @@ def _closure(
     found: dict[str, Distribution] = {}
     missing: list[str] = []
     seen: set[Requirement] = set()
-    waiting = list(_applying(requirements, platform))
-    while waiting:
-        if (wanted := waiting.pop()) in seen:
+    pending = list(_applicable(requirements, platform))
+    while pending:
+        wanted = pending.pop()
+        if wanted in seen:
             continue
         seen.add(wanted)
         library = next(iter(distributions(name=wanted.name, path=path)), None)
-        if library is None or tags.isdisjoint(_tags_of(library)) or not _suits(library, wanted, platform):
+        if (
+            library is None
+            or tags.isdisjoint(_tags_of(library))
+            or not _is_suitable(library, wanted, platform)
+        ):
             missing.append(str(wanted))
             continue
         found[canonicalize_name(wanted.name)] = library
         for extra in ("", *wanted.extras):
-            waiting += _applying(library.requires or (), platform, extra)
+            pending += _applicable(library.requires or (), platform, extra)
     return list(found.values()), missing
 
 
@@ -118,10 +142,12 @@ def _tags_of(library: Distribution) -> set[Tag]:
     return {tag for line in lines for tag in parse_tag(line)}
 
 
-def _suits(library: Distribution, wanted: Requirement, platform: Platform) -> bool:
+def _is_suitable(library: Distribution, wanted: Requirement, platform: HostPlatform) -> bool:
+    """Whether a library can be packed, has a matching version, and supports the platform's Python."""
     metadata = library.metadata
     pythons = SpecifierSet(",".join(metadata.get_all("Requires-Python") or ()))
-    # Neither Debian's packages nor editable ones list their files.
+    # Packing needs the list of files in RECORD. Debian's packages lack it, and editable installs omit the
+    # code.
     is_editable = re.search(r'"editable":\s*true', library.read_text("direct_url.json") or "")
     return (
         bool(library.read_text("RECORD") and not is_editable)
@@ -130,29 +156,34 @@ def _suits(library: Distribution, wanted: Requirement, platform: Platform) -> bo
     )
 
 
-def _files(found: Iterable[Distribution]) -> Iterator[File]:
+def _files(found: Iterable[Distribution]) -> Iterator[PackedFile]:
     for library in found:
         for file in library.files or ():
-            if not _LEFT_OUT.search(str(file)) and not (path := Path(file.locate())).is_dir():
+            if _EXCLUDED.search(str(file)):
+                continue
+            path = Path(file.locate())
+            if not path.is_dir():
+                # These folders of an unpacked wheel belong directly in site-packages.
                 name = re.sub(r"^[^/]+\.data/(purelib|platlib)/", "", str(file))
-                yield File(name, path.read_bytes(), path)
+                yield PackedFile(name, path.read_bytes(), path)
 
 
-async def _download(requirements: Sequence[str], platform: Platform, place: Workplace) -> Path:
+async def _download(requirements: Sequence[str], platform: HostPlatform, place: Workplace) -> Path:
     """Downloads the wheels for a platform, and returns a folder into which they are unpacked."""
     place.say(f"pip downloads the libraries for {platform}")
-    wanted = [str(each) for each in _applying(requirements, platform)]
+    wanted = [str(each) for each in _applicable(requirements, platform)]
     options = ["--only-binary=:all:", "--implementation=cp", f"--python-version={dotted(platform.python)}"]
-    options += [f"--platform={each}" for each in platform.systems()]
+    options += [f"--platform={each}" for each in platform.platform_tags()]
     options += [f"--extra-index-url={each}" for each in extra_indexes(platform)]
     wheels = place.new_path()
     folder = place.new_path()
-    words = (f"--dest={wheels}", *options, *wanted)
+    arguments = (f"--dest={wheels}", *options, *wanted)
     what = f"a bundle for {platform}"
-    if failure := await run_pip("download", *words, needed_by=what, markers=platform.markers()):
-        raise OrchestraError(_explained(failure, platform))
+    if failure := await run_pip("download", *arguments, needed_by=what, markers=platform.markers()):
+        raise OrchestraError(_explain_failure(failure, platform))
     await asyncio.to_thread(_extract, wheels, folder)
-    if missing := _closure(requirements, platform, [str(folder)], platform.tags())[1]:
+    _, missing = _resolve(requirements, platform, [str(folder)], platform.tags())
+    if missing:
         raise OrchestraError(f"the wheel that pip finds of {missing[0]} does not suit {platform}")
     return folder
 
@@ -166,8 +197,9 @@ def _extract(wheels: Path, folder: Path) -> None:
             raise OrchestraError(f"{path.name} is damaged: {error}") from error
 
 
-def _explained(failure: str, platform: Platform) -> str:
-    # pip also reports a missing wheel when it cannot reach an index.
+def _explain_failure(failure: str, platform: HostPlatform) -> str:
+    """Turns the output of a failed `pip download` into a message with a remedy."""
+    # This case comes first, because pip also reports a missing wheel when it cannot reach an index.
     if causes := re.findall(r"connection broken by (.*)", failure):
         return (
             f"pip cannot reach a package index for the libraries of {platform}: connect this machine, or "

@@ -1,4 +1,9 @@
-"""Reads the inventories of Ansible: INI and YAML, with group_vars and host_vars beside them."""
+"""Reads Ansible inventories, so that `orchestra fleet` can use them as its list of hosts.
+
+It supports the INI and the YAML format, with the folders group_vars and host_vars beside the file. Groups
+with well-known names give hosts their roles: "master" (control plane) and "agent" (node). Only the variables
+in `_KEYS` are read. A `Node` here is a parsed YAML value with its line number, not a Kubernetes Node.
+"""
 
 import graphlib
 import re
@@ -11,15 +16,15 @@ from pathlib import Path
 from orchestra.base.records import dataclass
 from orchestra.hosts.fleet.inventory.hosts import (
     HOSTS_MAX,
-    Host,
     Inventory,
     InventoryError,
+    InventoryHost,
     add_host,
-    hosts_of,
+    parse_host_pattern,
 )
 from orchestra.hosts.fleet.inventory.values import (
-    errors_of,
-    members,
+    locate_errors,
+    mapping_entries,
     read_text,
     read_tree,
     split_words,
@@ -32,8 +37,8 @@ _ROLE_OF_GROUP = {
     **dict.fromkeys(("master", "masters", "server"), "master"),
     **dict.fromkeys(("agent", "agents", "worker", "workers", "node"), "agent"),
 }
-# Maps each Ansible variable that matters to its key in Orchestra's own format. The prefix "ansible_ssh_" is
-# read as "ansible_".
+# Maps each supported Ansible variable to its key in Orchestra's own inventory format. The older prefix
+# "ansible_ssh_" is read as "ansible_".
 _KEYS = {
     "ansible_host": "target",
     "ansible_user": "user",
@@ -43,7 +48,9 @@ _KEYS = {
     "ansible_common_args": "ssh-options",
     **{f"orchestra_{key}": key for key in ("name", "address", "roles", "master", "agent", "labels")},
 }
+# Matches a section header of the INI format, such as [masters] or [masters:vars].
 _SECTION = re.compile(r"\[([^\s:\]]+)(?::(\w+))?\]\s*([#;].*)?")
+# The suffixes of the files that Ansible reads in group_vars and host_vars.
 _SUFFIXES = ("", ".yml", ".yaml", ".json")
 
 # Variables by name, each with the file that sets it.
@@ -51,7 +58,7 @@ _Variables = dict[str, tuple[Path, Node]]
 
 
 @dataclass
-class _Member:
+class _HostOrGroup:
     """A host or a group of the inventory."""
 
     # The line on which it is first named.
@@ -66,26 +73,32 @@ class AnsibleInventory:
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._hosts: dict[str, _Member] = {}
-        self._groups: dict[str, _Member] = defaultdict(_Member, all=_Member())
+        self._hosts: dict[str, _HostOrGroup] = {}
+        self._groups: dict[str, _HostOrGroup] = defaultdict(_HostOrGroup, all=_HostOrGroup())
 
     def read_yaml(self, root: Node) -> Inventory:
+        """Reads an inventory in the YAML format, given its parsed document."""
         for name, node in root.members.items():
             self._read_group(name, node, "all")
         return self._inventory()
 
     def _read_group(self, name: str, node: Node, parent: str) -> None:
         self._add_group(name, parent, node.line)
-        for part, entries in members(node, f'the group "{name}"', ("hosts", "children", "vars")).items():
-            for key, value in members(entries, part).items():
+        for part, entries in mapping_entries(
+            node, f'the group "{name}"', ("hosts", "children", "vars")
+        ).items():
+            for key, value in mapping_entries(entries, part).items():
                 if part == "hosts":
-                    self._add_hosts(key, name, members(value, f'the host "{key}"'), entries.line_at((key,)))
+                    self._add_hosts(
+                        key, name, mapping_entries(value, f'the host "{key}"'), entries.line_at((key,))
+                    )
                 elif part == "children":
                     self._read_group(key, value, name)
                 else:
-                    self._groups[name].variables |= _relevant(self._path, {key: value})
+                    self._groups[name].variables |= _supported(self._path, {key: value})
 
     def read_ini(self, text: str) -> Inventory:
+        """Reads an inventory in the INI format."""
         group = "ungrouped"
         part = "hosts"
         defined = {"all", "ungrouped"}
@@ -107,8 +120,9 @@ class AnsibleInventory:
         return self._inventory()
 
     def _read_line(self, line: str, number: int, group: str, part: str) -> None:
+        """Reads one line of an INI section. `part` is the section's type: "hosts", "children" or "vars"."""
         if part == "vars":
-            self._groups[group].variables |= _relevant(self._path, dict([_assignment(line, number)]))
+            self._groups[group].variables |= _supported(self._path, dict([_assignment(line, number)]))
             return
         name, *rest = split_words(line, number, comments=True)
         if part == "hosts":
@@ -124,30 +138,35 @@ class AnsibleInventory:
         if name != "all":
             group.parents.add(parent)
 
-    def _add_hosts(self, word: str, group: str, variables: Mapping[str, Node], line: int) -> None:
-        for host in hosts_of(word, line):
-            member = self._hosts.setdefault(host.target, _Member(line))
+    def _add_hosts(self, pattern: str, group: str, variables: Mapping[str, Node], line: int) -> None:
+        """Adds the hosts of a pattern such as pi@pi[1:3] to a group, and sets their variables."""
+        for host in parse_host_pattern(pattern, line):
+            member = self._hosts.setdefault(host.target, _HostOrGroup(line))
             member.parents.add(group)
-            in_word = {"ansible_user": host.user, "ansible_port": host.port}
-            given = {key: Node(line, value) for key, value in in_word.items() if value}
-            member.variables |= _relevant(self._path, {**given, **variables})
+            in_pattern = {"ansible_user": host.user, "ansible_port": host.port}
+            implied = {key: Node(line, value) for key, value in in_pattern.items() if value}
+            member.variables |= _supported(self._path, {**implied, **variables})
         if len(self._hosts) > HOSTS_MAX:
             raise InventoryError(line, f"a fleet has at most {HOSTS_MAX} hosts")
 
     def _inventory(self) -> Inventory:
+        """Resolves each host's groups and variables, once the whole file has been read."""
         depths = self._depths()
-        beside = {name: self._variables_beside("group_vars", name) for name in self._groups}
+        group_vars = {name: self._variables_beside("group_vars", name) for name in self._groups}
         found = []
         for name, member in self._hosts.items():
             groups = sorted(self._ancestors(member), key=lambda group: (depths[group], group))
-            layers = [*(self._groups[each].variables for each in groups), *(beside[each] for each in groups)]
+            # This is Ansible's order of precedence, in which later layers override earlier ones.
+            layers = [self._groups[each].variables for each in groups]
+            layers += [group_vars[each] for each in groups]
             layers += [member.variables, self._variables_beside("host_vars", name)]
             variables = {key: value for layer in layers for key, value in layer.items()}
             roles = frozenset(_ROLE_OF_GROUP[each] for each in groups if each in _ROLE_OF_GROUP)
-            found.append((Host(name, roles=roles), variables, member))
-        # An inventory often lists other machines too, and nothing may be installed on those.
+            found.append((InventoryHost(name, roles=roles), variables, member))
+        # An Ansible inventory often lists unrelated machines too, on which nothing must be installed. So if
+        # any host is in a group with a role, the hosts without a role are left out.
         has_roles = any(host.roles for host, _, _ in found)
-        hosts: dict[tuple[object, ...], Host] = {}
+        hosts: dict[tuple[object, ...], InventoryHost] = {}
         left_out = defaultdict(list)
         for host, variables, member in found:
             if host.roles or "orchestra_roles" in variables or not has_roles:
@@ -157,18 +176,20 @@ class AnsibleInventory:
         return Inventory("", tuple(hosts.values()), left_out)
 
     def _depths(self) -> dict[str, int]:
+        """Returns how deeply each group is nested. A child group's variables override its parents'."""
         parents = {name: sorted(group.parents) for name, group in self._groups.items()}
         depths: dict[str, int] = {}
         try:
             for name in graphlib.TopologicalSorter(parents).static_order():
                 depths[name] = 1 + max((depths[each] for each in parents[name]), default=0)
         except graphlib.CycleError as error:
-            circle = error.args[1]
-            message = f"a group contains itself: {' > '.join(circle)}"
-            raise InventoryError(self._groups[circle[0]].line, message) from None
+            cycle = error.args[1]
+            message = f"a group contains itself: {' > '.join(cycle)}"
+            raise InventoryError(self._groups[cycle[0]].line, message) from None
         return depths
 
-    def _ancestors(self, member: _Member) -> set[str]:
+    def _ancestors(self, member: _HostOrGroup) -> set[str]:
+        """Returns all groups that contain a host, directly or through other groups."""
         found: set[str] = set()
         level = member.parents
         while level:
@@ -177,18 +198,22 @@ class AnsibleInventory:
         return found
 
     def _variables_beside(self, folder: str, name: str) -> _Variables:
+        """Reads the variables of a group or host from the folder group_vars or host_vars."""
         base = self._path.parent / folder / name
+        # Both a folder NAME with several files, and a single file NAME.yml, may exist.
         paths = sorted(each for each in base.glob("[!.]*") if each.suffix in _SUFFIXES)
+        paths += [Path(f"{base}{suffix}") for suffix in _SUFFIXES]
         variables: _Variables = {}
-        for path in filter(Path.is_file, [*paths, *(Path(f"{base}{suffix}") for suffix in _SUFFIXES)]):
-            with errors_of(path):
+        for path in filter(Path.is_file, paths):
+            with locate_errors(path):
                 text = read_text(path)
                 if not text.startswith("$ANSIBLE_VAULT"):
-                    variables |= _relevant(path, members(read_tree(text), "a file of variables"))
+                    variables |= _supported(path, mapping_entries(read_tree(text), "a file of variables"))
         return variables
 
 
 def _assignment(text: str, line: int) -> tuple[str, Node]:
+    """Parses `key=value` of the INI format, where the value may be quoted or followed by a comment."""
     key, equals, value = map(str.strip, text.partition("="))
     if not equals:
         # The text is not shown: it may be part of a password.
@@ -197,15 +222,19 @@ def _assignment(text: str, line: int) -> tuple[str, Node]:
     return key, Node(line, quoted[2] if quoted else value.partition(" #")[0].rstrip())
 
 
-def _relevant(path: Path, variables: Mapping[str, Node]) -> _Variables:
+def _supported(path: Path, variables: Mapping[str, Node]) -> _Variables:
+    """Returns the supported variables that have a value, each paired with `path`, the file that sets it."""
     renamed = {name.replace("ansible_ssh_", "ansible_"): node for name, node in variables.items()}
     return {name: (path, node) for name, node in renamed.items() if name in _KEYS and node.value is not None}
 
 
-def _with_variables(host: Host, variables: _Variables) -> Host:
-    for name in filter(variables.__contains__, _KEYS):
+def _with_variables(host: InventoryHost, variables: _Variables) -> InventoryHost:
+    """Returns the host with its variables applied, in the order of `_KEYS`."""
+    for name in _KEYS:
+        if name not in variables:
+            continue
         path, node = variables[name]
-        with errors_of(path):
+        with locate_errors(path):
             if re.search(r"\{[{%]|\$ANSIBLE_VAULT", str(node.value)):
                 raise InventoryError(node.line, "only Ansible reads templates and vaults: write the value")
             if name == "ansible_private_key_file":

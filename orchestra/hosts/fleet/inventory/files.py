@@ -1,4 +1,9 @@
-"""Reads the hosts of a fleet from arguments, from Orchestra's own YAML or from an Ansible inventory."""
+"""Reads and writes the inventory, which is the list of hosts that `orchestra fleet` manages.
+
+The hosts come from command-line arguments, from a YAML file in Orchestra's own format, or from an Ansible
+inventory, which `ansible.py` reads. `docs/inventory.md` describes the formats. A `Node` here is a parsed YAML
+value with its line number, not a Kubernetes Node.
+"""
 
 import re
 from collections.abc import Iterable
@@ -7,10 +12,16 @@ from pathlib import Path
 
 from orchestra.base.errors import UsageError
 from orchestra.hosts.fleet.inventory.ansible import AnsibleInventory
-from orchestra.hosts.fleet.inventory.hosts import Host, Inventory, InventoryError, add_host, hosts_of
+from orchestra.hosts.fleet.inventory.hosts import (
+    Inventory,
+    InventoryError,
+    InventoryHost,
+    add_host,
+    parse_host_pattern,
+)
 from orchestra.hosts.fleet.inventory.values import (
-    errors_of,
-    members,
+    locate_errors,
+    mapping_entries,
     name_of,
     read_text,
     read_tree,
@@ -21,19 +32,20 @@ from orchestra.hosts.services.layout import ROLES
 from orchestra.objects.syntax.tree import Node
 from orchestra.objects.syntax.yaml_writer import yaml_text
 
-__all__ = ["Host", "Inventory", "inventory_text", "load_inventory", "parse_hosts"]
-
+# In Orchestra's own format, these keys may be set at the top for all hosts, and also for a single host.
+# "master" and "agent" hold the flags of those two programs.
 _SHARED_KEYS = ("user", "port", "ssh-options", "master", "agent", "labels")
 _HOST_KEYS = ("name", "address", "roles", *_SHARED_KEYS)
+# Matches a first line that begins a YAML document, as opposed to Ansible's INI format.
 _YAML_START = re.compile(r"---|\{|- |[^\s=]*[^\s=:]:(\s|$)")
 
 
-def parse_hosts(words: Iterable[str]) -> tuple[Host, ...]:
+def parse_hosts(patterns: Iterable[str]) -> tuple[InventoryHost, ...]:
     """Returns the hosts named by arguments of the form [user@]host[:port]. Raises: UsageError."""
-    hosts: dict[tuple[object, ...], Host] = {}
+    hosts: dict[tuple[object, ...], InventoryHost] = {}
     try:
-        for word in words:
-            for host in hosts_of(word, 0):
+        for pattern in patterns:
+            for host in parse_host_pattern(pattern, 0):
                 add_host(hosts, host, 0)
     except InventoryError as error:
         raise UsageError(str(error)) from None
@@ -42,16 +54,18 @@ def parse_hosts(words: Iterable[str]) -> tuple[Host, ...]:
 
 def load_inventory(path: Path) -> Inventory:
     """Reads an inventory file in any supported format. Raises: OrchestraError, with the file and the line."""
-    with errors_of(path):
+    with locate_errors(path):
         text = read_text(path)
+        # A dynamic inventory is a program, and a vault is encrypted.
         if text.startswith(("#!", "$ANSIBLE_VAULT")):
             raise InventoryError(0, "only Ansible reads this: use what `ansible-inventory --list -y` prints")
         if not _is_yaml(path, text):
             inventory = AnsibleInventory(path).read_ini(text)
-        elif _is_ansible(root := read_tree(text)):
-            inventory = AnsibleInventory(path).read_yaml(root)
         else:
-            inventory = _read_own(root)
+            root = read_tree(text)
+            inventory = (
+                AnsibleInventory(path).read_yaml(root) if _is_ansible(root) else _read_orchestra_format(root)
+            )
         if not inventory.hosts:
             raise InventoryError(0, 'no host is named: write a line like "hosts: [pi@pi1, pi@pi2]"')
     return inventory
@@ -63,7 +77,8 @@ def inventory_text(inventory: Inventory) -> str:
     return yaml_text({**name, "hosts": [_entry(host) for host in inventory.hosts]})
 
 
-def _entry(host: Host) -> object:
+def _entry(host: InventoryHost) -> object:
+    """Returns a host's entry in Orchestra's own format: a mapping, or a string if it has no settings."""
     settings = {
         "name": host.name,
         "address": host.address,
@@ -82,36 +97,40 @@ def _is_yaml(path: Path, text: str) -> bool:
 
 
 def _is_ansible(root: Node) -> bool:
+    """Whether a YAML document is an Ansible inventory, whose top-level keys are the names of groups."""
     groups = root.members
     has_group = any({"hosts", "children", "vars"} & each.members.keys() for each in groups.values())
     return "hosts" not in groups and (has_group or "all" in groups)
 
 
-def _read_own(root: Node) -> Inventory:
-    given = members(root, "the inventory", ("name", "hosts", *_SHARED_KEYS))
-    shared = _with_settings(Host(""), root, _SHARED_KEYS)
+def _read_orchestra_format(root: Node) -> Inventory:
+    """Reads an inventory in Orchestra's own format."""
+    given = mapping_entries(root, "the inventory", ("name", "hosts", *_SHARED_KEYS))
+    # This template carries the settings that apply to all hosts.
+    shared = _with_settings(InventoryHost(""), root, _SHARED_KEYS)
     entries = given.get("hosts", Node(0, None))
     if not isinstance(entries.value, list | None):
         raise InventoryError(root.line_at(("hosts",)), "hosts must be a list, like [pi@pi1, pi@pi2]")
-    hosts: dict[tuple[object, ...], Host] = {}
+    hosts: dict[tuple[object, ...], InventoryHost] = {}
     for entry in entries.items:
         for host in _read_entry(entry, shared):
             add_host(hosts, host, entry.line)
     return Inventory(name_of(given["name"]) if "name" in given else "", tuple(hosts.values()))
 
 
-def _read_entry(entry: Node, shared: Host) -> Iterable[Host]:
-    word = members(entry, "a host", ("host", *_HOST_KEYS)).get("host") if entry.members else entry
-    if word is None:
+def _read_entry(entry: Node, shared: InventoryHost) -> Iterable[InventoryHost]:
+    """Yields the hosts of one entry of the list `hosts`. An entry with a range names several."""
+    pattern = mapping_entries(entry, "a host", ("host", *_HOST_KEYS)).get("host") if entry.members else entry
+    if pattern is None:
         raise InventoryError(entry.line, 'this entry needs "host:", the name or address for ssh')
-    for each in hosts_of(text_of(word, "host"), word.line):
+    for each in parse_host_pattern(text_of(pattern, "host"), pattern.line):
         host = replace(
             shared, target=each.target, user=each.user or shared.user, port=each.port or shared.port
         )
         yield _with_settings(host, entry, _HOST_KEYS)
 
 
-def _with_settings(host: Host, node: Node, keys: Iterable[str]) -> Host:
+def _with_settings(host: InventoryHost, node: Node, keys: Iterable[str]) -> InventoryHost:
     for key in keys:
         if key in node.members:
             host = with_setting(host, key, node.members[key])

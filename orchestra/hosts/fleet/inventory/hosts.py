@@ -1,4 +1,8 @@
-"""Defines Host and Inventory, and parses host patterns such as `pi@pi[1:6]:22`."""
+"""The data classes of an inventory, and the parser of host patterns such as `pi@pi[1:6]:22`.
+
+An inventory lists the hosts of a "fleet": a cluster that `orchestra fleet` manages over SSH. The parameter
+`line` is the line of the inventory file that errors are to name, or 0 if there is none.
+"""
 
 import re
 import string
@@ -9,16 +13,18 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
 
 HOSTS_MAX = 5000
-# Host and user names are restricted because ssh puts both into the shell command of a ProxyCommand, and takes
-# a leading "-" for an option.
+# Host and user names are restricted because ssh inserts both into the shell command of a ProxyCommand, and
+# would read a name with a leading "-" as an option.
 _TARGET = re.compile(r"[\w:][\w.:%+-]{0,252}", re.ASCII)
 _USER = re.compile(r"\w[\w.@-]{0,252}", re.ASCII)
+# Matches [FIRST:LAST] or [FIRST:LAST:STEP], of numbers or of letters.
 _RANGE = re.compile(r"\[(\d{1,9}|[a-zA-Z]):(\d{1,9}|[a-zA-Z])(?::(\d{1,9}))?\]", re.ASCII)
+# Matches [IPV6] with an optional :PORT (groups 1 and 2), or HOST:PORT (groups 3 and 4).
 _WITH_PORT = re.compile(r"\[(.*:.*:.*)\](?::(.*))?|([^:]*):([^:]*)")
 
 
 @dataclass(frozen=True)
-class Host:
+class InventoryHost:
     """One machine of a fleet, as its inventory describes it."""
 
     # The host name, alias or address that ssh connects to.
@@ -30,19 +36,20 @@ class Host:
     name: str = ""
     # The address at which other hosts reach it. If it is empty, it is detected.
     address: str = ""
-    # Its roles, or none if the inventory does not say.
+    # Its roles, "master" (control plane) and "agent" (node). It is empty if the inventory assigns none.
     roles: frozenset[str] = frozenset()
     # Further arguments for ssh.
     ssh_options: tuple[str, ...] = ()
-    # The flags of its master and its agent by name, including those set for the whole fleet. agent["labels"]
-    # is a mapping.
+    # The flags of its master and of its agent by name, including those that are set for all hosts. The flag
+    # "labels" of the agent is a mapping with the node's labels.
     master: Mapping[str, object] = field(default_factory=dict, hash=False)
     agent: Mapping[str, object] = field(default_factory=dict, hash=False)
 
     def __str__(self) -> str:
         """Returns the host in the form [user@]host[:port]."""
-        place = f"[{self.target}]" if self.port and ":" in self.target else self.target
-        return (f"{self.user}@" if self.user else "") + place + (f":{self.port}" if self.port else "")
+        # An IPv6 address needs brackets before a port.
+        target = f"[{self.target}]" if self.port and ":" in self.target else self.target
+        return (f"{self.user}@" if self.user else "") + target + (f":{self.port}" if self.port else "")
 
 
 @dataclass(frozen=True)
@@ -51,8 +58,9 @@ class Inventory:
 
     # The fleet's name, or "" if none is given.
     name: str = ""
-    hosts: tuple[Host, ...] = ()
-    # The hosts of an Ansible inventory that have no role, by the groups that they are in.
+    hosts: tuple[InventoryHost, ...] = ()
+    # The hosts of an Ansible inventory that were skipped because they have no role, for a warning. Each key
+    # lists the groups that those hosts are in.
     left_out: Mapping[str, Sequence[str]] = field(default_factory=dict, compare=False)
 
 
@@ -64,8 +72,8 @@ class InventoryError(OrchestraError):
         self.line = line
 
 
-def add_host(hosts: dict[tuple[object, ...], Host], host: Host, line: int) -> None:
-    """Adds a host to `hosts`, and refuses a second entry for the same machine.
+def add_host(hosts: dict[tuple[object, ...], InventoryHost], host: InventoryHost, line: int) -> None:
+    """Adds a host to `hosts`, under a key that identifies its machine. It refuses a duplicate.
 
     Entries with different ssh options count as different machines, because one address may mean several
     machines behind different jump hosts.
@@ -78,17 +86,17 @@ def add_host(hosts: dict[tuple[object, ...], Host], host: Host, line: int) -> No
     hosts[key] = host
 
 
-def hosts_of(word: str, line: int) -> list[Host]:
+def parse_host_pattern(pattern: str, line: int) -> list[InventoryHost]:
     """Returns the hosts named by [user@]host[:port], which may contain ranges such as [1:6]."""
-    return [_host(each, line) for each in _expand(word, line)]
+    return [_parse_host(each, line) for each in _expand(pattern, line)]
 
 
-def _host(word: str, line: int) -> Host:
-    user, at, target = word.rpartition("@")
+def _parse_host(pattern: str, line: int) -> InventoryHost:
+    user, at, target = pattern.rpartition("@")
     port = None
-    if found := _WITH_PORT.fullmatch(target):
-        target, port = found.group(1, 2) if found[1] else found.group(3, 4)
-    return Host(
+    if match := _WITH_PORT.fullmatch(target):
+        target, port = match.group(1, 2) if match[1] else match.group(3, 4)
+    return InventoryHost(
         checked_target(target, line),
         checked_user(user, line) if at else "",
         0 if port is None else checked_port(port, line),
@@ -115,29 +123,34 @@ def checked_port(text: str, line: int) -> int:
     return int(text)
 
 
-def _expand(word: str, line: int) -> list[str]:
-    words = [""]
+def _expand(pattern: str, line: int) -> list[str]:
+    """Returns all texts that result from replacing each range in a pattern by one of its values."""
+    expansions = [""]
     end = 0
-    for found in _RANGE.finditer(word):
-        steps = _steps(found, line)
-        if len(words) * len(steps) > HOSTS_MAX:
-            raise InventoryError(line, f'"{word}" names more than {HOSTS_MAX} hosts')
-        words = [start + word[end : found.start()] + step for start in words for step in steps]
-        end = found.end()
-    return [start + word[end:] for start in words]
+    for match in _RANGE.finditer(pattern):
+        values = _range_values(match, line)
+        if len(expansions) * len(values) > HOSTS_MAX:
+            raise InventoryError(line, f'"{pattern}" names more than {HOSTS_MAX} hosts')
+        expansions = [
+            start + pattern[end : match.start()] + value for start in expansions for value in values
+        ]
+        end = match.end()
+    return [start + pattern[end:] for start in expansions]
 
 
-def _steps(found: re.Match[str], line: int) -> list[str]:
-    first = found[1]
-    last = found[2]
-    stride = int(found[3] or 1)
-    steps = []
+def _range_values(match: re.Match[str], line: int) -> list[str]:
+    """Returns the values of a range, including both ends. Numbers are padded to the width of the first."""
+    first = match[1]
+    last = match[2]
+    stride = int(match[3] or 1)
+    values = []
     if stride and (first + last).isdigit():
+        # One value more than allowed is enough for the caller to refuse a huge range.
         numbers = range(int(first), int(last) + 1, stride)[: HOSTS_MAX + 1]
-        steps = [str(number).zfill(len(first)) for number in numbers]
+        values = [str(number).zfill(len(first)) for number in numbers]
     elif stride and (first + last).isalpha():
         letters = string.ascii_letters
-        steps = list(letters[letters.index(first) : letters.index(last) + 1 : stride])
-    if not steps:
-        raise InventoryError(line, f"the range {found[0]} is empty: write it like [1:6], [01:12] or [a:f]")
-    return steps
+        values = list(letters[letters.index(first) : letters.index(last) + 1 : stride])
+    if not values:
+        raise InventoryError(line, f"the range {match[0]} is empty: write it like [1:6], [01:12] or [a:f]")
+    return values

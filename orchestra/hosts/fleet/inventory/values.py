@@ -1,16 +1,20 @@
-"""Reads the values that all forms of an inventory have, and says where one is wrong."""
+"""Reads and validates the values in an inventory, the file that lists the hosts for `orchestra fleet`.
+
+The readers of Orchestra's own format (`files.py`) and of Ansible's (`ansible.py`) share these functions. A
+`Node` here is a parsed YAML value with its line number, not a Kubernetes Node. The parameter `what` names the
+value in error messages.
+"""
 
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.fleet.inventory.hosts import (
-    Host,
     InventoryError,
+    InventoryHost,
     checked_port,
     checked_target,
     checked_user,
@@ -26,7 +30,7 @@ _BYTES_MAX = 4 << 20
 
 
 @contextmanager
-def errors_of(path: Path) -> Iterator[None]:
+def locate_errors(path: Path) -> Iterator[None]:
     """Turns errors in the block into an OrchestraError that names the file and, if known, the line."""
     try:
         yield
@@ -47,7 +51,8 @@ def read_text(path: Path) -> str:
 def read_tree(text: str) -> Node:
     """Parses a YAML or JSON text that holds one document, and returns its root."""
     root = Node(1, None)
-    # Ansible's tags mostly mark variables that do not matter here.
+    # The parser rejects Ansible's YAML tags, so they are removed. They mostly mark variables that are
+    # ignored.
     text = text.replace(": !vault |", ": |").replace(": !unsafe ", ": ")
     for document in read_documents(text.encode(), Budget()):
         if document.problems:
@@ -59,7 +64,7 @@ def read_tree(text: str) -> Node:
     return root
 
 
-def members(node: Node, what: str, known: Sequence[str] = ()) -> Mapping[str, Node]:
+def mapping_entries(node: Node, what: str, known: Sequence[str] = ()) -> Mapping[str, Node]:
     """Returns the entries of a mapping. If `known` is given, any other key is an error."""
     if node.value is not None and not isinstance(node.value, dict):
         raise InventoryError(node.line, f'{what} must be a mapping of "key: value"')
@@ -70,18 +75,20 @@ def members(node: Node, what: str, known: Sequence[str] = ()) -> Mapping[str, No
 
 
 def _hint(word: str, known: Sequence[str]) -> str:
+    """Returns the end of an error message about an unknown word: the closest valid one, or all of them."""
     similar = nearest(word, list(known))
     return f', did you mean "{similar}"?' if similar else f": choose from {', '.join(known)}"
 
 
 def text_of(node: Node, what: str) -> str:
-    """Returns a scalar as it is written, so that 1.10 and no stay strings."""
+    """Returns a scalar as it is written, so that `1.10` and `no` stay strings."""
     if node.value is None or isinstance(node.value, dict | list):
         raise InventoryError(node.line, f"{what} needs a single value")
     return node.text or str(node.value)
 
 
 def name_of(node: Node) -> str:
+    """Returns the name of a fleet or a node, which has to be a DNS subdomain."""
     name = text_of(node, "name")
     if names.dns_subdomain(name):
         raise InventoryError(node.line, f'"{name}" cannot be a name: use lower-case letters, digits and "-"')
@@ -95,50 +102,57 @@ def split_words(text: str, line: int, *, comments: bool = False) -> list[str]:
         raise InventoryError(line, "a quote is not closed, or the line ends in a backslash") from None
 
 
-def with_setting(host: Host, key: str, node: Node) -> Host:
+def with_setting(host: InventoryHost, key: str, node: Node) -> InventoryHost:
     """Returns the host with one key of Orchestra's own format applied.
 
     Flags, labels and ssh options are added to the ones that the host already has.
     """
-    value: Any
     match key:
         case "user":
-            value = checked_user(text_of(node, key), node.line)
+            return replace(host, user=checked_user(text_of(node, key), node.line))
         case "port":
-            value = checked_port(text_of(node, key), node.line)
-        case "target" | "address":
-            value = checked_target(text_of(node, key), node.line)
+            return replace(host, port=checked_port(text_of(node, key), node.line))
+        case "target":
+            return replace(host, target=checked_target(text_of(node, key), node.line))
+        case "address":
+            return replace(host, address=checked_target(text_of(node, key), node.line))
         case "name":
-            value = name_of(node)
+            return replace(host, name=name_of(node))
         case "roles":
-            value = _roles(node)
+            return replace(host, roles=_roles(node))
         case "ssh-options":
-            # ssh takes the first value of an option.
-            key = "ssh_options"
-            value = (*_options(node), *host.ssh_options)
+            # ssh uses the first value of an option, so the new ones go in front to override the others.
+            return replace(host, ssh_options=(*_ssh_options(node), *host.ssh_options))
         case "labels":
-            former: Any = host.agent.get("labels", {})
-            key = "agent"
-            value = {**host.agent, "labels": former | _labels(node)}
-        case _:
-            flags = dict(members(node, key))
-            if key == "agent" and "labels" in flags:
+            former = host.agent.get("labels", {})
+            assert isinstance(former, dict)
+            return replace(host, agent={**host.agent, "labels": former | _labels(node)})
+        case "master":
+            return replace(host, master={**host.master, **_flag_values(mapping_entries(node, key))})
+        case "agent":
+            flags = dict(mapping_entries(node, key))
+            if "labels" in flags:
                 host = with_setting(host, "labels", flags.pop("labels"))
-            value = {**getattr(host, key), **{name: _plain(each) for name, each in flags.items()}}
-    return replace(host, **{key: value})
+            return replace(host, agent={**host.agent, **_flag_values(flags)})
+    raise KeyError(key)
 
 
-def _plain(node: Node) -> object:
-    """Returns a flag's value as plain data. A number that would be written differently (1.10) stays text."""
+def _flag_values(flags: Mapping[str, Node]) -> dict[str, object]:
+    return {name: _plain_value(node) for name, node in flags.items()}
+
+
+def _plain_value(node: Node) -> object:
+    """Returns a flag's value as plain data. A number whose spelling would change (1.10) stays text."""
     if node.members:
-        return {key: _plain(each) for key, each in node.members.items()}
+        return {key: _plain_value(each) for key, each in node.members.items()}
     if node.items:
-        return [_plain(each) for each in node.items]
+        return [_plain_value(each) for each in node.items]
     is_changed = type(node.value) in (int, float) and node.text and node.text != str(node.value)
     return node.text if is_changed else node.value
 
 
 def _list(node: Node, what: str) -> list[str]:
+    """Returns the items of a YAML list, or of a text in which commas separate them."""
     if isinstance(node.value, list):
         return [text_of(each, f"each of {what}") for each in node.items]
     return [each.strip() for each in text_of(node, what).split(",") if each.strip()]
@@ -152,14 +166,17 @@ def _roles(node: Node) -> frozenset[str]:
     return frozenset(roles)
 
 
-def _options(node: Node) -> list[str]:
+def _ssh_options(node: Node) -> list[str]:
+    """Returns the arguments for ssh, which are given as a list or as one line of shell words."""
     if isinstance(node.value, list):
         words = _list(node, "ssh-options")
     else:
         words = split_words(text_of(node, "ssh-options"), node.line)
-    # ssh would take a stray word for the host.
+    # Each word must be an option, or the value of the option before it. ssh would take any other for the
+    # host.
     for before, word in zip(["", *words], words, strict=False):
-        if "\0" in word or not (word.startswith("-") or (before.startswith("-") and before[1:].isalpha())):
+        follows_option = before.startswith("-") and before[1:].isalpha()
+        if "\0" in word or not (word.startswith("-") or follows_option):
             raise InventoryError(node.line, f'"{word}" is not an option of ssh: write it like "-J gate"')
     return words
 

@@ -1,14 +1,17 @@
-"""Turns what ssh and sudo say into a sentence with a remedy."""
+"""Translates the error output of ssh and sudo into a message with a remedy, for `orchestra fleet`."""
 
 import re
 
-from orchestra.hosts.fleet.inventory.hosts import Host
+from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 
 _LINE_LENGTH_MAX = 300
-_OF_SSH = (
+# Each entry is a pattern for a line of ssh's output, and the template of the message. The first match counts.
+# {host} is the host, {login} ssh's arguments to reach it, {forget} the command that deletes its known key,
+# and {line} the matching line.
+_SSH_MESSAGES = (
     (
         "IDENTIFICATION HAS CHANGED",
-        "the host key of {host} has changed: if the machine was installed anew, run `{forget}`",
+        "the host key of {host} has changed: if the machine was reinstalled, run `{forget}`",
     ),
     (
         "Host key verification failed",
@@ -20,18 +23,19 @@ _OF_SSH = (
     ),
     (
         r"Permission denied \(",
-        "{host} refuses the login ({said}): check the user, then run `ssh-copy-id {login}`, "
+        "{host} refuses the login ({line}): check the user, then run `ssh-copy-id {login}`, "
         "or `ssh-add` if your key has a passphrase",
     ),
-    ("Could not resolve", "cannot find {host} ({said}): check the name, or write its address"),
+    ("Could not resolve", "cannot find {host} ({line}): check the name, or write its address"),
     ("Connection refused", "{host} refuses the connection: start its SSH server, or check the port"),
     (
         "timed out|No route to host|is unreachable|Host is down",
         "{host} does not answer: check that it is switched on and on the network",
     ),
-    ("Bad configuration|command-line|user config file", "ssh refuses its settings for {host}: {said}"),
+    ("Bad configuration|command-line|user config file", "ssh refuses its settings for {host}: {line}"),
 )
-_OF_SUDO = (
+# The same for the output of sudo, and of its Rust rewrite sudo-rs.
+_SUDO_MESSAGES = (
     ("sudo: (command )?not found", "{host} has no sudo: install it, or log in as root"),
     (
         "not in the sudoers|not allowed to|may not run sudo|afraid I can't",
@@ -45,24 +49,24 @@ _OF_SUDO = (
 
 
 def last_lines(text: str, count: int) -> str:
-    """Returns the last lines of a host's output, without characters that a terminal would act on."""
+    """Returns the last lines of a host's output, shortened, and without control characters."""
     lines = [line.rstrip()[:_LINE_LENGTH_MAX] for line in text.strip().splitlines()[-count:]]
     return "\n".join("".join(each if each.isprintable() else " " for each in line) for line in lines)
 
 
-def wants_password(said: str) -> bool:
-    """Whether sudo failed because the password was missing or wrong. The second wording is sudo-rs's."""
-    return bool(re.search("a password is required|authentication is required|incorrect password", said))
+def wants_password(output: str) -> bool:
+    """Whether sudo's output shows that the password was missing or wrong. It also knows sudo-rs's wording."""
+    return bool(re.search("a password is required|authentication is required|incorrect password", output))
 
 
-def explain(host: Host, said: str) -> str:
-    """Returns a sentence that says why no script starts on a host, given ssh's output in `said`."""
-    login = (f"-p {host.port} " if host.port else "") + str(Host(host.target, host.user))
-    known_as = re.search(r"Host key for ([\w.:\[\]-]+) has changed", said)
-    forget = f"ssh-keygen -R '{known_as[1] if known_as else host.target}'"
-    for pattern, sentence in (*_OF_SUDO, *_OF_SSH):
-        if lines := [line for line in said.splitlines() if re.search(pattern, line)]:
+def explain_ssh_failure(host: InventoryHost, output: str) -> str:
+    """Returns a message that explains why no script can start on a host, given the output of ssh and sudo."""
+    login = (f"-p {host.port} " if host.port else "") + str(InventoryHost(host.target, host.user))
+    known_hosts_name = re.search(r"Host key for ([\w.:\[\]-]+) has changed", output)
+    forget = f"ssh-keygen -R '{known_hosts_name[1] if known_hosts_name else host.target}'"
+    for pattern, template in (*_SUDO_MESSAGES, *_SSH_MESSAGES):
+        if lines := [line for line in output.splitlines() if re.search(pattern, line)]:
             line = last_lines(lines[-1], 1).removeprefix("ssh: ").rstrip(".")
-            return sentence.format(host=host, login=login, forget=forget, said=line)
-    reason = last_lines(said, 2).replace("\n", " ") or "the connection was closed"
+            return template.format(host=host, login=login, forget=forget, line=line)
+    reason = last_lines(output, 2).replace("\n", " ") or "the connection was closed"
     return f"cannot run commands on {host} ({reason}): see what `ssh -v {login} true` says"

@@ -1,4 +1,8 @@
-"""The sudo passwords of a fleet. They stay in memory."""
+"""Asks the user for sudo passwords during an `orchestra fleet` command, and reuses them across hosts.
+
+Most hosts usually share one password, so the user should have to type it only once, even if some hosts
+differ or the first attempt has a typo. Passwords are kept only in memory. `shell.py` is the caller.
+"""
 
 import asyncio
 from collections.abc import Callable
@@ -7,7 +11,7 @@ from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.errors import OrchestraError
 
 
-class Passwords:
+class SudoPasswords:
     """Asks the user for sudo passwords, one question at a time, and reuses the answers across hosts.
 
     `ask` returns the answer to a prompt, and may block.
@@ -15,40 +19,46 @@ class Passwords:
 
     def __init__(self, ask: Callable[[str], str]) -> None:
         self._ask = ask
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
+        # The password that each host tries first. Until a host accepts one, it is the latest answer.
         self._common: str | None = None
+        # The user's first answer, which is the most likely one to suit most hosts.
         self._first: str | None = None
-        self._is_proven = False
+        # Whether any host has accepted a password.
+        self._is_any_accepted = False
 
     async def next_for(self, host: str, refused: list[str]) -> str:
-        """Returns the next password to try on a host that has refused the ones in `refused`."""
-        async with self._turn:
-            # The first answer may be right for all but the host that was quickest to refuse it.
+        """Returns the next password to try on a host that has refused the ones in `refused`.
+
+        It asks the user only if the host has refused the shared ones.
+        """
+        async with self._lock:
+            # The first answer may be right for all hosts but the one that happened to try it first.
             for known in (self._common, self._first):
                 if known is not None and known not in refused:
                     return known
-            answer = await self._answer(
+            answer = await self._prompt_user(
                 f"{host} refuses that password. Its sudo password: " if refused else "Password for sudo: "
             )
             if self._first is None:
                 self._first = answer
-            # As long as no host has accepted a password, the last one may be mistyped, so all hosts try this
-            # one.
-            if not self._is_proven:
+            # While no host has accepted a password, the earlier answers may have been mistyped. So the other
+            # hosts try this answer too.
+            if not self._is_any_accepted:
                 self._common = answer
             return answer
 
-    def accepted(self, password: str) -> None:
+    def record_accepted(self, password: str) -> None:
         """Records that a host has accepted a password.
 
-        The password that hosts try first is the user's first answer if any host accepts it, and otherwise the
-        first one that works.
+        From now on, hosts first try the user's first answer if any host has accepted it, and otherwise the
+        first password that has worked.
         """
-        if not self._is_proven or password == self._first:
+        if not self._is_any_accepted or password == self._first:
             self._common = password
-            self._is_proven = True
+            self._is_any_accepted = True
 
-    async def _answer(self, prompt: str) -> str:
+    async def _prompt_user(self, prompt: str) -> str:
         try:
             answer = (await in_daemon_thread(lambda: self._ask(prompt))).rstrip("\r\n")
         except EOFError:

@@ -1,4 +1,7 @@
-"""One process of ssh, whose output is bounded and can be waited for."""
+"""Runs one `ssh` subprocess for `orchestra fleet`, and buffers its output up to a limit.
+
+`shell.py` uses it both for a host's shared connection (OpenSSH's ControlMaster) and for each command.
+"""
 
 import asyncio
 import contextlib
@@ -6,74 +9,88 @@ import os
 import signal
 import subprocess
 from collections.abc import Callable, Sequence
-from typing import Any, Self, cast
+from typing import Self, TypedDict, cast
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.portability import IS_WINDOWS
 
 OUTPUT_BYTES_MAX = 4 << 20
-# In its own session ssh has no terminal. So no jump host can ask a question, and the connections survive
-# Ctrl-C and can be used to clean up. On Windows, CREATE_NO_WINDOW gives it a console of its own.
-_APART: dict[str, Any] = {
+
+
+class _SpawnOptions(TypedDict):
+    start_new_session: bool
+    creationflags: int
+
+
+# In a process session of its own, ssh has no terminal. So no jump host can prompt the user, and connections
+# survive Ctrl-C and can be used to clean up. On Windows, CREATE_NO_WINDOW has the same effect.
+_DETACHED: _SpawnOptions = {
     "start_new_session": True,
     "creationflags": getattr(subprocess, "CREATE_NO_WINDOW", 0),
 }
-_PACKAGE = 'the optional feature "OpenSSH Client"' if IS_WINDOWS else "OpenSSH's client (openssh-client)"
+# What the user has to install if ssh is missing.
+_SSH_PACKAGE = 'the optional feature "OpenSSH Client"' if IS_WINDOWS else "OpenSSH's client (openssh-client)"
 
 
-class Output:
+class OutputBuffer:
     """The last OUTPUT_BYTES_MAX bytes that a process has written to one stream."""
 
     def __init__(self) -> None:
         self.data = bytearray()
-        self._left_out = 0
+        # The number of earlier bytes that were dropped.
+        self._dropped_bytes = 0
 
     def add(self, data: bytes) -> None:
         self.data += data
         excess = max(len(self.data) - OUTPUT_BYTES_MAX, 0)
         del self.data[:excess]
-        self._left_out += excess
+        self._dropped_bytes += excess
 
     def clear(self) -> None:
         self.data.clear()
-        self._left_out = 0
+        self._dropped_bytes = 0
 
     def text(self) -> str:
-        note = f"[{self._left_out} bytes left out]\n" if self._left_out else ""
+        note = f"[{self._dropped_bytes} bytes left out]\n" if self._dropped_bytes else ""
         return note + self.data.decode(errors="replace")
 
 
 class SshProcess(asyncio.SubprocessProtocol):
     """A running ssh command with its input and output.
 
-    Unlike asyncio's Process, it can be ended while a ControlMaster still holds its pipes.
+    Unlike asyncio's Process, it can be closed while a ControlMaster process still holds its pipes open.
     """
 
     _transport: asyncio.SubprocessTransport
     _stdin: asyncio.WriteTransport
 
     def __init__(self) -> None:
-        self.out = Output()
-        self.err = Output()
+        self.out = OutputBuffer()
+        self.err = OutputBuffer()
         self.has_exited = False
-        self._is_over = self._is_full = False
+        # Whether the process has exited and all its pipes are closed too, so that no more output can arrive.
+        self._is_finished = False
+        # Whether the write buffer of its standard input is full.
+        self._is_stdin_full = False
+        # Is set whenever output arrives or the state changes.
         self._changed = asyncio.Event()
 
     @classmethod
-    async def start(cls, words: Sequence[str]) -> Self:
+    async def start(cls, arguments: Sequence[str]) -> Self:
+        """Starts ssh with these arguments. Raises: OrchestraError."""
         loop = asyncio.get_running_loop()
         try:
-            _, process = await loop.subprocess_exec(cls, "ssh", *words, **_APART)
+            _, process = await loop.subprocess_exec(cls, "ssh", *arguments, **_DETACHED)
         except FileNotFoundError:
-            raise OrchestraError(f"ssh is not on PATH: install {_PACKAGE}") from None
+            raise OrchestraError(f"ssh is not on PATH: install {_SSH_PACKAGE}") from None
         except OSError as error:
             raise OrchestraError(f"cannot start ssh: {error.strerror}") from error
         return process
 
-    async def until(self, holds: Callable[[], bool]) -> bool:
-        """Waits until a condition holds. Returns False if the process and its output end first."""
-        while not holds():
-            if self._is_over:
+    async def wait_until(self, condition: Callable[[], bool]) -> bool:
+        """Waits until a condition holds. Returns False if the process exits and its output ends first."""
+        while not condition():
+            if self._is_finished:
                 return False
             self._changed.clear()
             await self._changed.wait()
@@ -81,12 +98,12 @@ class SshProcess(asyncio.SubprocessProtocol):
 
     async def wait(self) -> int | None:
         """Waits until the process has ended and all its output has arrived, and returns its exit code."""
-        await self.until(lambda: self._is_over)
+        await self.wait_until(lambda: self._is_finished)
         return self._transport.get_returncode()
 
     async def write(self, data: bytes) -> bool:
         """Writes to the process's standard input. Returns False if that is closed."""
-        await self.until(lambda: not self._is_full or self._stdin.is_closing())
+        await self.wait_until(lambda: not self._is_stdin_full or self._stdin.is_closing())
         if self._stdin.is_closing():
             return False
         self._stdin.write(data)
@@ -96,17 +113,17 @@ class SshProcess(asyncio.SubprocessProtocol):
         self._stdin.close()
 
     async def close(self) -> None:
-        """Ends the process, and a ProxyCommand with it."""
+        """Kills the process if it still runs, together with the ProxyCommand that it may have started."""
         try:
             if not self.has_exited:
-                # macOS refuses a signal to a group whose processes have ended and were not yet waited for.
+                # macOS raises PermissionError for a process group that consists only of zombies.
                 with contextlib.suppress(ProcessLookupError, PermissionError):
                     if hasattr(os, "killpg"):
                         os.killpg(self._transport.get_pid(), signal.SIGKILL)
                     else:
-                        # On Windows, a ProxyCommand ends with its input.
+                        # On Windows, a ProxyCommand exits by itself when its input is closed.
                         self._transport.kill()
-                await self.until(lambda: self.has_exited)
+                await self.wait_until(lambda: self.has_exited)
         finally:
             if self._stdin.get_write_buffer_size():
                 self._stdin.abort()
@@ -124,10 +141,10 @@ class SshProcess(asyncio.SubprocessProtocol):
         self._changed.set()
 
     def pause_writing(self) -> None:
-        self._is_full = True
+        self._is_stdin_full = True
 
     def resume_writing(self) -> None:
-        self._is_full = False
+        self._is_stdin_full = False
         self._changed.set()
 
     def process_exited(self) -> None:
@@ -135,5 +152,5 @@ class SshProcess(asyncio.SubprocessProtocol):
         self._changed.set()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._is_over = True
+        self._is_finished = True
         self._changed.set()

@@ -1,8 +1,14 @@
-"""Builds the commands that run a script on a host, and parses the host's answer.
+"""The protocol by which `shell.py` runs a script on a host over SSH, for `orchestra fleet`.
 
-The login shell gets a fixed command, which starts sh, through sudo if need be. That sh writes READY to both
-streams, reads one line with the script and its arguments, runs it, and writes DONE to both. So whatever a
-login prints lies outside the marks, and a password is sent only in answer to PROMPT, before READY.
+It has to work with any login shell, with login banners, and with sudo's password prompt:
+
+1. The login shell gets a fixed command, which starts sh, through sudo if necessary.
+2. If sudo needs a password, it prints the marker PROMPT. A password is sent only in answer to that.
+3. That sh prints the marker READY to standard output and standard error, and reads one line.
+4. The line contains the script and its arguments. The rest of standard input belongs to the script.
+5. After the script, sh prints the marker _DONE to both streams, with the exit code on standard output.
+
+So only the text between READY and _DONE is the script's own output.
 """
 
 import math
@@ -13,12 +19,13 @@ from collections.abc import Sequence
 
 from orchestra.base.errors import OrchestraError
 
-_MARK = f"fleet-{secrets.token_hex(8)}"
-READY = f"{_MARK}-ready\n".encode()
-PROMPT = f"{_MARK}-password".encode()
-_DONE = f"{_MARK}-done"
+# All markers begin with this random text, so that no other output can be mistaken for one.
+_MARKER_PREFIX = f"fleet-{secrets.token_hex(8)}"
+READY = f"{_MARKER_PREFIX}-ready\n".encode()
+PROMPT = f"{_MARKER_PREFIX}-password".encode()
+_DONE = f"{_MARKER_PREFIX}-done"
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-# sudo drops SSH_CONNECTION, so it travels as an argument.
+# The sh program of step 3. $0 is the markers' prefix, and $1 is SSH_CONNECTION, which sudo would drop.
 _READER = (
     'export SSH_CONNECTION="$1"; echo $0-ready; echo $0-ready >&2; '
     'IFS= read -r line && eval "$(printf %b "$line")"'
@@ -28,41 +35,44 @@ _READER = (
 def login_command(*, root: bool, has_password: bool = False) -> str:
     """Returns the command for the login shell, which starts the sh that waits for a script.
 
-    It means the same to sh, csh and fish, because it has no nested quote, backslash, "!" or line break.
+    It works the same in sh, csh and fish, because it has no nested quote, backslash, "!" or line break.
     """
+    # In the outer sh, $0 is the markers' prefix, and $1 is the program that reads the script.
     reader = 'sh -c "$1" $0 "$SSH_CONNECTION"'
-    asking = "-S -p $0-password" if has_password else "-n"
-    sudo = f'[ "$(id -u)" = 0 ] || exec sudo -H {asking} {reader}; ' if root else ""
+    sudo_options = "-S -p $0-password" if has_password else "-n"
+    sudo = f'[ "$(id -u)" = 0 ] || exec sudo -H {sudo_options} {reader}; ' if root else ""
     start = f'export LC_ALL=C PATH="$PATH:{_PATH}"; {sudo}exec {reader}'
-    return f"exec /bin/sh -c '{start}' {_MARK} '{_READER}'"
+    return f"exec /bin/sh -c '{start}' {_MARKER_PREFIX} '{_READER}'"
 
 
 def script_line(script: str, args: Sequence[str], seconds: float) -> bytes:
     """Returns the line that makes the waiting sh run a script.
 
-    The host enforces the time limit itself, because sshd does not end a command when its client goes away.
+    The host enforces the time limit too, because sshd does not kill a command when its client disconnects.
     """
     command = shlex.join(["sh", "-c", script, "sh", *args])
     if "\0" in command:
         raise OrchestraError("a command cannot have a NUL character in it")
+    # The extra second lets the client's own timer expire first. 0 means no limit.
     limit = math.ceil(seconds) + 1 if math.isfinite(seconds) else 0
     text = f'export LC_ALL=C PATH="{_PATH}:$PATH"; umask 022; limit=; '
     if limit:
         text += f'command -v timeout >/dev/null && limit="timeout {limit}"; '
     text += f'$limit {command}; echo "{_DONE} $?."; echo {_DONE} >&2'
     raw = text.encode(errors="surrogateescape")
-    return re.sub(rb"[^ -~]|\\", lambda found: b"\\0%03o" % found[0][0], raw) + b"\n"
+    # Octal escapes make the text one line of printable ASCII. On the host, `printf %b` reverses them.
+    return re.sub(rb"[^ -~]|\\", lambda match: b"\\0%03o" % match[0][0], raw) + b"\n"
 
 
 def exit_code(out: str) -> int | None:
-    """Returns a script's exit code from its output, or None if the script was not seen to end.
+    """Returns a script's exit code from its standard output, or None if the output lacks the final marker.
 
-    ssh's own exit code cannot tell these apart, because a script may exit with 255 too.
+    ssh's own exit code is ambiguous: 255 may mean a lost connection, or be the script's exit code.
     """
-    found = re.search(rf"{_DONE} (\d+)\.", out)
-    return int(found[1]) if found else None
+    match = re.search(rf"{_DONE} (\d+)\.", out)
+    return int(match[1]) if match else None
 
 
-def own_output(text: str) -> str:
+def script_output(text: str) -> str:
     """Returns what the script itself wrote, given the text of a stream after READY."""
     return text.partition(_DONE)[0]

@@ -1,4 +1,9 @@
-"""Runs scripts on hosts with the system's ssh, over one connection for each host."""
+"""Runs shell scripts on hosts with the system's ssh, over one shared connection for each host.
+
+All `orchestra fleet` commands reach their hosts through this module. `SshPool` owns the connections, and
+gives out a `RemoteShell` for each host. A "session" is SSH's term for one command on a connection.
+`script.py` describes the markers READY and PROMPT, by which the host's shell signals its state.
+"""
 
 import asyncio
 import io
@@ -13,38 +18,50 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
 from orchestra.base.system.open_files_limit import raise_open_files_limit
 from orchestra.base.system.portability import IS_WINDOWS
-from orchestra.hosts.fleet.inventory.hosts import Host
-from orchestra.hosts.fleet.ssh.errors import explain, last_lines, wants_password
-from orchestra.hosts.fleet.ssh.passwords import Passwords
+from orchestra.hosts.fleet.inventory.hosts import InventoryHost
+from orchestra.hosts.fleet.ssh.errors import explain_ssh_failure, last_lines, wants_password
+from orchestra.hosts.fleet.ssh.passwords import SudoPasswords
 from orchestra.hosts.fleet.ssh.process import SshProcess
-from orchestra.hosts.fleet.ssh.script import PROMPT, READY, exit_code, login_command, own_output, script_line
+from orchestra.hosts.fleet.ssh.script import (
+    PROMPT,
+    READY,
+    exit_code,
+    login_command,
+    script_line,
+    script_output,
+)
 
 # The exit code of a script that took too long, as with timeout(1).
 TIMED_OUT = 124
-# ssh uses the first value that it gets for an option. These come first, then a host's own options, then
-# _LIVENESS, and last ssh's configuration files.
-_REQUIRED = (
+# ssh uses the first value that it gets for an option. So these options, which must not be overridden, come
+# first. Then come a host's own options, then the keepalive options, and last ssh's configuration files.
+_REQUIRED_OPTIONS = (
     "-T", "-x", "-oBatchMode=yes", "-oControlPersist=no", "-oRemoteCommand=none", "-oLogLevel=ERROR",
     "-oClearAllForwardings=yes", "-oPermitLocalCommand=no",
 )  # fmt: skip
-_LIVENESS = ("-oServerAliveInterval=2", "-oServerAliveCountMax=4")
-# Options that are added only where ssh has its default. Each key is the line that `ssh -G` prints for it.
-_DEFAULTS = {
+_KEEPALIVE_OPTIONS = ("-oServerAliveInterval=2", "-oServerAliveCountMax=4")
+# Options that are added only if the user's configuration leaves them at ssh's default. Each key is the line
+# that `ssh -G` prints for that default.
+_DEFAULT_OVERRIDES = {
     "stricthostkeychecking ask": "-oStrictHostKeyChecking=accept-new",
     "connecttimeout none": "-oConnectTimeout=10",
 }
-_LOGIN_S = 60.0
-# By default sshd allows ten sessions on a connection and ten logins at a time. All logins of a fleet may go
-# through one jump host.
-_SESSIONS_MAX = _LOGINS_MAX = 8
+# How long connecting and logging in may take.
+_LOGIN_SECONDS = 60.0
+# By default sshd allows ten sessions on a connection, and ten concurrent logins. The limit on logins covers
+# all hosts together, because they may all be reached through one jump host.
+_SESSIONS_MAX = 8
+_LOGINS_MAX = 8
 _PASSWORD_TRIES = 3
-_PIECE_BYTES = 256 << 10
-# The path of a Unix socket is limited to about 100 bytes, and ssh adds 17 to it.
+# A script's standard input is sent in chunks of this size.
+_CHUNK_BYTES = 256 << 10
+# The longest temporary folder that can hold the control sockets. The path of a Unix socket is limited to
+# about 100 bytes, and ssh appends 17 bytes to the path that it is given.
 _FOLDER_LENGTH_MAX = 50
 
 
 @dataclass(frozen=True)
-class Result:
+class ScriptResult:
     """The exit code and the output of a script."""
 
     code: int
@@ -60,9 +77,9 @@ class Unreachable(OrchestraError):
 class CommandFailed(OrchestraError):
     """A script ended with an exit code other than 0."""
 
-    def __init__(self, host: Host, result: Result) -> None:
-        said = last_lines(result.err.strip() or result.out, 20).removeprefix("error: ")
-        super().__init__(said or f"a command on {host} ended with code {result.code}")
+    def __init__(self, host: InventoryHost, result: ScriptResult) -> None:
+        output = last_lines(result.err.strip() or result.out, 20).removeprefix("error: ")
+        super().__init__(output or f"a command on {host} ended with code {result.code}")
         self.result = result
 
 
@@ -73,91 +90,101 @@ class _PasswordNeeded(Unreachable):
 class _Connection:
     """The shared SSH connection to one host: an OpenSSH ControlMaster.
 
-    It runs a shell that waits for input, so that it ends when this process does. The OpenSSH of Windows
-    shares no connection, so there each session logs in by itself.
+    Its command is a shell that waits for input, so that it ends when this Python process exits. OpenSSH for
+    Windows cannot share a connection, so there each session logs in separately.
     """
 
-    def __init__(self, host: Host, config: str, socket: Path, logins: asyncio.Semaphore) -> None:
+    def __init__(self, host: InventoryHost, config: str, socket: Path, logins: asyncio.Semaphore) -> None:
         self._host = host
         self._socket = socket
         self._logins = logins
-        self._options = [
-            *_REQUIRED,
-            *(("-F", config) if config else ()),
-            *(("-l", host.user) if host.user else ()),
-            *(("-p", str(host.port)) if host.port else ()),
-            *host.ssh_options,
-            *_LIVENESS,
-            *("-S", "none" if IS_WINDOWS else str(socket).replace("%", "%%")),
-        ]
-        self._defaults: list[str] | None = None
-        self._master: SshProcess | None = None
+        self._options = list(_REQUIRED_OPTIONS)
+        if config:
+            self._options += ["-F", config]
+        if host.user:
+            self._options += ["-l", host.user]
+        if host.port:
+            self._options += ["-p", str(host.port)]
+        # ssh expands "%" in the path of the control socket.
+        control_path = "none" if IS_WINDOWS else str(socket).replace("%", "%%")
+        self._options += [*host.ssh_options, *_KEEPALIVE_OPTIONS, "-S", control_path]
+        # The options that replace ssh's defaults for this host, or None before they have been determined.
+        self._default_overrides: list[str] | None = None
+        self._control_master: SshProcess | None = None
         self._opening = asyncio.Lock()
 
     async def session(self, command: str) -> SshProcess:
         """Starts a command on the host, and opens the ControlMaster first if there is none.
 
-        If the ControlMaster turns out to be dead, as after a reboot, ssh makes a connection of its own.
+        If the ControlMaster turns out to be dead, as after a reboot, ssh opens a separate connection.
         """
         if IS_WINDOWS:
             async with self._logins:
                 return await self._open("-oControlMaster=no", command)
         async with self._opening:
-            if self._master is None or self._master.has_exited:
+            if self._control_master is None or self._control_master.has_exited:
                 await self.close()
                 async with self._logins:
-                    self._master = await self._open_master()
+                    self._control_master = await self._open_control_master()
         return await self._ssh("-oControlMaster=no", command)
 
     async def close(self) -> None:
-        master, self._master = self._master, None
-        if master is not None:
-            await master.close()
+        control_master, self._control_master = self._control_master, None
+        if control_master is not None:
+            await control_master.close()
         self._socket.unlink(missing_ok=True)
 
     async def _ssh(self, mode: str, command: str) -> SshProcess:
-        options = [mode, *self._options, *(self._defaults or ())]
+        options = [mode, *self._options, *(self._default_overrides or ())]
         return await SshProcess.start([*options, "--", self._host.target, command])
 
     async def _open(self, mode: str, command: str) -> SshProcess:
         """Logs in, and returns when the host has started the command or ssh has ended."""
-        async with AsyncExitStack() as on_failure, asyncio.timeout(_LOGIN_S):
-            if self._defaults is None:
-                self._defaults = await self._read_defaults()
+        async with AsyncExitStack() as on_failure, asyncio.timeout(_LOGIN_SECONDS):
+            if self._default_overrides is None:
+                self._default_overrides = await self._read_default_overrides()
             process = await self._ssh(mode, command)
             on_failure.push_async_callback(process.close)
-            await process.until(lambda: READY in process.out.data or PROMPT in process.err.data)
+            await process.wait_until(lambda: READY in process.out.data or PROMPT in process.err.data)
             on_failure.pop_all()
         return process
 
-    async def _open_master(self) -> SshProcess:
-        master = await self._open("-oControlMaster=yes", login_command(root=False))
-        if READY not in master.out.data:
-            await master.close()
-            raise Unreachable(explain(self._host, master.out.text() + master.err.text()))
-        return master
+    async def _open_control_master(self) -> SshProcess:
+        control_master = await self._open("-oControlMaster=yes", login_command(root=False))
+        if READY not in control_master.out.data:
+            await control_master.close()
+            raise Unreachable(
+                explain_ssh_failure(self._host, control_master.out.text() + control_master.err.text())
+            )
+        return control_master
 
-    async def _read_defaults(self) -> list[str]:
+    async def _read_default_overrides(self) -> list[str]:
+        """Asks ssh for its effective configuration, and returns the options that replace its defaults."""
         process = await self._ssh("-G", "true")
         try:
             if await process.wait():
-                raise Unreachable(explain(self._host, process.err.text()))
+                raise Unreachable(explain_ssh_failure(self._host, process.err.text()))
         finally:
             await process.close()
-        return [_DEFAULTS[line] for line in process.out.text().splitlines() if line in _DEFAULTS]
+        return [
+            _DEFAULT_OVERRIDES[line] for line in process.out.text().splitlines() if line in _DEFAULT_OVERRIDES
+        ]
 
 
-class Shell:
-    """Runs scripts on one host, also several at a time. Connects when there is no connection."""
+class RemoteShell:
+    """Runs scripts on one host, also several at a time. It connects, and reconnects, on demand."""
 
-    def __init__(self, host: Host, connection: _Connection, passwords: Passwords | None) -> None:
+    def __init__(self, host: InventoryHost, connection: _Connection, passwords: SudoPasswords | None) -> None:
         self.host = host
         self._connection = connection
         self._passwords = passwords
+        # The sudo password that this host has accepted, if it needs one.
         self._password: str | None = None
+        # The passwords that this host has refused, one entry for each try.
         self._refused: list[str] = []
         self._sessions = asyncio.Semaphore(_SESSIONS_MAX)
-        self._asking = asyncio.Lock()
+        # Is held while passwords are tried.
+        self._password_lock = asyncio.Lock()
 
     async def run(
         self,
@@ -167,8 +194,8 @@ class Shell:
         root: bool = True,
         seconds: float = 120.0,
         check: bool = True,
-    ) -> Result:
-        """Runs `sh -c script` on the host, at most once, with `args` as $1 and so on.
+    ) -> ScriptResult:
+        """Runs `sh -c script` on the host, with `args` as $1 and so on. It never retries the script.
 
         Secrets belong in `stdin`, because ps shows arguments. `seconds` counts from the script's start, and a
         script that takes longer gets the exit code TIMED_OUT. A process that the script leaves running must
@@ -178,10 +205,10 @@ class Shell:
         """
         line = script_line(script, args, seconds)
         async with self._sessions:
-            with _opened(stdin) as source:
-                process = await (self._start_as_root() if root else self._start(False, None))
+            with _open_input(stdin) as source:
+                process = await (self._start_as_root() if root else self._start(root=False, password=None))
                 try:
-                    result = await self._finish(process, line, source, seconds)
+                    result = await self._run_script(process, line, source, seconds)
                 finally:
                     await process.close()
         if check and result.code:
@@ -191,126 +218,138 @@ class Shell:
     async def _start_as_root(self) -> SshProcess:
         tried = self._password
         try:
-            return await self._start(True, tried)
+            return await self._start(root=True, password=tried)
         except _PasswordNeeded:
             if self._passwords is None:
                 raise
         # Passwords are tried one at a time, and only a few, because wrong ones can lock an account.
-        async with self._asking:
+        async with self._password_lock:
             if self._password is not None and self._password != tried:
-                return await self._start(True, self._password)
+                # Another session has found the password meanwhile.
+                return await self._start(root=True, password=self._password)
             if self._password is not None:
-                self._refused, self._password = [self._password], None
+                # The password that used to work has been changed.
+                self._refused = [self._password]
+                self._password = None
             return await self._try_passwords(self._passwords)
 
-    async def _try_passwords(self, passwords: Passwords) -> SshProcess:
+    async def _try_passwords(self, passwords: SudoPasswords) -> SshProcess:
         while len(self._refused) < _PASSWORD_TRIES:
             password = await passwords.next_for(str(self.host), self._refused)
             if password not in self._refused:
                 try:
-                    process = await self._start(True, password)
+                    process = await self._start(root=True, password=password)
                 except _PasswordNeeded:
                     pass
                 else:
                     self._password = password
-                    passwords.accepted(password)
+                    passwords.record_accepted(password)
                     return process
             self._refused.append(password)
         raise Unreachable(f"sudo on {self.host} refuses the password: check it there with `sudo true`")
 
-    async def _start(self, root: bool, password: str | None) -> SshProcess:
+    async def _start(self, *, root: bool, password: str | None) -> SshProcess:
         """Starts a session, and returns it when its shell waits for a script."""
         command = login_command(root=root, has_password=password is not None)
         async with AsyncExitStack() as on_failure:
             try:
                 process = await self._connection.session(command)
                 on_failure.push_async_callback(process.close)
-                async with asyncio.timeout(_LOGIN_S):
+                async with asyncio.timeout(_LOGIN_SECONDS):
                     await self._log_in(process, password)
             except TimeoutError:
-                raise Unreachable(explain(self.host, f"no shell after {_LOGIN_S:g} seconds")) from None
+                raise Unreachable(
+                    explain_ssh_failure(self.host, f"no shell after {_LOGIN_SECONDS:g} seconds")
+                ) from None
             on_failure.pop_all()
         return process
 
     async def _log_in(self, process: SshProcess, password: str | None) -> None:
+        """Answers sudo's prompt if there is one, waits for the shell, and discards the login's output."""
         out = process.out
         err = process.err
 
         def has_answered() -> bool:
             return PROMPT in err.data or (READY in out.data and READY in err.data)
 
-        answered = await process.until(has_answered)
+        answered = await process.wait_until(has_answered)
         if PROMPT in err.data and password is not None:
             err.clear()
             await process.write(password.encode(errors="surrogateescape") + b"\n")
-            answered = await process.until(has_answered)
+            answered = await process.wait_until(has_answered)
+        # A prompt that is still there was not answered, or was repeated because the password was wrong.
         if PROMPT in err.data or (not answered and wants_password(err.text())):
             raise _PasswordNeeded(
                 f"sudo on {self.host} needs a password: run this in a terminal, use --sudo-password-stdin, "
                 "give the user NOPASSWD in sudoers, or log in as root"
             )
         if not answered:
-            raise Unreachable(explain(self.host, err.text()))
+            raise Unreachable(explain_ssh_failure(self.host, err.text()))
         out.clear()
         err.clear()
 
-    async def _finish(self, process: SshProcess, line: bytes, source: BinaryIO, seconds: float) -> Result:
-        note = ""
+    async def _run_script(
+        self, process: SshProcess, line: bytes, source: BinaryIO, seconds: float
+    ) -> ScriptResult:
+        """Sends the script's line and then its standard input to a waiting shell, and returns the result."""
+        timeout_note = ""
         try:
             async with asyncio.timeout(seconds):
-                piece = line
-                while piece and await process.write(piece):
-                    piece = source.read(_PIECE_BYTES)
+                chunk = line
+                while chunk and await process.write(chunk):
+                    chunk = source.read(_CHUNK_BYTES)
                 process.end_input()
                 await process.wait()
         except TimeoutError:
-            note = f"a command on {self.host} did not end within {seconds:g} seconds\n"
+            timeout_note = f"a command on {self.host} did not end within {seconds:g} seconds\n"
         out = process.out.text()
-        code = TIMED_OUT if note else exit_code(out)
+        code = TIMED_OUT if timeout_note else exit_code(out)
         if code is None:
             raise Unreachable(
                 f"the connection to {self.host} was lost during a command: check that it is up, and try again"
             )
-        return Result(code, own_output(out), own_output(process.err.text()) + note)
+        return ScriptResult(code, script_output(out), script_output(process.err.text()) + timeout_note)
 
 
-def _opened(stdin: bytes | Path) -> BinaryIO:
+def _open_input(stdin: bytes | Path) -> BinaryIO:
     try:
         return stdin.open("rb") if isinstance(stdin, Path) else io.BytesIO(stdin)
     except OSError as error:
         raise OrchestraError(f"cannot read {error.filename}: {error.strerror}") from error
 
 
-class Ssh:
-    """Owns the SSH connections to the hosts of a fleet, and closes them when its block ends.
+class SshPool:
+    """Owns the SSH connections to a set of hosts. It is an async context manager that closes them on exit.
 
     `config` is a file for `ssh -F`. `password` asks the user for a sudo password: it is called with a prompt,
-    in a thread of its own.
+    in a separate thread.
     """
 
     def __init__(self, config: str = "", password: Callable[[str], str] | None = None) -> None:
         self._config = config
-        self._passwords = Passwords(password) if password else None
+        self._passwords = SudoPasswords(password) if password else None
         self._logins = asyncio.Semaphore(_LOGINS_MAX)
-        self._shells: dict[tuple[str, ...], Shell] = {}
-        self._exits = AsyncExitStack()
+        self._shells: dict[tuple[str, ...], RemoteShell] = {}
+        self._exit_stack = AsyncExitStack()
 
     async def __aenter__(self) -> Self:
-        # Each host takes six descriptors or more, and macOS allows 256 at first.
+        # Each host takes six file descriptors or more, and macOS's default limit is 256.
         raise_open_files_limit()
         parent = None if IS_WINDOWS or len(tempfile.gettempdir()) <= _FOLDER_LENGTH_MAX else "/tmp"
-        self._sockets = Path(tempfile.mkdtemp(prefix="orchestra-ssh-", dir=parent))
-        self._exits.callback(shutil.rmtree, self._sockets)
+        self._socket_folder = Path(tempfile.mkdtemp(prefix="orchestra-ssh-", dir=parent))
+        self._exit_stack.callback(shutil.rmtree, self._socket_folder)
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await self._exits.aclose()
+        await self._exit_stack.aclose()
 
-    def shell(self, host: Host) -> Shell:
-        """Returns the Shell of a host. Hosts that are reached in the same way share one."""
+    def shell(self, host: InventoryHost) -> RemoteShell:
+        """Returns a host's shell. Hosts with the same user, target, port and ssh options share one."""
         key = (str(host), *host.ssh_options)
         if key not in self._shells:
-            connection = _Connection(host, self._config, self._sockets / str(len(self._shells)), self._logins)
-            self._exits.push_async_callback(connection.close)
-            self._shells[key] = Shell(host, connection, self._passwords)
+            connection = _Connection(
+                host, self._config, self._socket_folder / str(len(self._shells)), self._logins
+            )
+            self._exit_stack.push_async_callback(connection.close)
+            self._shells[key] = RemoteShell(host, connection, self._passwords)
         return self._shells[key]

@@ -10,8 +10,8 @@ import pytest
 from orchestra import __version__
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.doctor.facts import MachineFacts
-from orchestra.hosts.fleet.bundles.maker import Bundles
-from orchestra.hosts.fleet.bundles.platform import Platform
+from orchestra.hosts.fleet.bundles.maker import BundleBuilder
+from orchestra.hosts.fleet.bundles.platform import HostPlatform
 from tests.integration.fleet.wheels import wheel_of, write_wheel
 
 PI = MachineFacts(
@@ -47,7 +47,7 @@ def needing(tmp_path, said):
     def make(*requires):
         files = {"orchestra/__init__.py": "", "orchestra/../../outside": ""}
         wheel = write_wheel(tmp_path, "orchestra-cluster", "1.0", files, requires)
-        return Bundles(str(wheel), tmp_path / "cache", said.append)
+        return BundleBuilder(str(wheel), tmp_path / "cache", said.append)
 
     return make
 
@@ -71,15 +71,15 @@ def content(part) -> dict[str, bytes]:
     ],
 )
 def test_tags(libc, version, tag, suits):
-    assert (tag in map(str, Platform("aarch64", libc, version, (3, 12)).tags())) == suits
+    assert (tag in map(str, HostPlatform("aarch64", libc, version, (3, 12)).tags())) == suits
 
 
 async def test_a_release_is_named_by_its_content(tmp_path):
-    running = await Bundles("", tmp_path).release()
+    running = await BundleBuilder("", tmp_path).release()
     assert running.startswith(f"{__version__}-")
-    assert await Bundles(str(wheel_of(tmp_path, __version__)), tmp_path).release() == running
+    assert await BundleBuilder(str(wheel_of(tmp_path, __version__)), tmp_path).release() == running
     edited = wheel_of(tmp_path, __version__, {"orchestra_agent/__init__.py": "#"})
-    assert await Bundles(str(edited), tmp_path).release() != running
+    assert await BundleBuilder(str(edited), tmp_path).release() != running
 
 
 @pytest.mark.parametrize("newer", [0, 1])
@@ -114,4 +114,4 @@ async def test_sources_that_are_not_orchestra(tmp_path):
         write_wheel(tmp_path, "orchestra-cluster", "1 2", {}): "Invalid version",
     }.items():
         with pytest.raises(OrchestraError, match=words):
-            await Bundles(str(path), tmp_path / "cache").release()
+            await BundleBuilder(str(path), tmp_path / "cache").release()

@@ -8,7 +8,7 @@ import zipfile
 
 import pytest
 
-from orchestra.hosts.fleet.bundles.conda_packages import DAMAGE, files_of, zstd
+from orchestra.hosts.fleet.bundles.conda_packages import CORRUPTION_ERRORS, files_of, zstd
 
 PLACEHOLDER = "/a/long/placeholder"
 
@@ -70,6 +70,6 @@ def test_a_damaged_package_raises_only_what_its_caller_expects(package):
         package.write_bytes(whole[:at] + chance.randbytes(1) + whole[at + 1 :])
         try:
             list(files_of(package, "/opt", bool))
-        except (*DAMAGE, OSError):
+        except (*CORRUPTION_ERRORS, OSError):
             refused += 1
     assert refused > 100

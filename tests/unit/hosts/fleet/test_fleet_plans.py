@@ -3,7 +3,7 @@ import pytest
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.fleet import labels, plans
-from orchestra.hosts.fleet.inventory.files import Host
+from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.plans import Installation, MasterInfo
 from orchestra.hosts.fleet.recognizing import find_moved_hosts, with_installed_settings
 from orchestra.pb import core
@@ -27,32 +27,34 @@ def test_a_number_of_masters_that_cannot_be_is_refused(asked, masters):
 
 
 KNOWN = [
-    Host("a", user="pi", name="one", roles=frozenset({"master"}), agent={"v": 1, "labels": {"x": "y"}}),
-    Host("b", user="pi", agent={"v": 1, "labels": {"x": "y"}, "network": "host"}),
+    InventoryHost(
+        "a", user="pi", name="one", roles=frozenset({"master"}), agent={"v": 1, "labels": {"x": "y"}}
+    ),
+    InventoryHost("b", user="pi", agent={"v": 1, "labels": {"x": "y"}, "network": "host"}),
 ]
 
 
 def test_words_keep_the_settings_of_known_hosts_and_give_new_ones_what_all_share():
-    found = plans.merge_hosts(KNOWN, [Host("a"), Host("c")], from_arguments=True)
-    assert found == [*KNOWN, Host("c", user="pi", agent={"v": 1})]
+    found = plans.merge_hosts(KNOWN, [InventoryHost("a"), InventoryHost("c")], from_arguments=True)
+    assert found == [*KNOWN, InventoryHost("c", user="pi", agent={"v": 1})]
 
 
 def test_a_file_replaces_settings_and_drops_no_host():
-    found = plans.merge_hosts(KNOWN, [Host("a")], from_arguments=False)
-    assert found == [Host("a", name="one", roles=frozenset({"master"})), KNOWN[1]]
+    found = plans.merge_hosts(KNOWN, [InventoryHost("a")], from_arguments=False)
+    assert found == [InventoryHost("a", name="one", roles=frozenset({"master"})), KNOWN[1]]
 
 
 ROLE, PROXY = "node-role.kubernetes.io/edge", "orchestra.dev/proxy"
 
 
 def test_an_agents_configuration_has_no_restricted_labels():
-    host = Host("a", agent={"labels": {ROLE: "", PROXY: "true", "disk": "ssd"}})
+    host = InventoryHost("a", agent={"labels": {ROLE: "", PROXY: "true", "disk": "ssd"}})
     assert plans.settings_of("agent", host, "")["labels"] == {"disk": "ssd"}
-    assert "labels" not in plans.settings_of("agent", Host("a", agent={"labels": {ROLE: ""}}), "")
+    assert "labels" not in plans.settings_of("agent", InventoryHost("a", agent={"labels": {ROLE: ""}}), "")
 
 
 def test_a_fleet_sets_restricted_labels_and_removes_only_its_own():
-    host = Host("a", agent={"labels": {ROLE: "", "disk": "ssd"}})
+    host = InventoryHost("a", agent={"labels": {ROLE: "", "disk": "ssd"}})
     assert labels.label_patch(host, core.Node(), prune=False) == {
         "metadata": {"labels": {ROLE: ""}, "annotations": {labels.MANAGED_LABELS_ANNOTATION: ROLE}}
     }
@@ -63,8 +65,8 @@ def test_a_fleet_sets_restricted_labels_and_removes_only_its_own():
         }
     )
     assert labels.label_patch(host, node, prune=True) is None
-    assert labels.label_patch(Host("a"), node, prune=False) is None
-    assert labels.label_patch(Host("a"), node, prune=True) == {
+    assert labels.label_patch(InventoryHost("a"), node, prune=False) is None
+    assert labels.label_patch(InventoryHost("a"), node, prune=True) == {
         "metadata": {"labels": {ROLE: None}, "annotations": {labels.MANAGED_LABELS_ANNOTATION: None}}
     }
 
@@ -99,7 +101,7 @@ def test_masters_stop_last_and_never_two():
 
 
 def test_one_address_behind_two_jump_hosts_is_two_hosts():
-    hosts = [Host("10.0.0.2", ssh_options=("-J", gate)) for gate in ("a", "b")]
+    hosts = [InventoryHost("10.0.0.2", ssh_options=("-J", gate)) for gate in ("a", "b")]
     assert (
         plans.merge_hosts([], hosts, from_arguments=False)
         == plans.merge_hosts(hosts, hosts, from_arguments=False)
@@ -122,9 +124,9 @@ def test_a_host_is_known_by_what_is_installed_there(names, found, places):
 
 
 def test_a_host_that_is_named_by_a_word_keeps_its_settings():
-    host = Host("a", name="a", address="nas", master={"backup-to": "/b"}, agent={"data-dir": "/ssd"})
+    host = InventoryHost("a", name="a", address="nas", master={"backup-to": "/b"}, agent={"data-dir": "/ssd"})
     settings = {role: plans.settings_of(role, host, "nas") for role in ("master", "agent")}
-    assert with_installed_settings(Host("a", name="a"), Installation(settings=settings)) == host
+    assert with_installed_settings(InventoryHost("a", name="a"), Installation(settings=settings)) == host
 
 
 @pytest.mark.parametrize(

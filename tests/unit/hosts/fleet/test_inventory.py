@@ -9,7 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.hosts.fleet.inventory.files import Host, Inventory, inventory_text, load_inventory, parse_hosts
+from orchestra.hosts.fleet.inventory.files import inventory_text, load_inventory, parse_hosts
+from orchestra.hosts.fleet.inventory.hosts import Inventory, InventoryHost
 
 MASTER, AGENT = frozenset({"master"}), frozenset({"agent"})
 OWN = """
@@ -77,11 +78,14 @@ def load(folder: Path, text: str) -> Inventory:
 @pytest.mark.parametrize(
     ("word", "hosts"),
     [
-        ("me@corp@pi1:22", [Host("pi1", "me@corp", 22)]),
-        ("fe80::1%eth0", [Host("fe80::1%eth0")]),
-        ("[::1]:22", [Host("::1", port=22)]),
-        ("n[08:10:2]:23", [Host("n08", port=23), Host("n10", port=23)]),
-        ("[a:b][9:10]", [Host("a9"), Host("a10"), Host("b9"), Host("b10")]),
+        ("me@corp@pi1:22", [InventoryHost("pi1", "me@corp", 22)]),
+        ("fe80::1%eth0", [InventoryHost("fe80::1%eth0")]),
+        ("[::1]:22", [InventoryHost("::1", port=22)]),
+        ("n[08:10:2]:23", [InventoryHost("n08", port=23), InventoryHost("n10", port=23)]),
+        (
+            "[a:b][9:10]",
+            [InventoryHost("a9"), InventoryHost("a10"), InventoryHost("b9"), InventoryHost("b10")],
+        ),
     ],
 )
 def test_words(word, hosts):
@@ -114,9 +118,11 @@ def test_a_host_adds_to_what_the_fleet_has(tmp_path):
 def test_ansible(tmp_path, text):
     options = ("-o", "ProxyCommand=ssh -W %h:%p gate")
     assert load(tmp_path, text).hosts == (
-        Host("10.0.0.1", "child", 2222, roles=MASTER | AGENT, ssh_options=(*options, "-i", "my key")),
-        Host("w1", "child", roles=AGENT, ssh_options=options),
-        Host("w2", "own", roles=AGENT, ssh_options=options, agent={"labels": {"disk": "ssd"}}),
+        InventoryHost(
+            "10.0.0.1", "child", 2222, roles=MASTER | AGENT, ssh_options=(*options, "-i", "my key")
+        ),
+        InventoryHost("w1", "child", roles=AGENT, ssh_options=options),
+        InventoryHost("w2", "own", roles=AGENT, ssh_options=options, agent={"labels": {"disk": "ssd"}}),
     )
 
 
