@@ -121,7 +121,7 @@ async def test_the_preforked_process_ends_when_starts_stop(
     shutil.copytree(launcher._SPAWNER, code)
     for package in code.parents[:2]:
         (package / "__init__.py").touch()
-    standby = code / "standby.py"
+    standby = code / "server" / "standby.py"
     standby.write_text(standby.read_text().replace("_IDLE_S = 10.0", "_IDLE_S = 0.3"))
     monkeypatch.setattr(launcher, "_SPAWNER", code)
     runtime = await LocalRuntime.open(tmp_path / "data", "namespaces")

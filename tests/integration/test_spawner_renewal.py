@@ -4,6 +4,7 @@ import os
 import select
 import shutil
 import signal
+import subprocess
 import sys
 from pathlib import Path
 
@@ -129,6 +130,28 @@ async def test_a_newer_version_that_fails_leaves_the_older_one_running(
         assert (await ends(second, "p"))["p"].signal == signal.SIGKILL
     finally:
         await second.close(stop=True)
+
+
+def test_the_checksum_covers_the_spawners_subpackages(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    newer_version(monkeypatch, tmp_path)
+    before = launcher.spawner_program()[-1]
+    with (launcher._SPAWNER / "linux" / "syscalls.py").open("a") as code:
+        code.write("# newer\n")
+    assert launcher.spawner_program()[-1] != before
+
+
+def test_released_processes_find_their_entry_points_without_the_import_hook() -> None:
+    """Agents, guards and spawners of 0.4.0 and 0.5.0 load these from the upgraded files, with `-I -S`."""
+    program = (
+        "import sys; sys.path.insert(0, sys.argv[1]);"
+        "from orchestra_agent.runtime.spawner import own_program; own_program.protect_at_start;"
+        "from orchestra_agent.runtime.spawner.main import main;"
+        "from orchestra_agent.runtime.spawner.guard import sweep;"
+        "from orchestra_agent.runtime.spawner.seccomp_profiles import compiled"
+    )
+    subprocess.run([sys.executable, "-I", "-S", "-c", program, launcher._SPAWNER.parents[2]], check=True)
 
 
 def may_lower_its_score() -> bool:

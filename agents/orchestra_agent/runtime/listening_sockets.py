@@ -1,6 +1,7 @@
-"""Where the node-port proxy gets its listening sockets from: the agent's own process, or the spawner.
+"""The interface through which the node-port proxy gets its listening sockets.
 
-The spawner's sockets stay open while the agent restarts. `LocalRuntime` is the provider of those.
+`LocalRuntime` implements it with sockets of the spawner, a process that outlives the agent, so that they stay
+open while the agent restarts. `OwnSockets` is the fallback, whose sockets belong to the agent itself.
 """
 
 import socket
@@ -11,10 +12,10 @@ BACKLOG = 1024
 
 
 class SocketProvider(Protocol):
-    """Makes listening sockets."""
+    """Creates listening sockets."""
 
     async def listen(self, host: str, port: int) -> socket.socket:
-        """A listening socket, which the caller closes. Raises: OSError."""
+        """Returns a listening socket, which the caller closes. Raises: OSError."""
         ...
 
     async def close_others(self, places: Collection[tuple[str, int]]) -> None:
@@ -31,4 +32,4 @@ class OwnSockets:
         return socket.create_server((host, port), family=family, backlog=BACKLOG)
 
     async def close_others(self, places: Collection[tuple[str, int]]) -> None:
-        """Does nothing: the caller has closed the others."""
+        """Does nothing: the caller holds the only descriptors, and has closed them."""

@@ -1,1 +1,1 @@
-"""TODO: say what this package is for."""
+"""Creates pod sandboxes and starts containers. `forker` runs before the fork, and `child` after it."""

@@ -1,1 +1,1 @@
-"""TODO: say what this package is for."""
+"""The cgroups of pods and containers: resource limits, usage and device access. Start at `cgroups`."""

@@ -1,1 +1,1 @@
-"""TODO: say what this package is for."""
+"""Containers' root file systems and volume mounts. Start at `node_rootfs`, then read `rootfs`."""

@@ -1,1 +1,4 @@
-"""TODO: say what this package is for."""
+"""What confines a container: namespaces, its user and capabilities, seccomp and AppArmor.
+
+Start at `namespaces` for a pod's sandbox, and at `privilege` for the last steps before exec.
+"""

@@ -1,1 +1,1 @@
-"""TODO: say what this package is for."""
+"""The spawner's event loop: it answers the agent and supervises running containers. Start at `daemon`."""
