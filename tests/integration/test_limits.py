@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from orchestra_agent.runtime.contract import Limits, RuntimeFailure
+from orchestra_agent.runtime.contract import ResourceLimits, RuntimeFailure
 from orchestra_agent.runtime.launcher import clear_leftovers
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.runtime.spawner import defaults
@@ -58,10 +58,10 @@ async def machine(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterat
 
 async def test_a_container_over_its_memory_limit_is_oom_killed(machine: Machine) -> None:
     await machine.pod("p")
-    await machine.start("p", eater(200), limits=Limits(memory=64 * MIB))
+    await machine.start("p", eater(200), limits=ResourceLimits(memory=64 * MIB))
     ended = await machine.exit()
     assert (ended.code, ended.signal, ended.oom_killed) == (137, signal.SIGKILL, True)
-    await machine.start("p", eater(16), "other", limits=Limits(memory=64 * MIB))
+    await machine.start("p", eater(16), "other", limits=ResourceLimits(memory=64 * MIB))
     await machine.until_said("p", "full", "other")
     await machine.runtime.kill("p/other/1")
     ended = await machine.exit()
@@ -69,7 +69,7 @@ async def test_a_container_over_its_memory_limit_is_oom_killed(machine: Machine)
 
 
 async def test_the_pods_limit_holds_for_all_its_containers(machine: Machine) -> None:
-    await machine.pod("p", limits=Limits(memory=100 * MIB, pids=20))
+    await machine.pod("p", limits=ResourceLimits(memory=100 * MIB, pids=20))
     await machine.start("p", eater(60), "first", oom_score=-500)
     await machine.until_said("p", "full", "first")
     await machine.start("p", eater(60), "second", oom_score=500)
@@ -78,7 +78,7 @@ async def test_the_pods_limit_holds_for_all_its_containers(machine: Machine) -> 
 
 
 async def test_the_pids_limit_holds(machine: Machine) -> None:
-    await machine.pod("p", limits=Limits(pids=10))
+    await machine.pod("p", limits=ResourceLimits(pids=10))
     script = "for i in $(seq 20); do sleep 100 & done; echo survived"
     await machine.start("p", ["sh", "-c", script])
     ended = await machine.exit()
@@ -87,7 +87,7 @@ async def test_the_pids_limit_holds(machine: Machine) -> None:
 
 
 async def test_a_fork_bomb_ends_when_it_is_killed(machine: Machine) -> None:
-    await machine.pod("p", limits=Limits(pids=60))
+    await machine.pod("p", limits=ResourceLimits(pids=60))
     # Its error messages would push the word out of the log.
     script = "bomb() { bomb | bomb & }; bomb 2>/dev/null; echo lit; exec sleep 1000"
     await machine.start("p", ["sh", "-c", script])
@@ -98,7 +98,7 @@ async def test_a_fork_bomb_ends_when_it_is_killed(machine: Machine) -> None:
 
 async def test_the_cpu_limit_holds(machine: Machine) -> None:
     await machine.pod("p")
-    await machine.start("p", ["sh", "-c", "while :; do :; done"], limits=Limits(cpu_limit=200))
+    await machine.start("p", ["sh", "-c", "while :; do :; done"], limits=ResourceLimits(cpu_limit=200))
 
     async def used_millis() -> int:
         return (await machine.runtime.stats("p"))["p/main/1"].cpu_millis_total
@@ -111,15 +111,15 @@ async def test_the_cpu_limit_holds(machine: Machine) -> None:
 
 async def test_limits_of_a_running_container_change(machine: Machine) -> None:
     await machine.pod("p")
-    await machine.start("p", eater(60), limits=Limits(memory=100 * MIB))
+    await machine.start("p", eater(60), limits=ResourceLimits(memory=100 * MIB))
     await machine.until_said("p", "full")
     usage = (await machine.runtime.stats("p"))["p/main/1"]
     assert 60 * MIB < usage.memory_bytes < 100 * MIB
     assert usage.processes == 1
     with pytest.raises(RuntimeFailure):
-        await machine.runtime.set_limits("p/main/1", Limits(memory=20 * MIB))
-    await machine.runtime.set_limits("p/main/1", Limits(cpu_request=500, memory=300 * MIB))
-    await machine.runtime.set_limits("p", Limits(pids=50))
+        await machine.runtime.set_limits("p/main/1", ResourceLimits(memory=20 * MIB))
+    await machine.runtime.set_limits("p/main/1", ResourceLimits(cpu_request=500, memory=300 * MIB))
+    await machine.runtime.set_limits("p", ResourceLimits(pids=50))
 
 
 async def test_containers_have_their_oom_score_and_the_spawner_a_low_one(machine: Machine) -> None:
@@ -218,7 +218,7 @@ async def test_other_limits_hold_without_a_memory_controller(tmp_path: Path) -> 
     program = f"""
 import asyncio
 from pathlib import Path
-from orchestra_agent.runtime.contract import Limits
+from orchestra_agent.runtime.contract import ResourceLimits
 from orchestra_agent.runtime.local import LocalRuntime
 from tests.integration.machine import Machine
 
@@ -227,7 +227,7 @@ async def main():
     await runtime.recover()
     print(runtime.cgroups.version, *runtime.cgroups.missing_controllers)
     machine = Machine(runtime, Path({str(tmp_path)!r}))
-    await machine.pod("p", limits=Limits(pids=5))
+    await machine.pod("p", limits=ResourceLimits(pids=5))
     await machine.start("p", ["sh", "-c", "for i in 1 2 3 4 5 6 7 8; do sleep 1000 & done; wait"])
     print(await machine.until_said("p", "annot fork"))
     await machine.close()

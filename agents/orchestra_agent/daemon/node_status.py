@@ -70,7 +70,7 @@ class NodeStatus:
             disk_free_bytes=facts.disk_free_bytes(settings.data_dir),
         )
         message.labels[NETWORK_LABEL] = self._network.label
-        if not self._runtime.lacks.user_namespaces:
+        if not self._runtime.unsupported.user_namespaces:
             message.labels[USER_NAMESPACES_LABEL] = "true"
         message.conditions.append(facts.isolation_condition(isolation, now_ns))
         message.conditions.append(
@@ -104,7 +104,7 @@ class NodeStatus:
         """The default handler, whose name is empty, and `runc`, as containerd names its default."""
         features = core.NodeRuntimeHandlerFeatures(
             recursiveReadOnlyMounts=self._runtime.isolation == NAMESPACES,
-            userNamespaces=not self._runtime.lacks.user_namespaces,
+            userNamespaces=not self._runtime.unsupported.user_namespaces,
         )
         return [core.NodeRuntimeHandler(name=name, features=features) for name in ("", "runc")]
 

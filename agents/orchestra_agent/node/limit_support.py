@@ -6,7 +6,7 @@ from typing import Final
 
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import core
-from orchestra_agent.runtime.contract import ControlGroups, Limits
+from orchestra_agent.runtime.contract import ControlGroups, ResourceLimits
 
 # The kernel command line of a Raspberry Pi: newer systems, then older ones.
 _COMMAND_LINES: Final = ("/boot/firmware/cmdline.txt", "/boot/cmdline.txt")
@@ -65,6 +65,6 @@ def condition(groups: ControlGroups, why: str, now_ns: int) -> core.NodeConditio
     return found
 
 
-def not_enforced(limits: Limits, lacking: Sequence[str]) -> list[str]:
+def not_enforced(limits: ResourceLimits, lacking: Sequence[str]) -> list[str]:
     """The names of a container's limits that this node does not enforce. The spawner holds memory."""
     return ["cpu"] if limits.cpu_limit and "cpu" in lacking else []

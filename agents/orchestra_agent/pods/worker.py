@@ -190,7 +190,7 @@ class PodWorker(Actor[Message]):
             runtime.isolation,
             user_ids.machine_user(),
             own_network=own_network,
-            lacks=runtime.lacks,
+            lacks=runtime.unsupported,
             ids=user_ids.own.count,
         )
         rejected = rejected or pressure_failure(self._pod, self._context.pressures())

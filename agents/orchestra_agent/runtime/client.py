@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Literal, Unpack, overload
 
 from orchestra.base.log import get_logger
 from orchestra_agent.runtime.connection import FRAME_MAX, SpawnerConnection
-from orchestra_agent.runtime.contract import Command, Exit, RuntimeFailure, RuntimeLost
+from orchestra_agent.runtime.contract import Exit, RunningCommand, RuntimeFailure, RuntimeLost
 from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.runtime.spawner.linux.descriptors import close_all
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     class _CommandReply(protocol.ExecuteStreamingReply):
         """The spawner's reply, with the object that the client has created for the command."""
 
-        handle: Command
+        handle: RunningCommand
 
 
 log = get_logger("agent.runtime")
@@ -258,7 +258,7 @@ class SpawnerClient:
         # This cannot wait until the caller runs, because the next message may be the command's exit.
         exit_code = asyncio.get_running_loop().create_future()
         self._commands[reply["command"]] = exit_code
-        reply["handle"] = Command(reply["command"], tuple(reply["given"]), exit_code)
+        reply["handle"] = RunningCommand(reply["command"], tuple(reply["given"]), exit_code)
 
     def _mark_lost(self, why: str) -> None:
         """Fails every pending request and command, and all later ones, with RuntimeLost."""

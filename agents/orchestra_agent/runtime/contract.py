@@ -38,7 +38,7 @@ class RuntimeLost(RuntimeFailure):
 
 
 @dataclass(frozen=True, slots=True)
-class Limits:
+class ResourceLimits:
     """The resources of a container or a pod. 0 means no limit."""
 
     # In thousandths of a core. The request determines the share of CPU time when all cores are busy.
@@ -120,7 +120,7 @@ class SandboxSpec:
     share_pids: bool = False
     # The directory of each emptyDir in memory, and its size in bytes (0 for no limit).
     memory_volumes: tuple[tuple[str, int], ...] = ()
-    limits: Limits = Limits()
+    limits: ResourceLimits = ResourceLimits()
     # Whether the pod is killed when the node's lease expires.
     leased: bool = False
     # Files that every container sees, such as /etc/hosts: the text of each, by its path.
@@ -177,7 +177,7 @@ class ContainerSpec:
     # The size at which the log is rotated, and how many files are kept, including the current one.
     log_bytes_max: int = 10 << 20
     log_files_max: int = 5
-    limits: Limits = Limits()
+    limits: ResourceLimits = ResourceLimits()
     # oom_score_adj, from -1000 to 1000. When memory runs out, the highest score is killed first.
     oom_score: int = 0
     # Whether stdin stays open for `attach`.
@@ -226,7 +226,7 @@ class Exit:
 
 
 @dataclass(frozen=True, slots=True)
-class CommandResult:
+class ExecResult:
     """How a command in a container has ended."""
 
     code: int
@@ -247,7 +247,7 @@ class CommandStreams:
 
 
 @dataclass(frozen=True, slots=True)
-class Command:
+class RunningCommand:
     """An interactive command that runs in a container."""
 
     # The name to pass to `Runtime.hang_up`.
@@ -260,7 +260,7 @@ class Command:
 
 
 @dataclass(frozen=True, slots=True)
-class Usage:
+class ResourceUsage:
     """The resources that a container or a pod uses."""
 
     # Milliseconds of CPU time since its start.
@@ -282,7 +282,7 @@ class ControlGroups:
 
 
 @dataclass(frozen=True, slots=True)
-class Lacks:
+class UnsupportedFeatures:
     """Why the node does not support each of these security features; "" for a feature that it supports."""
 
     apparmor: str = NO_APPARMOR
@@ -290,7 +290,7 @@ class Lacks:
 
 
 @dataclass(frozen=True, slots=True)
-class Recovered:
+class RecoveredState:
     """The state that the spawner has kept from an earlier agent."""
 
     # The text last passed to `Runtime.save_checkpoint`, by pod.
@@ -319,7 +319,7 @@ class Runtime(Protocol):
         ...
 
     @property
-    def lacks(self) -> Lacks:
+    def unsupported(self) -> UnsupportedFeatures:
         """The security features that the node does not support."""
         ...
 
@@ -368,11 +368,11 @@ class Runtime(Protocol):
         """Yields the exit of each container, once. Raises: RuntimeLost when the spawner ends."""
         ...
 
-    async def exec_sync(self, container: str, argv: Sequence[str], timeout_s: float) -> CommandResult:
+    async def exec_sync(self, container: str, argv: Sequence[str], timeout_s: float) -> ExecResult:
         """Runs a command in a running container, and kills it after the timeout."""
         ...
 
-    async def exec(self, container: str, argv: Sequence[str], streams: CommandStreams) -> Command:
+    async def exec(self, container: str, argv: Sequence[str], streams: CommandStreams) -> RunningCommand:
         """Starts a command in a running container; returns once its program runs."""
         ...
 
@@ -392,14 +392,14 @@ class Runtime(Protocol):
         """Closes a container's stdin, so that it reads end of file."""
         ...
 
-    async def set_limits(self, name: str, limits: Limits) -> None:
+    async def set_limits(self, name: str, limits: ResourceLimits) -> None:
         """Changes the limits of a running container, of a pod, or with the name "" of all pods together.
 
         Fails with EBUSY if more memory is in use than the new limit.
         """
         ...
 
-    async def stats(self, pod: str = "") -> Mapping[str, Usage]:
+    async def stats(self, pod: str = "") -> Mapping[str, ResourceUsage]:
         """Returns the usage by container, and with cgroups also by pod. The pod "" stands for all pods."""
         ...
 
@@ -423,7 +423,7 @@ class Runtime(Protocol):
         """Deletes the checkpoint of a pod that is gone."""
         ...
 
-    async def recover(self) -> Recovered:
+    async def recover(self) -> RecoveredState:
         """Returns the state of an earlier agent, and detects what the node supports. Call it first."""
         ...
 

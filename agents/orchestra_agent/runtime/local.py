@@ -30,21 +30,21 @@ from orchestra_agent.runtime.client import (
 )
 from orchestra_agent.runtime.connection import SpawnerConnection
 from orchestra_agent.runtime.contract import (
-    Command,
-    CommandResult,
     CommandStreams,
     ContainerSpec,
     ControlGroups,
+    ExecResult,
     Exit,
-    Lacks,
-    Limits,
-    Recovered,
+    RecoveredState,
+    ResourceLimits,
+    ResourceUsage,
+    RunningCommand,
     RunningContainer,
     RuntimeFailure,
     RuntimeLost,
     SandboxSpec,
     Security,
-    Usage,
+    UnsupportedFeatures,
     VolumeMount,
 )
 from orchestra_agent.runtime.launcher import SpawnerFiles, clear_leftovers, spawner_program, start_spawner
@@ -77,7 +77,7 @@ class LocalRuntime:
         # `recover` sets the next six attributes from the spawner's reply.
         self._isolation = "host"
         self.stacks_layers = False
-        self.lacks = Lacks()
+        self.unsupported = UnsupportedFeatures()
         self._cgroups = ControlGroups()
         # Whether the spawner can hide the node's files from a pod under Pod Security.
         self._can_confine = False
@@ -187,9 +187,9 @@ class LocalRuntime:
     # -- pods and containers ---------------------------------------------------------------------
 
     async def open_sandbox(self, spec: SandboxSpec) -> None:
-        if spec.user_ids and self.lacks.user_namespaces:
+        if spec.user_ids and self.unsupported.user_namespaces:
             raise RuntimeFailure(
-                f"cannot make a user namespace for hostUsers: false: {self.lacks.user_namespaces}"
+                f"cannot make a user namespace for hostUsers: false: {self.unsupported.user_namespaces}"
             )
         await self._client.call(
             "open",
@@ -278,12 +278,12 @@ class LocalRuntime:
     def exits(self) -> AsyncIterator[Exit]:
         return self._client.exits()
 
-    async def set_limits(self, name: str, limits: Limits) -> None:
+    async def set_limits(self, name: str, limits: ResourceLimits) -> None:
         await self._client.call("limit", name=name, limits=_limit_values(limits))
 
-    async def stats(self, pod: str = "") -> Mapping[str, Usage]:
+    async def stats(self, pod: str = "") -> Mapping[str, ResourceUsage]:
         reply = await self._client.call("stats", pod=pod)
-        return {name: Usage(*values) for name, values in reply["usage"].items()}
+        return {name: ResourceUsage(*values) for name, values in reply["usage"].items()}
 
     async def cgroup_folders(self) -> Mapping[str, str]:
         return dict((await self._spawner_details())["folders"])
@@ -298,7 +298,7 @@ class LocalRuntime:
 
     # -- commands and streams --------------------------------------------------------------------
 
-    async def exec_sync(self, container: str, argv: Sequence[str], timeout_s: float) -> CommandResult:
+    async def exec_sync(self, container: str, argv: Sequence[str], timeout_s: float) -> ExecResult:
         reply = await self._client.call(
             "execute",
             timeout_s=timeout_s + REQUEST_TIMEOUT_S,
@@ -306,9 +306,9 @@ class LocalRuntime:
             argv=list(argv),
             timeout_ms=max(1, int(timeout_s * 1000)),
         )
-        return CommandResult(reply["code"], reply["output"], reply["timed_out"])
+        return ExecResult(reply["code"], reply["output"], reply["timed_out"])
 
-    async def exec(self, container: str, argv: Sequence[str], streams: CommandStreams) -> Command:
+    async def exec(self, container: str, argv: Sequence[str], streams: CommandStreams) -> RunningCommand:
         reply = await self._client.call(
             "execute",
             container=container,
@@ -340,7 +340,7 @@ class LocalRuntime:
     async def delete_checkpoint(self, pod: str) -> None:
         await self._client.call("forget", pod=pod)
 
-    async def recover(self) -> Recovered:
+    async def recover(self) -> RecoveredState:
         reply = await self._client.call("list", agent=self._agent_proc, try_users=True)
         reply = {**_LIST_DEFAULTS, **reply}
         self._can_propagate_mounts = reply["propagates"]
@@ -350,7 +350,9 @@ class LocalRuntime:
         why_no_apparmor = await asyncio.to_thread(apparmor.load_default)
         if not why_no_apparmor and not reply["apparmor"]:
             why_no_apparmor = _OLD_SPAWNER
-        self.lacks = Lacks(apparmor=why_no_apparmor, user_namespaces=reply["why_no_users"])
+        self.unsupported = UnsupportedFeatures(
+            apparmor=why_no_apparmor, user_namespaces=reply["why_no_users"]
+        )
         if reply["read_only"]:
             log.warning(
                 "no overlayfs: containers without an image can only write to volumes, /tmp and /run",
@@ -373,7 +375,7 @@ class LocalRuntime:
                     state["pid"], state["started_ns"], state["signalled"], tuple(state["user"])
                 )
         pods = frozenset(reply["pods"])
-        return Recovered(reply["records"], pods, running, tuple(exits), reply["lease_ns"])
+        return RecoveredState(reply["records"], pods, running, tuple(exits), reply["lease_ns"])
 
     async def pids(self, pods: set[str]) -> list[int]:
         reply = await self._client.call("list", agent="", try_users=False)
@@ -420,7 +422,7 @@ class LocalRuntime:
             await self._client.call("keep_listening", places=list(places))
 
 
-def _limit_values(limits: Limits) -> protocol.LimitValues:
+def _limit_values(limits: ResourceLimits) -> protocol.LimitValues:
     return {
         "cpu_request": limits.cpu_request,
         "cpu_limit": limits.cpu_limit,

@@ -2,7 +2,7 @@
 
 from orchestra.cli.verbs.top import node_rows, pod_rows
 from orchestra.pb import metrics_v1_pb2 as metrics
-from orchestra_agent.runtime.contract import Usage
+from orchestra_agent.runtime.contract import ResourceUsage
 from orchestra_agent.server.monitoring.rates import Reading, rates
 
 MIB = 1 << 20
@@ -41,10 +41,16 @@ def test_pods_containers_and_their_sum() -> None:
 
 
 def test_two_readings_make_a_rate() -> None:
-    before = Reading(1_000_000_000, {"p/a/1": Usage(500, MIB, 1), "p": Usage(700, 2 * MIB, 1)})
+    before = Reading(
+        1_000_000_000, {"p/a/1": ResourceUsage(500, MIB, 1), "p": ResourceUsage(700, 2 * MIB, 1)}
+    )
     after = Reading(
         3_000_000_000,
-        {"p/a/1": Usage(1500, 3 * MIB, 2), "p/b/1": Usage(100, MIB, 1), "p": Usage(1800, 5 * MIB, 3)},
+        {
+            "p/a/1": ResourceUsage(1500, 3 * MIB, 2),
+            "p/b/1": ResourceUsage(100, MIB, 1),
+            "p": ResourceUsage(1800, 5 * MIB, 3),
+        },
     )
     (found,) = rates(before, after)
     assert found.uid == "p"
@@ -53,6 +59,6 @@ def test_two_readings_make_a_rate() -> None:
 
 
 def test_without_groups_a_pod_is_the_sum_of_its_containers() -> None:
-    usage = {"p/a/1": Usage(100, MIB, 1), "p/b/1": Usage(100, MIB, 2)}
+    usage = {"p/a/1": ResourceUsage(100, MIB, 1), "p/b/1": ResourceUsage(100, MIB, 2)}
     (found,) = rates(Reading(1, {}), Reading(1_000_000_001, usage))
     assert found.usage == metrics.Usage(cpu_millis=200, memory_bytes=2 * MIB, processes=3)

@@ -14,7 +14,7 @@ from orchestra.objects.pods.resources import amounts_of, pod_amounts
 from orchestra.pb import core
 from orchestra_agent.pod_model.lifecycle.plans import container_of
 from orchestra_agent.pod_model.lifecycle.states import Amounts, ContainerState, Phase, PodState
-from orchestra_agent.runtime.contract import Limits
+from orchestra_agent.runtime.contract import ResourceLimits
 
 PENDING = "PodResizePending"
 IN_PROGRESS = "PodResizeInProgress"
@@ -149,13 +149,13 @@ def restarts_for(container: core.Container, before: Amounts, after: Amounts) -> 
     return any(policies.get(name) == "RestartContainer" for _, name, _ in set(before) ^ set(after))
 
 
-def looser(one: Limits, other: Limits) -> Limits:
+def looser(one: ResourceLimits, other: ResourceLimits) -> ResourceLimits:
     """The limits that a pod needs while its containers change from those of `one` to those of `other`."""
 
     def larger(left: int, right: int) -> int:
         return max(left, right) if left and right else 0
 
-    return Limits(
+    return ResourceLimits(
         max(one.cpu_request, other.cpu_request),
         larger(one.cpu_limit, other.cpu_limit),
         larger(one.memory, other.memory),

@@ -4,9 +4,9 @@ from orchestra.objects.pods.isolation import OWN_USERS, is_confined, needs, unme
 from orchestra.objects.pods.network import is_network_sysctl
 from orchestra.objects.pods.restrictions import has_own_users, needs_apparmor
 from orchestra.pb import core
-from orchestra_agent.runtime.contract import Lacks
+from orchestra_agent.runtime.contract import UnsupportedFeatures
 
-_LACKS_ALL = Lacks()
+_LACKS_ALL = UnsupportedFeatures()
 # Namespaced, and harmless to other pods. Source: Kubernetes, "Safe and Unsafe Sysctls".
 _SAFE = (
     "kernel.shm_rmid_forced",
@@ -30,7 +30,7 @@ def refusal(
     user: int,
     *,
     own_network: bool = False,
-    lacks: Lacks = _LACKS_ALL,
+    lacks: UnsupportedFeatures = _LACKS_ALL,
     ids: int = 0,
 ) -> tuple[str, str] | None:
     """Why the pod cannot run here (reason, message), or None.

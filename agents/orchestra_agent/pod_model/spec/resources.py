@@ -6,14 +6,14 @@ Source: Kubernetes' pkg/kubelet/cm (ResourceConfigForPod) and pkg/kubelet/qos (G
 from orchestra.objects.pods.qos import qos_class
 from orchestra.objects.pods.resources import amounts_of, pod_amounts, pod_limits
 from orchestra.pb import core
-from orchestra_agent.runtime.contract import Limits
+from orchestra_agent.runtime.contract import ResourceLimits
 
 # oom_score_adj goes from -1000 (never killed) to 1000 (killed first). The agent and its spawner have -999.
 _GUARANTEED_SCORE = -997
 _FIRST_SCORE = 1000
 
 
-def container_limits(pod: core.Pod, container: core.Container) -> Limits:
+def container_limits(pod: core.Pod, container: core.Container) -> ResourceLimits:
     """The limits of one container. Where it has none it gets the pod-level ones.
 
     Runtimes such as the JVM size themselves by their own control group, and do not see the pod's.
@@ -23,14 +23,14 @@ def container_limits(pod: core.Pod, container: core.Container) -> Limits:
     pod_level = amounts_of(pod.spec.resources.limits)
     cpu = limits.get("cpu") or pod_level.get("cpu", 0)
     memory = limits.get("memory") or pod_level.get("memory", 0)
-    return Limits(requests.get("cpu", cpu), cpu, memory)
+    return ResourceLimits(requests.get("cpu", cpu), cpu, memory)
 
 
-def limits_of_pod(pod: core.Pod, pids: int) -> Limits:
+def limits_of_pod(pod: core.Pod, pids: int) -> ResourceLimits:
     """The limits of all containers of a pod together. pids: processes and threads, 0 for no limit."""
     limits = pod_limits(pod.spec)
     requests = pod_amounts(pod.spec)
-    return Limits(requests.get("cpu", 0), limits.get("cpu", 0), limits.get("memory", 0), pids)
+    return ResourceLimits(requests.get("cpu", 0), limits.get("cpu", 0), limits.get("memory", 0), pids)
 
 
 def _memory_request(container: core.Container) -> int:

@@ -12,7 +12,7 @@ from orchestra.objects.pods.isolation import NAMESPACES
 from orchestra.objects.pods.static_pods import is_static
 from orchestra.pb import core
 from orchestra_agent.pod_model.spec.security import SecurityFailure
-from orchestra_agent.runtime.contract import DEFAULT_APPARMOR, ContainerSpec, Lacks
+from orchestra_agent.runtime.contract import DEFAULT_APPARMOR, ContainerSpec, UnsupportedFeatures
 
 _NO_MOUNTS = "it is ignored: this node has no namespaces"
 # Other volumes are copies for this pod alone, such as that of a ConfigMap or of the token.
@@ -20,7 +20,7 @@ _SHARED = ("emptyDir", "ephemeral", "hostPath", "nfs", "persistentVolumeClaim")
 
 
 def restricted(
-    spec: ContainerSpec, pod: core.Pod, container: core.Container, isolation: str, lacks: Lacks
+    spec: ContainerSpec, pod: core.Pod, container: core.Container, isolation: str, lacks: UnsupportedFeatures
 ) -> ContainerSpec:
     """Adds the container's AppArmor profile to its spec. Raises: SecurityFailure."""
     if any(each.ephemeralContainerCommon.name == container.name for each in pod.spec.ephemeralContainers):
@@ -48,7 +48,9 @@ def _profile(pod: core.Pod, container: core.Container, *, is_image: bool) -> str
     return DEFAULT_APPARMOR if asked.type or is_image else ""
 
 
-def ignored_fields(pod: core.Pod, container: core.Container, isolation: str, lacks: Lacks) -> list[str]:
+def ignored_fields(
+    pod: core.Pod, container: core.Container, isolation: str, lacks: UnsupportedFeatures
+) -> list[str]:
     """A sentence for each field that should restrict the container, and has no effect on this node."""
     found = (
         *restrictions.ignored_annotations(pod),
@@ -73,7 +75,7 @@ def ignored_ids(
 
 
 def _ignored_here(
-    pod: core.Pod, container: core.Container, isolation: str, lacks: Lacks
+    pod: core.Pod, container: core.Container, isolation: str, lacks: UnsupportedFeatures
 ) -> Iterator[tuple[str, str]]:
     if lacks.apparmor and restrictions.needs_apparmor(pod, container):
         yield "appArmorProfile", f"it is ignored: {lacks.apparmor}"

@@ -22,7 +22,7 @@ from orchestra_agent.pod_model.lifecycle.states import ContainerState, Phase, Po
 from orchestra_agent.pod_model.lifecycle.status import phase_of
 from orchestra_agent.pod_model.spec.resources import container_limits, limits_of_pod
 from orchestra_agent.pods.context import WorkerContext
-from orchestra_agent.runtime.contract import Limits, RuntimeFailure, RuntimeLost
+from orchestra_agent.runtime.contract import ResourceLimits, RuntimeFailure, RuntimeLost
 
 # A memory limit cannot go below what is in use. The container may free some later.
 _RETRY_S = 5.0
@@ -149,7 +149,7 @@ class Resizing:
             before = limits_of_pod(resize.with_amounts(self.pod, state, applied=True), pids)
             state.pod_limits = (before.cpu_request, before.cpu_limit, before.memory)
         wanted = limits_of_pod(after, pids)
-        await self._limit_pod(resize.looser(Limits(*state.pod_limits, pids), wanted))
+        await self._limit_pod(resize.looser(ResourceLimits(*state.pod_limits, pids), wanted))
         for c in state.containers:
             if not self._has_limits(c):
                 c.applied = c.allocated
@@ -171,13 +171,13 @@ class Resizing:
             return self._launched.get(c.plan.name) == c.run
         return c.runs
 
-    async def _limit_pod(self, limits: Limits) -> None:
+    async def _limit_pod(self, limits: ResourceLimits) -> None:
         amounts = (limits.cpu_request, limits.cpu_limit, limits.memory)
         if amounts != self._state.pod_limits:
             await self._limit(limits)
             self._state.pod_limits = amounts
 
-    async def _limit(self, limits: Limits, c: ContainerState | None = None) -> None:
+    async def _limit(self, limits: ResourceLimits, c: ContainerState | None = None) -> None:
         """Sets the limits of a container, or else of the pod. Raises: RuntimeFailure, worded for users."""
         runtime = self._context.runtime
         uid = self.pod.metadata.uid

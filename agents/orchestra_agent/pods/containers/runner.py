@@ -143,7 +143,7 @@ class Runs:
             mount.mountPropagation for mount in container.volumeMounts
         )
         spec = await asyncio.to_thread(describe) if may_block else describe()
-        spec = restricted(spec, self.pod, container, context.runtime.isolation, context.runtime.lacks)
+        spec = restricted(spec, self.pod, container, context.runtime.isolation, context.runtime.unsupported)
         if images.image is not None and spec.root.base != "image":
             from orchestra_agent.pods.containers import pushed_folders
 
@@ -175,7 +175,7 @@ class Runs:
         """Records warnings about parts of the manifest that this node ignores."""
         runtime = self._context.runtime
         groups = runtime.cgroups
-        ignored = ignored_fields(self.pod, self.spec(container), runtime.isolation, runtime.lacks)
+        ignored = ignored_fields(self.pod, self.spec(container), runtime.isolation, runtime.unsupported)
         has_users = has_own_users(self.pod.spec) and self._directory.user_ids.exists()
         ignored += ignored_ids(self.pod, self.spec(container), spec, has_users=has_users)
         warnings = [("PortNotTold", about_ports), *(("FieldIgnored", each) for each in ignored)]

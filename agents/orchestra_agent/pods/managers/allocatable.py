@@ -8,7 +8,7 @@ from orchestra.objects.pods.static_pods import PROXY_UID
 from orchestra_agent.node import facts
 from orchestra_agent.pod_model.lifecycle.resize import NodeResources
 from orchestra_agent.pods.registry import PodRegistry
-from orchestra_agent.runtime.contract import Limits, Runtime, RuntimeFailure
+from orchestra_agent.runtime.contract import ResourceLimits, Runtime, RuntimeFailure
 
 log = get_logger("agent")
 
@@ -60,6 +60,6 @@ class Allocatable:
                 control_groups=runtime.cgroups.version or "none", why=runtime.cgroups.missing,
             )  # fmt: skip
         try:
-            await runtime.set_limits("", Limits(self.amounts["cpu"], 0, self.amounts["memory"]))
+            await runtime.set_limits("", ResourceLimits(self.amounts["cpu"], 0, self.amounts["memory"]))
         except RuntimeFailure as error:
             log.warning("cannot limit the pods to the node's allocatable memory", why=error)

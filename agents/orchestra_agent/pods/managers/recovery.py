@@ -15,12 +15,12 @@ from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.messages import exit_event
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.pods.worker_factory import new_worker
-from orchestra_agent.runtime.contract import Recovered
+from orchestra_agent.runtime.contract import RecoveredState
 
 log = get_logger("agent")
 
 
-async def recover_pods(recovered: Recovered, context: WorkerContext, registry: PodRegistry) -> None:
+async def recover_pods(recovered: RecoveredState, context: WorkerContext, registry: PodRegistry) -> None:
     """Starts a worker for each recovered pod, and sends it the events that it has missed."""
     known: set[str] = set()
     for uid, text in recovered.checkpoints.items():
@@ -56,7 +56,7 @@ async def recover_pods(recovered: Recovered, context: WorkerContext, registry: P
 
 
 async def _repeat_stop_signals(
-    uid: str, machine: PodMachine, recovered: Recovered, context: WorkerContext
+    uid: str, machine: PodMachine, recovered: RecoveredState, context: WorkerContext
 ) -> None:
     """Sends stop signals that were decided but not sent. Never twice: some programs exit at once then."""
     for c in machine.state.containers:
@@ -66,7 +66,7 @@ async def _repeat_stop_signals(
 
 
 def _missed_events(
-    uid: str, machine: PodMachine, recovered: Recovered, now_ns: int
+    uid: str, machine: PodMachine, recovered: RecoveredState, now_ns: int
 ) -> Iterator[events.Event]:
     """Events since the checkpoint. Containers whose start was never requested go back to waiting."""
     ended = {found.container: found for found in recovered.exits}

@@ -14,7 +14,7 @@ from orchestra_agent.network.kernel import netns
 from orchestra_agent.pod_model.spec.environment import HostPort
 from orchestra_agent.pods.probing.http_get import HttpFailure, Url, connect, get
 from orchestra_agent.pods.start_errors import explain_start_error
-from orchestra_agent.runtime.contract import CommandResult, Runtime, RuntimeFailure
+from orchestra_agent.runtime.contract import ExecResult, Runtime, RuntimeFailure
 
 # The names of HealthCheckResponse.status by number.
 _HEALTH = ("UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN")
@@ -105,7 +105,7 @@ class HandlerRunner:
         except (OSError, ValueError, OrchestraError) as error:
             return str(error) or type(error).__name__
 
-    async def _execute(self, command: Sequence[str], timeout_s: float) -> CommandResult:
+    async def _execute(self, command: Sequence[str], timeout_s: float) -> ExecResult:
         try:
             # The spawner enforces the timeout, because it has to kill the command.
             return await self._runtime.exec_sync(self._container, command, timeout_s * 0.98)

@@ -17,7 +17,7 @@ from orchestra_agent.pod_model.spec.etc_files import ClusterDns, pod_files
 from orchestra_agent.pod_model.spec.resources import limits_of_pod
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.sandboxes.network_attachment import Attachment
-from orchestra_agent.runtime.contract import Limits, RuntimeFailure, RuntimeLost, SandboxSpec
+from orchestra_agent.runtime.contract import ResourceLimits, RuntimeFailure, RuntimeLost, SandboxSpec
 from orchestra_agent.runtime.spawner.isolation import id_ranges
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.pod_volumes import PodVolumes
@@ -139,7 +139,7 @@ def sandbox_spec(
     network: Attachment,
     dns: ClusterDns,
     memory_volumes: Sequence[tuple[str, int]],
-    limits: Limits,
+    limits: ResourceLimits,
     *,
     leased: bool,
 ) -> SandboxSpec:

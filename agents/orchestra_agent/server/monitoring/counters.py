@@ -19,7 +19,7 @@ from orchestra_agent.pod_model.lifecycle.plans import container_of
 from orchestra_agent.pod_model.spec.resources import container_limits, limits_of_pod
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.registry import PodRegistry
-from orchestra_agent.runtime.contract import RuntimeFailure, Usage
+from orchestra_agent.runtime.contract import ResourceUsage, RuntimeFailure
 from orchestra_agent.runtime.spawner.control_groups.cgroupfs import read, read_number
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.files.disk_use import disk_use
@@ -172,7 +172,7 @@ def interfaces(uid: str, text: str) -> Iterator[Counters]:
             )
 
 
-def _totals(*parts: Usage) -> dict[str, int]:
+def _totals(*parts: ResourceUsage) -> dict[str, int]:
     return {
         "cpu_ns": sum(each.cpu_millis_total for each in parts) * NS_PER_MS,
         "working_set_bytes": sum(each.memory_bytes for each in parts),

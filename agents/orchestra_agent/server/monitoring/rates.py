@@ -6,7 +6,7 @@ from dataclasses import field
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS
 from orchestra.pb import metrics_v1_pb2 as metrics
-from orchestra_agent.runtime.contract import Usage
+from orchestra_agent.runtime.contract import ResourceUsage
 
 
 @dataclass(frozen=True, slots=True)
@@ -14,7 +14,7 @@ class Reading:
     """The total usage of all pods and containers at one time."""
 
     at_ns: int = 0
-    usage: Mapping[str, Usage] = field(default_factory=dict)
+    usage: Mapping[str, ResourceUsage] = field(default_factory=dict)
 
 
 def rates(before: Reading, after: Reading) -> list[metrics.PodUsage]:
@@ -22,7 +22,7 @@ def rates(before: Reading, after: Reading) -> list[metrics.PodUsage]:
     elapsed_ms = max(1, (after.at_ns - before.at_ns) // NS_PER_MS)
     pods: dict[str, metrics.PodUsage] = {}
 
-    def fill(into: metrics.Usage, name: str, now: Usage) -> None:
+    def fill(into: metrics.Usage, name: str, now: ResourceUsage) -> None:
         previous = before.usage.get(name)
         spent = now.cpu_millis_total - (previous.cpu_millis_total if previous is not None else 0)
         into.cpu_millis = max(0, spent) * 1000 // elapsed_ms

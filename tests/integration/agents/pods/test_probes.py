@@ -10,7 +10,7 @@ from orchestra_agent.pod_model.lifecycle.events import ProbeResult
 from orchestra_agent.pod_model.lifecycle.plans import NS, Probe
 from orchestra_agent.pods.probing.handlers import HandlerRunner
 from orchestra_agent.pods.probing.probes import Prober
-from orchestra_agent.runtime.contract import CommandResult
+from orchestra_agent.runtime.contract import ExecResult
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 
 SECONDS = 60
@@ -80,12 +80,12 @@ async def test_liveness_probe_begins_after_a_period() -> None:
 
 async def test_timeout_has_the_same_message_from_agent_and_spawner() -> None:
     class Slow:
-        async def exec_sync(self, *_: object) -> CommandResult:
+        async def exec_sync(self, *_: object) -> ExecResult:
             return await asyncio.get_running_loop().create_future()
 
     class Killed:
-        async def exec_sync(self, *_: object) -> CommandResult:
-            return CommandResult(137, "", timed_out=True)
+        async def exec_sync(self, *_: object) -> ExecResult:
+            return ExecResult(137, "", timed_out=True)
 
     handler = core.ProbeHandler()
     handler.exec.command.extend(("sleep", "9"))

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from orchestra_agent.pod_model.spec.security import ALL_CAPABILITIES, DEFAULT_CAPABILITIES, capability_mask
-from orchestra_agent.runtime.contract import Limits, Root, Security, VolumeMount
+from orchestra_agent.runtime.contract import ResourceLimits, Root, Security, VolumeMount
 from orchestra_agent.runtime.spawner.control_groups import cgroupfs
 from tests.images import Link, busybox, layer
 from tests.integration.agents.runtime.nodes import node_with_version_2
@@ -155,7 +155,7 @@ async def test_a_container_finds_its_limits_and_is_in_each_group_that_it_sees(
     pod: Pod, security: Security
 ) -> None:
     await pod.open()
-    await pod.start("c", security, limits=Limits(memory=128 << 20, cpu_limit=500))
+    await pod.start("c", security, limits=ResourceLimits(memory=128 << 20, cpu_limit=500))
     limits = "memory.max memory/memory.limit_in_bytes cpu.max cpu/cpu.cfs_quota_us"
     assert (await pod.sh("c", f"cd /sys/fs/cgroup; cat {limits} 2>/dev/null"))[:2] == [
         str(128 << 20),

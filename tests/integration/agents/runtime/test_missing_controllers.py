@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from orchestra_agent.pod_model.spec.security import ALL_CAPABILITIES, DEFAULT_CAPABILITIES, capability_mask
-from orchestra_agent.runtime.contract import Limits, Root, RuntimeFailure, Security, VolumeMount
+from orchestra_agent.runtime.contract import ResourceLimits, Root, RuntimeFailure, Security, VolumeMount
 from orchestra_agent.runtime.spawner.control_groups import cgroupfs, device_rules
 from tests.images import busybox
 from tests.integration.agents.runtime.nodes import node_without
@@ -45,7 +45,7 @@ async def pi(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[Ma
 
 async def test_only_memory_in_use_counts(pi: Machine) -> None:
     await pi.pod("p")
-    limits = Limits(memory=64 * MIB)
+    limits = ResourceLimits(memory=64 * MIB)
     modest = {
         "reserves": "m = mmap.mmap(-1, 1 << 30, mmap.MAP_PRIVATE)",
         "forks": "b = b'x' * (30 << 20); os.fork(); os.fork()",
@@ -68,14 +68,14 @@ async def test_a_resized_limit_holds_and_one_below_the_use_is_refused(pi: Machin
     await pi.start("p", python("b = b'x' * (30 << 20)"))
     await pi.until_said("p", "full")
     with pytest.raises(RuntimeFailure, match="more memory is in use"):
-        await pi.runtime.set_limits("p/main/1", Limits(memory=20 * MIB))
-    await pi.runtime.set_limits("p/main/1", Limits(memory=50 * MIB))
+        await pi.runtime.set_limits("p/main/1", ResourceLimits(memory=20 * MIB))
+    await pi.runtime.set_limits("p/main/1", ResourceLimits(memory=50 * MIB))
     await pi.runtime.exec_sync("p/main/1", python("b = b'x' * (30 << 20)"), 100)
     assert (await pi.exit()).oom_killed
 
 
 async def test_files_in_memory_count_for_the_pod(pi: Machine) -> None:
-    await pi.pod("p", limits=Limits(memory=32 * MIB))
+    await pi.pod("p", limits=ResourceLimits(memory=32 * MIB))
     await pi.start("p", ["sh", "-c", "head -c 40M /dev/zero >/dev/shm/file; sleep 1000"])
     assert (await pi.exit()).oom_killed
 

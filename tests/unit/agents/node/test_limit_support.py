@@ -3,7 +3,7 @@
 import pytest
 
 from orchestra_agent.node.limit_support import condition, not_enforced, remedy
-from orchestra_agent.runtime.contract import ControlGroups, Limits
+from orchestra_agent.runtime.contract import ControlGroups, ResourceLimits
 
 ON = "#subsys_name\thierarchy\tnum_cgroups\tenabled\ncpu\t0\t70\t1\nmemory\t0\t70\t1\npids\t0\t70\t1\n"
 OFF = ON.replace("memory\t0\t70\t1", "memory\t0\t70\t0")
@@ -52,7 +52,7 @@ def test_limits_enforced_condition() -> None:
 
 
 def test_limits_that_are_not_enforced() -> None:
-    assert not_enforced(Limits(cpu_request=100), ["memory", "cpu", "pids"]) == []
-    assert not_enforced(Limits(cpu_limit=100, memory=1), ["memory"]) == []
-    assert not_enforced(Limits(cpu_limit=100, memory=1), []) == []
-    assert not_enforced(Limits(cpu_limit=100, memory=1), ["memory", "cpu", "pids"]) == ["cpu"]
+    assert not_enforced(ResourceLimits(cpu_request=100), ["memory", "cpu", "pids"]) == []
+    assert not_enforced(ResourceLimits(cpu_limit=100, memory=1), ["memory"]) == []
+    assert not_enforced(ResourceLimits(cpu_limit=100, memory=1), []) == []
+    assert not_enforced(ResourceLimits(cpu_limit=100, memory=1), ["memory", "cpu", "pids"]) == ["cpu"]

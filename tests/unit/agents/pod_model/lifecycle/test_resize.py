@@ -14,7 +14,7 @@ from orchestra_agent.pod_model.lifecycle.status import StatusFacts, status_of
 from orchestra_agent.pod_model.spec.environment import NodeFacts, resource_value
 from orchestra_agent.pod_model.spec.resources import container_limits, limits_of_pod, oom_score
 from orchestra_agent.pods.containers.resizing import Resizing
-from orchestra_agent.runtime.contract import Limits
+from orchestra_agent.runtime.contract import ResourceLimits
 
 MIB = 1 << 20
 
@@ -80,8 +80,12 @@ def test_allocation_stays_until_it_is_changed():
 
 
 def test_pod_keeps_the_looser_limits_while_its_containers_change():
-    assert resize.looser(Limits(100, 600, 10, 9), Limits(200, 300, 20, 9)) == Limits(200, 600, 20, 9)
-    assert resize.looser(Limits(100, 600, 0, 9), Limits(100, 0, 20, 9)) == Limits(100, 0, 0, 9)
+    assert resize.looser(ResourceLimits(100, 600, 10, 9), ResourceLimits(200, 300, 20, 9)) == ResourceLimits(
+        200, 600, 20, 9
+    )
+    assert resize.looser(ResourceLimits(100, 600, 0, 9), ResourceLimits(100, 0, 20, 9)) == ResourceLimits(
+        100, 0, 0, 9
+    )
 
 
 def resized(before, after, *, running):
@@ -151,7 +155,7 @@ def test_containers_without_limits_get_those_of_the_pod():
     found.spec.resources.limits["cpu"].string = "1"
     found.spec.resources.limits["memory"].string = "50Mi"
     limits = [container_limits(found, each) for each in found.spec.containers]
-    assert limits == [Limits(100, 200, 50 * MIB), Limits(1000, 1000, 10 * MIB)]
+    assert limits == [ResourceLimits(100, 200, 50 * MIB), ResourceLimits(1000, 1000, 10 * MIB)]
 
 
 @pytest.mark.parametrize(
@@ -190,8 +194,8 @@ def test_resize_restarts_a_container_only_by_its_policy():
 
 def test_limits_of_containers_and_pods():
     found = pod(("100m", "500m", "10Mi"), ("200m", "", "10Mi"))
-    assert container_limits(found, found.spec.containers[0]) == Limits(100, 500, 10 * MIB)
-    assert limits_of_pod(found, 7) == Limits(300, 0, 20 * MIB, 7), "one container has no limit of cpu"
+    assert container_limits(found, found.spec.containers[0]) == ResourceLimits(100, 500, 10 * MIB)
+    assert limits_of_pod(found, 7) == ResourceLimits(300, 0, 20 * MIB, 7), "one container has no limit of cpu"
 
 
 @pytest.mark.parametrize(

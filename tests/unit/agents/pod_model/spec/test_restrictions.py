@@ -12,9 +12,15 @@ from orchestra_agent.pod_model.lifecycle.plans import container_of
 from orchestra_agent.pod_model.spec.admission import refusal
 from orchestra_agent.pod_model.spec.restrictions import ignored_fields, ignored_ids, restricted
 from orchestra_agent.pod_model.spec.security import SecurityFailure, security_of
-from orchestra_agent.runtime.contract import DEFAULT_APPARMOR, ContainerSpec, Lacks, Root, Security
+from orchestra_agent.runtime.contract import (
+    DEFAULT_APPARMOR,
+    ContainerSpec,
+    Root,
+    Security,
+    UnsupportedFeatures,
+)
 
-ABLE, UNABLE = Lacks(apparmor=""), Lacks()
+ABLE, UNABLE = UnsupportedFeatures(apparmor=""), UnsupportedFeatures()
 DEFAULT, UNCONFINED = {"type": "RuntimeDefault"}, {"type": "Unconfined"}
 MINE = {"type": "Localhost", "localhostProfile": "mine"}
 
@@ -65,7 +71,11 @@ def pod(own: Any = None, mounts: Any = (), annotations: Any = None, **spec: Any)
 
 
 def profile(
-    made: core.Pod, base: str, lacks: Lacks = ABLE, name: str = "c", isolation: str = "namespaces"
+    made: core.Pod,
+    base: str,
+    lacks: UnsupportedFeatures = ABLE,
+    name: str = "c",
+    isolation: str = "namespaces",
 ) -> str:
     spec = ContainerSpec("p/c/1", "p", ["true"], {}, "/", "log", security=Security(), root=Root(base))
     security = restricted(spec, made, container_of(made, name), isolation, lacks).security
@@ -124,8 +134,10 @@ def test_a_node_without_namespaces_warns_of_mounts_that_stay_writable() -> None:
 
 
 def test_a_node_that_makes_no_user_namespaces_says_why() -> None:
-    assert refusal(pod(hostUsers=False), "namespaces", 0, lacks=Lacks(user_namespaces="")) is None
-    assert refusal(pod(hostUsers=False), "namespaces", 0, lacks=Lacks(user_namespaces="it is old")) == (
+    assert (
+        refusal(pod(hostUsers=False), "namespaces", 0, lacks=UnsupportedFeatures(user_namespaces="")) is None
+    )
+    assert refusal(pod(hostUsers=False), "namespaces", 0, lacks=UnsupportedFeatures(user_namespaces="it is old")) == (
         "NodeIsolation", "cannot make a user namespace for hostUsers: false: it is old",
     )  # fmt: skip
 
