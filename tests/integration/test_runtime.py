@@ -447,6 +447,23 @@ async def test_an_unknown_request_is_refused_and_containers_run_on(machine: Mach
     os.kill(pid, 0)
 
 
+async def test_a_thread_that_asks_to_be_traced_does_not_end_the_spawner(machine: Machine) -> None:
+    """Programs call PTRACE_TRACEME to detect a debugger. That makes the spawner their tracer."""
+    program = """
+import ctypes, os, signal, threading
+def check_for_a_debugger():
+    assert ctypes.CDLL(None).ptrace(0, 0, None, None) == 0
+    signal.pthread_kill(threading.get_ident(), signal.SIGUSR1)
+signal.signal(signal.SIGUSR1, lambda *_: os._exit(7))
+threading.Thread(target=check_for_a_debugger).start()
+while True:
+    threading.Event().wait(0.01)
+"""
+    await machine.pod("p")
+    await machine.start("p", [sys.executable, "-c", program])
+    assert (await machine.exit()).code == 7
+
+
 async def test_without_free_descriptors_starts_are_refused_and_containers_run_on(machine: Machine) -> None:
     await machine.pod("p")
     await machine.start("p", SLEEP)

@@ -50,6 +50,12 @@ def deliver_signal(pid: int, status: int, stop_signal: int) -> str:
     return outcome
 
 
+def stop_tracing(pid: int, status: int) -> None:
+    """Detaches from a thread that waitpid(2) has reported as stopped, and delivers its signal."""
+    with contextlib.suppress(ProcessLookupError):
+        syscalls.ptrace(_PTRACE_DETACH, pid, os.WSTOPSIG(status))
+
+
 def _has_action(pid: int, number: int) -> bool:
     """Whether a child of this process catches or ignores a signal."""
     with open(f"/proc/{pid}/status", "rb") as lines:

@@ -218,7 +218,11 @@ class ProcessSupervisor(StatePart):
             self._check_at = 0.0
             self._recheck_s = RECHECK_S
             if os.WIFSTOPPED(status):
-                self._on_traced_signal(self._by_pid[pid], status)
+                if pid in self._by_pid:
+                    self._on_traced_signal(self._by_pid[pid], status)
+                else:
+                    # A container's thread, or an orphan, has made the spawner its tracer by PTRACE_TRACEME.
+                    stop_signals.stop_tracing(pid, status)
                 continue
             self._forker.reaped(pid)
             process = self._by_pid.pop(pid, None)
