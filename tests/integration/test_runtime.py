@@ -480,6 +480,24 @@ async def test_without_free_descriptors_starts_are_refused_and_containers_run_on
     assert (await machine.exit()).signal == signal.SIGKILL
 
 
+async def test_a_reply_whose_descriptors_the_agent_has_no_room_for_fails_alone(tmp_path: Path) -> None:
+    runtime = await LocalRuntime.open(tmp_path, "host")
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    try:
+        lowest_free = os.dup(0)
+        os.close(lowest_free)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (lowest_free, limits[1]))
+        try:
+            with pytest.raises(OSError, match="Too many open files"):
+                await runtime.listen("127.0.0.1", 0)
+        finally:
+            resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+        with await runtime.listen("127.0.0.1", 0) as listener:
+            assert listener.getsockname()[0] == "127.0.0.1"
+    finally:
+        await runtime.close(stop=True)
+
+
 async def test_a_failed_fork_leaks_no_descriptor(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def refused() -> int:
         raise BlockingIOError(11, "Resource temporarily unavailable")

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import itertools
 import json
 import os
@@ -227,7 +228,8 @@ class SpawnerClient:
     def _on_reply(self, header: protocol.Header, message: Any) -> None:
         """Passes a reply to its caller. `message` is parsed JSON, whose type depends on the request."""
         reply: protocol.Reply = message
-        fds = reply["given"] = self._connection.take_descriptors(header["given"] or 0)
+        fd_count = header["given"] or 0
+        fds = reply["given"] = self._connection.take_descriptors() if fd_count else []
         op, future = self._pending.pop(header["id"], ("", None))
         if future is None and self._has_list and not reply["ok"]:
             self._on_unexpected_error(message)
@@ -239,6 +241,12 @@ class SpawnerClient:
             return
         if not reply["ok"]:
             future.set_exception(_failure_of(message))
+            return
+        if len(fds) < fd_count:
+            close_all(fds)
+            future.set_exception(
+                RuntimeFailure("the agent has too many open files: raise ulimit -n", errno.EMFILE)
+            )
             return
         if op == "execute" and fds:
             self._register_command(message)

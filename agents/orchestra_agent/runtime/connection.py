@@ -27,8 +27,9 @@ class SpawnerConnection:
         self._loop = asyncio.get_running_loop()
         self._received = bytearray()
         self._unsent = bytearray()
-        # Received file descriptors that no caller has taken yet, in the order of their frames.
-        self._descriptors: deque[int] = deque()
+        # Received file descriptors that no caller has taken yet: one list for each frame that was sent with
+        # any. A read never returns those of two frames.
+        self._descriptors: deque[list[int]] = deque()
         # Wakes `read` when data has arrived or the connection has failed.
         self._changed = asyncio.Event()
         # Why the connection has failed; None while it works.
@@ -48,9 +49,12 @@ class SpawnerConnection:
             self._changed.clear()
             await self._changed.wait()
 
-    def take_descriptors(self, count: int) -> list[int]:
-        """Returns the descriptors of the last frame, which states their count. The caller closes them."""
-        return [self._descriptors.popleft() for _ in range(count)]
+    def take_descriptors(self) -> list[int]:
+        """Returns the descriptors of the last frame, which must have announced some. The caller closes them.
+
+        Some or all are missing if this process had too many open files when they arrived.
+        """
+        return self._descriptors.popleft()
 
     def write(self, frame: bytes) -> None:
         """Sends a frame without blocking. What the socket does not take at once is buffered."""
@@ -68,11 +72,12 @@ class SpawnerConnection:
             self._loop.remove_writer(self._socket.fileno())
             self._socket.close()
         while self._descriptors:
-            os.close(self._descriptors.popleft())
+            for fd in self._descriptors.popleft():
+                os.close(fd)
 
     def _on_readable(self) -> None:
         try:
-            data, fds, _, _ = socket.recv_fds(
+            data, fds, flags, _ = socket.recv_fds(
                 self._socket, _READ_BYTES, _DESCRIPTORS_MAX, socket.MSG_CMSG_CLOEXEC | socket.MSG_DONTWAIT
             )
         except (BlockingIOError, InterruptedError):
@@ -84,7 +89,8 @@ class SpawnerConnection:
             # recv_fds may ignore its flags. A subprocess of the agent must not keep a port or a namespace
             # alive.
             os.set_inheritable(fd, False)
-        self._descriptors.extend(fds)
+        if fds or flags & socket.MSG_CTRUNC:
+            self._descriptors.append(fds)
         self._received += data
         if not data:
             self._fail(ConnectionResetError("it has closed the connection"))
