@@ -1,6 +1,7 @@
 """Upgrades of the spawner's code under running containers."""
 
 import os
+import resource
 import select
 import shutil
 import signal
@@ -128,6 +129,24 @@ async def test_a_newer_version_that_fails_leaves_the_older_one_running(
             await second._client.call("renew", program=launcher.spawner_program())
         await second.kill("p/c/1")
         assert (await ends(second, "p"))["p"].signal == signal.SIGKILL
+    finally:
+        await second.close(stop=True)
+
+
+async def test_a_spawner_with_more_than_1024_descriptors_is_upgraded(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first = await LocalRuntime.open(tmp_path / "data", "host")
+    hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.prlimit(first.spawner_pid, resource.RLIMIT_NOFILE, (min(hard, 4096), hard))
+    first.save_checkpoint("p", "something to keep")
+    for number in range(1024):
+        (await first.listen(f"127.0.{number // 200}.{1 + number % 200}", 0)).close()
+    await first.close(stop=False)
+    newer_version(monkeypatch, tmp_path / "newer")
+    second = await LocalRuntime.open(tmp_path / "data", "host")
+    try:
+        assert (await second._client.call("version"))["build"] == launcher.spawner_program()[-1]
     finally:
         await second.close(stop=True)
 

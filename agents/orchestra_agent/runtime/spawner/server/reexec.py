@@ -7,6 +7,7 @@ nothing. The spawner's state is passed as text (see `state`) in a memfd.
 from __future__ import annotations
 
 import os
+import select
 import signal
 import sys
 
@@ -69,9 +70,10 @@ def _rehearse(program: list[str], inherited: list[int]) -> None:
             os._exit(127)
     pidfd = syscalls.pidfd_open(pid)
     try:
-        import select
-
-        if not select.select([pidfd], [], [], _REHEARSAL_S)[0]:
+        # Not select(), which refuses descriptors from 1024 on.
+        poll = select.poll()
+        poll.register(pidfd, select.POLLIN)
+        if not poll.poll(_REHEARSAL_S * 1000):
             os.kill(pid, signal.SIGKILL)
         _, status = os.waitpid(pid, 0)
     finally:
