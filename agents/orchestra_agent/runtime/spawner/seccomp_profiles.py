@@ -75,7 +75,9 @@ def _action(profile: dict[str, Any], action_key: str, errno_key: str) -> int:
         raise ValueError(f"{action_key} {name} is unknown: use one of {', '.join(_ACTIONS)}")
     if name != "SCMP_ACT_ERRNO":
         return _ACTIONS[name]
-    return _ACTIONS[name] | int(profile.get(errno_key) or _EPERM)
+    # An errno of 0 is valid: the call is skipped, and reports success.
+    number = profile.get(errno_key)
+    return _ACTIONS[name] | (_EPERM if number is None else int(number))
 
 
 def _compile(profile: dict[str, Any]) -> bytes:

@@ -5,6 +5,7 @@ import struct
 import pytest
 
 from orchestra_agent.pod_model.spec.security import ALL_CAPABILITIES, DEFAULT_CAPABILITIES, capability_mask
+from orchestra_agent.runtime.spawner import seccomp_profiles
 from orchestra_agent.runtime.spawner.isolation.seccomp import default_filter
 
 ALLOWED, REFUSED, MISSING = 0x7FFF0000, 0x50001, 0x50026
@@ -119,3 +120,10 @@ def test_every_jump_is_within_the_bpf_limit() -> None:
         for of_image in (False, True):
             assert len(default_filter(machine, 0, of_image)) % 8 == 0
             assert len(default_filter(machine, 0, of_image)) // 8 < 4096
+
+
+def test_a_profile_can_make_a_call_succeed_without_running_it() -> None:
+    """In the OCI specification, `errnoRet` only defaults to EPERM if it is left out."""
+    rule = {"action": "SCMP_ACT_ERRNO"}
+    assert seccomp_profiles._action(rule, "action", "errnoRet") == 0x00050001
+    assert seccomp_profiles._action({**rule, "errnoRet": 0}, "action", "errnoRet") == 0x00050000
