@@ -266,6 +266,21 @@ async def test_containers_start_beside_a_fuse_mount_whose_program_has_ended(
         await machine.close()
 
 
+async def test_mounts_of_the_node_with_similar_paths_keep_their_places(
+    tmp_path: Path, mounted: contextlib.ExitStack
+) -> None:
+    place = Path(mounted.enter_context(tempfile.TemporaryDirectory(dir="/var/tmp")))
+    (disk(place / "a-b", mounted) / "dash").touch()
+    (disk(place / "a/b", mounted) / "slash").touch()
+    machine = Machine(await LocalRuntime.open(tmp_path, "namespaces"), tmp_path)
+    try:
+        await machine.pod("p")
+        await machine.start("p", SLEEP)
+        assert await sh(machine, f"ls {place}/a-b; ls {place}/a/b") == ["dash", "slash"]
+    finally:
+        await machine.close()
+
+
 def test_only_a_shared_mount_passes_mounts_on(tmp_path: Path, mounted: contextlib.ExitStack) -> None:
     check_shared(disk(tmp_path / "shared", mounted, shared=True))
     with pytest.raises(

@@ -274,5 +274,10 @@ def _stage_host_mounts(node: NodeRootfs) -> None:
 def _host_mounts(node: NodeRootfs) -> list[tuple[str, str]]:
     """Returns (path, staging path) of the host's mounts. Without overlayfs, the root has most already."""
     paths = node.host_mounts if node.overlay_options else node.program_directories
-    # Named by the path: a name must not be a directory for one container and a file for another.
-    return [(path, f"{node.directory}/{_STAGE}/{path.replace('/', '-')}") for path in paths]
+    return [(path, f"{node.directory}/{_STAGE}/{_staging_name(path)}") for path in paths]
+
+
+def _staging_name(path: str) -> str:
+    """Returns a file name that no other path has."""
+    # A counter would not do: a name must not be a directory for one container and a file for another.
+    return path.replace("%", "%%").replace("-", "%_").replace("/", "-")
