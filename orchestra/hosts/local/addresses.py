@@ -1,4 +1,8 @@
-"""Reserves loopback addresses and ports for a local cluster of `orchestra up`."""
+"""Reserves loopback addresses and ports for a cluster that runs on one machine, as in `orchestra up`.
+
+Several such clusters may run at once. So each reserves an "address block", 127.77.N.0/24, in which every
+master (m1, m2, ...) and every node's agent has an address of its own.
+"""
 
 import json
 import random
@@ -11,22 +15,27 @@ from pathlib import Path
 from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
 
+# The default port of a master's API.
 DEFAULT_PORT = 7070
+# The number of address blocks, which limits how many clusters run at once.
 BLOCKS = 200
-# The last byte of addresses: masters have 1 to 7, agents 11 and above.
+# The last byte of agent N's address is this number plus N. The masters have 1 to MASTERS_MAX.
 AGENTS_FROM = 10
 MASTERS_MAX = 7
-# Below the ephemeral ports, so that no other program has the port when a master restarts.
+# The port for Raft traffic between masters. It is below the ephemeral range, so that no outgoing connection
+# takes it while a master restarts.
 PEER_PORT = 7071
 ETCD_PORT = 2379
 # The load balancer of the cluster with address block N prefers this port plus N.
 BALANCER_PORT = 7200
-# Above the ephemeral ports of Linux, which another program could take before the bind.
+# Free ports are picked from this range. It is above Linux's ephemeral range, in which an outgoing connection
+# could take a port before its server binds it.
 _OWN_PORTS = range(61_000, 65_536)
+# How many random ports of that range are tried.
 _TRIES = 100
-# The ports that were drawn last. They look free until their servers have started.
+# The ports that were picked recently. They are not picked again, as they look free until their servers start.
 _drawn: deque[int] = deque(maxlen=1024)
-# In the data directory: the number of masters and their address block.
+# This file in the data directory records the number of masters and their address block.
 _KEPT = "masters.json"
 
 
@@ -42,19 +51,20 @@ class Block:
         return f"127.77.{self.number}.{AGENTS_FROM + agent}"
 
     def master_address(self, master: int) -> str:
-        """The address of master 1, 2, … for its peers and for etcd's API."""
+        """The address at which master 1, 2, … serves the other masters, and its etcd-compatible API."""
         return f"127.77.{self.number}.{master}"
 
 
-def reserve_block(wanted: int | None = None, *, to_be_kept: bool = False) -> Block:
+def reserve_block(wanted: int | None = None, *, is_persistent: bool = False) -> Block:
     """Reserves an unused address block, or exactly the block `wanted`.
 
-    to_be_kept: the cluster will need the same block after a restart. A random one is unlikely to be taken
-    then.
-    Raises: OrchestraError if the block, or every block, is taken.
+    `is_persistent` says that the cluster will need the same block after a restart. It then gets a random
+    block instead of the lowest, because other clusters are unlikely to take that one meanwhile.
+
+    Raises: OrchestraError if the wanted block, or every block, is taken.
     """
     numbers = [*range(BLOCKS)] if wanted is None else [wanted]
-    if to_be_kept:
+    if is_persistent:
         random.shuffle(numbers)
     for number in numbers:
         lock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
@@ -74,13 +84,14 @@ def reserve_block(wanted: int | None = None, *, to_be_kept: bool = False) -> Blo
 
 
 def is_free(port: int) -> bool:
-    """Whether the port exists, and nothing listens there on 127.0.0.1."""
+    """Whether the number is a valid port, and nothing listens there on 127.0.0.1."""
     return port < _OWN_PORTS.stop and free_port(port) == port
 
 
 def free_port(preferred: int = 0) -> int:
-    """`preferred` if nothing listens there, else another free port."""
+    """Returns `preferred` if it is not 0 and nothing listens there, and otherwise another free port."""
     others = (port for port in random.sample(_OWN_PORTS, _TRIES) if port not in _drawn)
+    # As a last resort, port 0 lets the kernel choose.
     for port in chain([preferred] if preferred else [], others, [0]):
         with socket.socket() as probe:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -95,7 +106,7 @@ def free_port(preferred: int = 0) -> int:
 
 
 def free_ports(count: int) -> list[int]:
-    """Different free ports."""
+    """Returns `count` distinct free ports."""
     found: set[int] = set()
     while len(found) < count:
         found.add(free_port())
@@ -103,45 +114,53 @@ def free_ports(count: int) -> list[int]:
 
 
 def reserve_for_masters(data_dir: Path, masters: int) -> Block:
-    """Reserves an address block for a cluster; the same one as before for masters in the data directory.
+    """Reserves an address block for the cluster with this data directory and this number of masters.
+
+    Several masters have stored each other's addresses, so they get the same block as in their last run.
 
     Raises: OrchestraError if the directory has another number of masters.
     """
-    kept = data_dir / _KEPT
+    path = data_dir / _KEPT
     try:
-        saved = json.loads(kept.read_text())
-        count, number = int(saved["masters"]), int(saved["block"])
+        saved = json.loads(path.read_text())
+        count = int(saved["masters"])
+        number = int(saved["block"])
     except FileNotFoundError:
-        count = int((data_dir / "m1" / "identity.json").exists())
+        # The directory is new, or it has a single master, for which the file is not written.
+        count = 1 if (data_dir / "m1" / "identity.json").exists() else 0
         number = None
     except (ValueError, KeyError, TypeError) as error:
         raise OrchestraError(
-            f"{kept}: cannot be read ({error}): restore it, or use another directory"
+            f"{path}: cannot be read ({error}): restore it, or use another directory"
         ) from error
     if count and count != masters:
+        noun = "masters" if count > 1 else "master"
         raise OrchestraError(
-            f"{data_dir}: has a cluster of {count} master{'s' * (count > 1)}: use --masters={count}, "
-            "or another directory"
+            f"{data_dir}: has a cluster of {count} {noun}: use --masters={count}, or another directory"
         )
     if masters == 1:
         return reserve_block()
-    block = reserve_block(number, to_be_kept=True)
+    block = reserve_block(number, is_persistent=True)
     if number is None:
-        kept.write_text(json.dumps({"masters": masters, "block": block.number}) + "\n")
+        path.write_text(json.dumps({"masters": masters, "block": block.number}) + "\n")
     return block
 
 
 def balancer_address(block: Block, masters: Collection[str]) -> str:
-    """The address in front of these masters. It follows the block, which a restarted cluster keeps."""
+    """Returns the address for the load balancer in front of the masters with these API addresses.
+
+    The port is derived from the block, so that it stays the same when the cluster is restarted.
+    """
     preferred = BALANCER_PORT + block.number
     is_of_master = f"127.0.0.1:{preferred}" in masters
     return f"127.0.0.1:{free_port(0 if is_of_master else preferred)}"
 
 
 def api_addresses(block: Block, masters: int, port: int, *, exact: bool) -> dict[str, str]:
-    """The API addresses of m1, m2, …: on 127.0.0.1 from `port` on, or other free ones.
+    """Returns the API address of each master by name: consecutive ports on 127.0.0.1, starting at `port`.
 
-    exact: raises OrchestraError if a port is taken.
+    If `port` is 0 or a port is taken, it chooses other addresses. With `exact`, a taken port raises
+    OrchestraError instead.
     """
     names = [f"m{number}" for number in range(1, masters + 1)]
     wanted = dict(zip(names, range(port, port + masters), strict=True))
@@ -152,5 +171,5 @@ def api_addresses(block: Block, masters: int, port: int, *, exact: bool) -> dict
         return {"m1": f"127.0.0.1:{free_port(port)}"}
     if port and not taken:
         return {name: f"127.0.0.1:{each}" for name, each in wanted.items()}
-    # In the reserved block no port is taken.
-    return {name: f"{block.master_address(at)}:{DEFAULT_PORT}" for at, name in enumerate(names, 1)}
+    # The block is reserved for this cluster, so the default port is free on its addresses.
+    return {name: f"{block.master_address(number)}:{DEFAULT_PORT}" for number, name in enumerate(names, 1)}

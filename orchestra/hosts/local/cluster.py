@@ -1,7 +1,10 @@
-"""A whole cluster on this machine: starts, restarts and stops a process for each master and agent.
+"""Runs a whole cluster on this machine: starts, restarts and stops a process for each master and agent.
 
-The processes are `orchestra master` and `orchestra agent`, as on separate machines. Used by `orchestra up`,
-the demo, the benchmarks and the tests.
+The processes are `orchestra master` (the control plane), named m1, m2, ..., and `orchestra agent` (one for
+each node), named n1, n2, .... They run as they would on separate machines, each with its own loopback address
+from the cluster's address block. A "member" is any of these processes, or the masters' load balancer.
+
+`orchestra up`, the demo, the benchmarks and the tests use this module.
 """
 
 import asyncio
@@ -37,29 +40,45 @@ __all__ = ["DEFAULT_PORT", "MASTERS_MAX", "LocalCluster", "LocalProcess", "desce
 
 log = get_logger("up")
 
-# Ports of the host for pods, disjoint for each agent, below the node ports and the kernel's ephemeral range.
+# The host ports for pods without a network of their own. Each agent gets a separate part of this range, which
+# is below the NodePorts and the kernel's ephemeral ports.
 FIRST_POD_PORT = 10_000
 LAST_POD_PORT = 29_999
 POD_PORTS_EACH_MAX = 1_000
-# A master that fails this often within this time of its start, as on a damaged log, is not restarted.
+# A master is not restarted any more after this many consecutive failures, each within this time of its start.
+# That happens with a corrupt write-ahead log, for example.
 MASTER_TRIES = 3
 MASTER_TRY_SECONDS = 30.0
+# How long a process gets to exit after SIGTERM, before it is killed.
 STOP_SECONDS = 15.0
+# How long `leader` waits for an election.
 LEADER_SECONDS = 30.0
-# Back-off of restarts, the first and the longest. An agent restarts as late as a machine that boots.
+# The first and the longest delay before a restart. An agent's delay imitates a machine that reboots.
 MASTER_RESTART_MS = (50, 5_000)
 AGENT_RESTART_MS = (5_000, 30_000)
+# The module that runs the load balancer in front of several masters.
 _BALANCER = "orchestra.cli.verbs.up_balancer"
 
 
 class LocalCluster:
-    """Starts, watches and stops the processes. An async context manager: leaving it stops everything.
+    """Starts, watches and stops a cluster's processes. As an async context manager, it stops them on exit.
 
-    data_dir None: a temporary folder, removed at the end. port: of the first master's API on 127.0.0.1; the
-    others follow. If it is 0, or in use without exact_port, free ports (for several masters: free addresses)
-    are chosen. store: etcd://…, an external etcd cluster as the store. etcd: masters serve etcd's API too.
-    keep: restart processes that end by themselves. balanced: several masters get a load balancer, whose port
-    is the cluster's address.
+    Args:
+        agents, masters: How many of each to run.
+        data_dir: The folder for all data and logs. With None, a temporary one is used, and removed at the
+        end.
+        port: The first master's API port on 127.0.0.1. The other masters get the following ports. If it is 0
+            or in use, other addresses are chosen.
+        exact_port: Whether a port that is in use is an error instead.
+        capacity, runtime: The values of the agents' flags --capacity and --runtime.
+        master_flags, agent_flags: Further command-line arguments for each master and each agent.
+        store: The etcd:// URL of an external etcd cluster, to use instead of the masters' own store.
+        etcd: Whether the masters also serve an etcd-compatible API.
+        keep: Whether processes that exit are restarted.
+        keeps_volumes: Whether a temporary data directory is left in place if persistent volumes have data.
+        balanced: Whether several masters get a load balancer, which then is the cluster's public address.
+        verbosity: The log level of the processes (-v).
+        report: Receives messages for the user, such as about a crash. By default they are logged.
     """
 
     def __init__(
@@ -98,14 +117,19 @@ class LocalCluster:
         self._balanced = balanced
         self._verbosity = verbosity
         self._report = report or log.info
+        # The reserved loopback addresses, between `start` and `stop`.
         self._block: Block | None = None
+        # `start` sets the actual data directory.
         self.data_dir = Path()
-        # The API addresses of all masters, as --server takes them, and by name.
+        # The API addresses of all masters, separated by commas, as --server takes them.
         self.server = ""
+        # The same addresses, by the master's name.
         self.servers: dict[str, str] = {}
+        # The file descriptor that locks the data directory, or -1.
         self._lock = -1
-        # Set when so many masters have failed to start that no majority is left.
+        # Is set when so many masters have failed to start that no majority is left.
         self.failed = asyncio.Event()
+        # The names of the masters that are not restarted any more.
         self._given_up: set[str] = set()
         self.masters: dict[str, LocalProcess] = {}
         self.agents: dict[str, LocalProcess] = {}
@@ -159,9 +183,13 @@ class LocalCluster:
         return next(iter(self.masters.values()), None)
 
     def _master(self, name: str, *, join: bool = False) -> LocalProcess:
-        """A master's process, not started yet."""
+        """Creates and registers a master's process, without starting it.
+
+        With `join`, the master joins the running cluster instead of being one of its initial members.
+        """
         assert self._block is not None
         own = self._block.master_address(int(name.removeprefix("m")))
+        # --with-parent makes a process exit when its standard input closes, and so when this process exits.
         words = ["master", "--name", name, "--listen", self.servers[name], "--with-parent"]
         words += ["--data-dir", str(self.data_dir / name)]
         if self._store:
@@ -202,7 +230,7 @@ class LocalCluster:
         return f"{self._block.master_address(int(name.removeprefix('m')))}:{ETCD_PORT}"
 
     async def leader(self, *, but: str = "") -> LocalProcess:
-        """Waits until a master leads, other than `but`; returns it.
+        """Waits until a master is the leader, and returns it. A leader with the name `but` does not count.
 
         Raises: OrchestraError after LEADER_SECONDS.
         """
@@ -225,7 +253,7 @@ class LocalCluster:
                 raise OrchestraError(f"no master leads after {LEADER_SECONDS:g} s") from None
 
     def _lock_data_dir(self) -> None:
-        """Locks the directory: a second cluster in it would stop the first one's pods."""
+        """Locks the data directory, because a second cluster in it would stop the first one's pods."""
         try:
             self.data_dir.mkdir(parents=True, exist_ok=True)
             self._lock = os.open(self.data_dir / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -237,25 +265,26 @@ class LocalCluster:
             ) from error
 
     def _agent(self, number: int) -> LocalProcess:
+        """Creates and registers an agent's process, without starting it."""
         assert self._block is not None
         name = f"n{number}"
-        each = min(POD_PORTS_EACH_MAX, (LAST_POD_PORT - FIRST_POD_PORT + 1) // self._agent_count)
-        first = FIRST_POD_PORT + (number - 1) * each
-        member = LocalProcess(
-            name,
-            ["agent", "--name", name, "--master", self.server, "--data-dir", str(self.data_dir / name),
-             "--address", self._block.address(number), "--runtime", self._runtime,
-             "--port-range", f"{first}-{first + each - 1}", "--with-parent", "--stop-pods",
-             *(["--capacity", self._capacity] if self._capacity else []),
-             *(["-v", str(self._verbosity)] if self._verbosity else []), *self._agent_flags],
-            self.data_dir / f"{name}.log",
-            AGENT_RESTART_MS,
-        )  # fmt: skip
+        port_count = min(POD_PORTS_EACH_MAX, (LAST_POD_PORT - FIRST_POD_PORT + 1) // self._agent_count)
+        first_port = FIRST_POD_PORT + (number - 1) * port_count
+        words = ["agent", "--name", name, "--master", self.server, "--data-dir", str(self.data_dir / name)]
+        words += ["--address", self._block.address(number), "--runtime", self._runtime]
+        words += ["--port-range", f"{first_port}-{first_port + port_count - 1}"]
+        words += ["--with-parent", "--stop-pods"]
+        if self._capacity:
+            words += ["--capacity", self._capacity]
+        if self._verbosity:
+            words += ["-v", str(self._verbosity)]
+        words += self._agent_flags
+        member = LocalProcess(name, words, self.data_dir / f"{name}.log", AGENT_RESTART_MS)
         self.agents[name] = member
         return member
 
     def address(self, agent: str) -> str:
-        """The node address of an agent."""
+        """Returns the node address of the agent with this name."""
         assert self._block is not None
         return self._block.address(int(agent.removeprefix("n")))
 
@@ -267,8 +296,10 @@ class LocalCluster:
         member.watcher = asyncio.create_task(self._watch(member), name=f"up/{member.name}")
 
     async def _watch(self, member: LocalProcess) -> None:
+        """Reports each exit of a process, and restarts it with a backoff, until the cluster stops."""
         low, high = member.restart_ms or (1, 1)
         backoff = Backoff(low, high)
+        # The number of consecutive runs that have ended with an error soon after their start.
         failures = 0
         while True:
             assert member.process is not None
@@ -297,20 +328,22 @@ class LocalCluster:
     def _give_up(self, name: str) -> None:
         """Stops restarting a master. The cluster fails if no majority is left."""
         self._given_up.add(name)
-        left = len(self.masters) - len(self._given_up)
-        if left <= (0 if self._store else len(self.masters) // 2):
+        remaining = len(self.masters) - len(self._given_up)
+        # With an external store, the masters need no majority.
+        needed = 1 if self._store else len(self.masters) // 2 + 1
+        if remaining < needed:
             self.failed.set()
         else:
             self._report(f"{name} does not start: the cluster runs without it")
 
     def start_error(self) -> OrchestraError:
-        """The error to report once `failed` is set."""
+        """Returns the error to report once `failed` is set."""
         if len(self.masters) == 1:
             return OrchestraError("the master does not start: see the error above")
         return OrchestraError("too few masters start for a majority: see the errors above")
 
     async def _restart(self, member: LocalProcess, backoff: Backoff) -> bool:
-        """Starts a process again, and retries until that works. False: the cluster stops meanwhile."""
+        """Starts a process again, and retries until that works. Returns False if it is stopped meanwhile."""
         while True:
             await asyncio.sleep(backoff.next_ms() / 1000)
             if member.stopping:
@@ -336,11 +369,15 @@ class LocalCluster:
                 continue
 
     def pids(self) -> list[int]:
-        """The ids of all processes of the cluster, with those of pods."""
+        """Returns the ids of all processes of the cluster, including those of pods."""
         return [pid for member in self.members() for pid in self._processes_of(member)]
 
     def _processes_of(self, member: LocalProcess) -> list[int]:
-        """A process and its descendants. An ordinary user's spawner is no child of its agent."""
+        """Returns the ids of a member's process and of its descendants.
+
+        An agent's containers are children of its "spawner" process. Without root, the spawner is not a
+        descendant of the agent, so it is found by the tag that the agent has given it.
+        """
         from orchestra_agent.runtime.launcher import SpawnerFiles
         from orchestra_agent.runtime.spawner.linux.process_tags import spawners
 
@@ -351,14 +388,14 @@ class LocalCluster:
         return list(dict.fromkeys(pid for root in roots for pid in (root, *descendants(root))))
 
     async def restart(self, member: LocalProcess) -> None:
-        """Starts a process that has ended and is not restarted automatically."""
+        """Starts a process that has exited, in a cluster that does not restart it automatically."""
         if member.watcher is not None:
             await member.watcher
         member.restarts += 1
         await self._run(member)
 
     async def stop(self) -> None:
-        """Stops the agents, which stop their pods, and then the masters. It kills after STOP_SECONDS."""
+        """Stops the agents, which stop their pods, then stops the masters, and frees all resources."""
         await asyncio.gather(*(self._end(agent) for agent in self.agents.values()))
         others = filter(None, [*self.masters.values(), self.balancer])
         await asyncio.gather(*map(self._end, others))
@@ -375,7 +412,7 @@ class LocalCluster:
                 self._report(why)
 
     async def _clear_leftovers(self) -> None:
-        """Stops pods of agents that were killed and not restarted."""
+        """Stops the pods of agents that were killed and not restarted."""
         from orchestra_agent.daemon.cleanup import stop_leftovers
 
         for agent in self.agents.values():
@@ -384,6 +421,7 @@ class LocalCluster:
                 log.info("stopped pods of a killed agent", agent=agent.name, processes=stopped)
 
     async def _end(self, member: LocalProcess) -> None:
+        """Stops a process permanently: with SIGTERM, and with SIGKILL after STOP_SECONDS."""
         member.stopping = True
         process = member.process
         if process is not None and process.returncode is None:

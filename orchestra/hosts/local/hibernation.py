@@ -1,9 +1,12 @@
-"""Frees the memory of `orchestra up` while its cluster runs and needs nothing.
+"""Frees the memory of `orchestra up`, which runs a cluster on this machine, while it has nothing to do.
 
-Python cannot unload modules. So `up` saves the state of its cluster, and replaces itself (exec) with the
-small program `waiter.py`. The process stays the same, with its children, their pipes and its locks. When
-there is work, the waiter executes `orchestra.cli.verbs.up_resume`, which loads the state and continues: it
-restarts a process, downloads HAProxy or stops the cluster. Then it hibernates again.
+Python cannot unload modules. So `up` "hibernates": it saves the state of its cluster, and replaces itself
+(exec) with the small program `waiter.py`. The process stays the same, with its children, their pipes and its
+locks. When there is work, the waiter executes `orchestra.cli.verbs.up_resume`, which loads the state and does
+the work. Then it hibernates again.
+
+The work is to restart a master or an agent that has exited, to stop the cluster on Ctrl-C, or to download
+HAProxy when the cluster gets its first "route", an HTTP rule of an Ingress or a Gateway.
 """
 
 import asyncio
@@ -25,16 +28,17 @@ log = get_logger("up")
 _WAITER: Final = Path(__file__).with_name("waiter.py")
 _RESUME_MODULE: Final = "orchestra.cli.verbs.up_resume"
 _STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
+# How often `up` checks whether it is idle.
 _CHECK_SECONDS: Final = 1.0
 # Long enough for the event loop to handle a signal that arrived before it was blocked.
 _SIGNAL_SECONDS: Final = 0.01
 
 
 class SavedState(TypedDict):
-    """All that `up` needs after a hibernation."""
+    """Everything that `up` needs after a hibernation. It is saved as JSON."""
 
     cluster: ClusterState
-    # Whether `OwnHAProxy.run` still has to wait for the cluster's first route.
+    # Whether `HAProxyProvider.run` still has to wait for the cluster's first route.
     awaits_route: bool
     # When `up` began, on the monotonic clock. Each line of progress shows the time since then.
     began: float
@@ -44,7 +48,10 @@ class SavedState(TypedDict):
 async def hibernate_when_idle(
     cluster: ResumableCluster, haproxy: OwnHAProxy, stop: asyncio.Event, *, began: float, verbosity: int
 ) -> None:
-    """Replaces this program with the waiter as soon as there is no work. It never returns."""
+    """Replaces this program with the waiter as soon as there is no work. It never returns.
+
+    `stop` is set when the user stops the cluster. `began` and `verbosity` are only saved.
+    """
 
     def is_idle() -> bool:
         has_route = haproxy.awaits_route and any(file.exists() for file in _route_files(cluster))
@@ -71,16 +78,22 @@ async def hibernate_when_idle(
             break
         finally:
             unblock_stop_signals()
+    # Hibernation has failed. Wait until the caller cancels this task.
     await asyncio.Event().wait()
 
 
 def _route_files(cluster: ResumableCluster) -> list[Path]:
-    """The files in which the agents store their routes. An agent without routes has none."""
+    """Returns the files in which the agents store their routes. Each exists only while there are routes."""
     return [cluster.data_dir / name / "kept" / "proxy" for name in cluster.agents]
 
 
 def _exec_waiter(cluster: ResumableCluster, state: SavedState, wake_files: Sequence[Path]) -> NoReturn:
-    """Saves the state in an open file, and executes the waiter. Raises: OSError."""
+    """Saves the state in an open file, and executes the waiter.
+
+    The waiter also resumes `up` if a file in `wake_files` appears.
+
+    Raises: OSError.
+    """
     with tempfile.TemporaryFile("w+") as file:
         json.dump(state, file)
         file.seek(0)
@@ -100,12 +113,12 @@ def _exec_waiter(cluster: ResumableCluster, state: SavedState, wake_files: Seque
 
 
 def load_state(descriptor: int) -> SavedState:
-    """Reads the state from the file that `hibernate_when_idle` has left open, and closes that."""
+    """Reads the state from the file descriptor that `hibernate_when_idle` has left open, and closes it."""
     with open(descriptor) as file:
         state: SavedState = json.load(file)
     return state
 
 
 def unblock_stop_signals() -> None:
-    """Lets SIGINT and SIGTERM arrive again. After a hibernation, call it once they have their handlers."""
+    """Unblocks SIGINT and SIGTERM. After a hibernation, call it once their handlers are installed."""
     signal.pthread_sigmask(signal.SIG_UNBLOCK, _STOP_SIGNALS)

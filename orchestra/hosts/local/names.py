@@ -1,4 +1,9 @@
-"""Gives the web applications of a local cluster names under `localhost`, and says where they answer."""
+"""Makes the web applications of `orchestra up` reachable at http://NAME.localhost, and reports their URLs.
+
+`up` runs a cluster on this machine. For each Service that seems to serve HTTP, this module creates an Ingress
+with a host name under `localhost`. It then requests each Ingress's host, including the user's own, to report
+whether it works. A "route" is one host and path of an Ingress, with its backend Service.
+"""
 
 import asyncio
 import contextlib
@@ -24,17 +29,20 @@ from orchestra.pb import core, networking
 if TYPE_CHECKING:
     from orchestra.client import Client
 
-# Where browsers look for NAME.localhost. One node of the cluster listens there.
+# Browsers resolve NAME.localhost to this address. One node of the cluster serves Ingresses there.
 _LOOPBACK: Final = "127.0.0.1"
+# How long to wait for a download of HAProxy, which serves the Ingresses, and for a route to answer.
 _DOWNLOAD_S = 60.0
 _ANSWER_S = 10.0
+# At most this many hosts are tested and shown.
 _SHOWN_MAX: Final = 20
 
 
 def local_ingresses(
     services: Iterable[core.Service], existing: Sequence[networking.Ingress]
 ) -> Iterator[networking.Ingress]:
-    """Yields an Ingress for each Service that seems to speak HTTP and has no name under localhost."""
+    """Yields an Ingress for each Service that seems to serve HTTP and has no host name under localhost."""
+    # The user's own routes under localhost, each with its namespace.
     routes = [
         (each.metadata.namespace, route)
         for each in existing
@@ -42,32 +50,44 @@ def local_ingresses(
         if is_in_domain(route.host, "localhost") and not is_made_by_up(each)
     ]
     for service in services:
-        its = service.metadata
-        host = f"{its.name}{f'.{its.namespace}' * (its.namespace != 'default')}.localhost"
+        meta = service.metadata
+        in_default = meta.namespace == "default"
+        host = f"{meta.name}.localhost" if in_default else f"{meta.name}.{meta.namespace}.localhost"
+        # The ports that most likely serve HTTP.
         ports = web_ports([port for port in service.spec.ports if _may_speak_http(port)])
-        is_named = any(
-            route.host == host or (at, route.service) == (its.namespace, its.name) for at, route in routes
+        has_route = any(
+            route.host == host or (namespace, route.service) == (meta.namespace, meta.name)
+            for namespace, route in routes
         )
-        if ports and service.spec.selector and not is_named:
-            made = networking.Ingress()
-            made.metadata.namespace = its.namespace
-            made.metadata.name = f"{its.name}.localhost"
-            made.metadata.labels.update(UP_LABELS)
-            made.metadata.ownerReferences.add(apiVersion="v1", kind="Service", name=its.name, uid=its.uid)
-            made.spec.ingressClassName = OWN_CLASS
-            add_route(made, host, "/", its.name, ports[0].port)
-            yield made
+        if ports and service.spec.selector and not has_route:
+            ingress = networking.Ingress()
+            ingress.metadata.namespace = meta.namespace
+            ingress.metadata.name = f"{meta.name}.localhost"
+            ingress.metadata.labels.update(UP_LABELS)
+            ingress.metadata.ownerReferences.add(
+                apiVersion="v1", kind="Service", name=meta.name, uid=meta.uid
+            )
+            ingress.spec.ingressClassName = OWN_CLASS
+            add_route(ingress, host, "/", meta.name, ports[0].port)
+            yield ingress
 
 
 def _may_speak_http(port: core.ServicePort) -> bool:
-    """A node port alone is a sign of HTTP only if no name of the port says otherwise."""
+    """Guesses from its names and its number whether a Service's port serves HTTP.
+
+    `guessed_scheme` assumes HTTP for any NodePort. That guess counts here only if the port has no name that
+    could contradict it.
+    """
     names = [each for each in (port.appProtocol, port.name, port.targetPort.strVal) if each]
-    is_said = any(each.partition("-")[0] in ("http", "web", "ui") for each in names)
-    return is_said or (guessed_scheme(port) == "http" and (not names or port.port in (80, 8080)))
+    has_web_name = any(each.partition("-")[0] in ("http", "web", "ui") for each in names)
+    return has_web_name or (guessed_scheme(port) == "http" and (not names or port.port in (80, 8080)))
 
 
 def shown_routes(ingresses: Iterable[networking.Ingress]) -> list[tuple[networking.Ingress, Route]]:
-    """Returns the shortest path of each host, those under localhost first. Each has a host to call."""
+    """Returns one route for each host: that with the shortest path. Hosts under localhost come first.
+
+    A wildcard or an empty host is replaced by a concrete name, so that each route can be requested.
+    """
     found: dict[str, tuple[networking.Ingress, Route]] = {}
     routes = [(each, route) for each in ingresses for route in routes_of(each)]
     for ingress, route in sorted(routes, key=lambda each: (len(each[1].path), not each[1].has_tls)):
@@ -79,19 +99,22 @@ def shown_routes(ingresses: Iterable[networking.Ingress]) -> list[tuple[networki
 
 
 class Names:
-    """Makes and tries the Ingresses of `orchestra up`. Without `makes`, it only tries the user's own."""
+    """Creates the Ingresses of `orchestra up`, and tests all Ingresses.
+
+    `say` prints a line for the user. Without `creates_ingresses`, it only tests the user's own.
+    """
 
     def __init__(
-        self, client: "Client", haproxy: OwnHAProxy, say: Callable[[str], None], *, makes: bool
+        self, client: "Client", haproxy: OwnHAProxy, say: Callable[[str], None], *, creates_ingresses: bool
     ) -> None:
         self._client = client
         self._haproxy = haproxy
         self._say = say
-        self._makes = makes
+        self._creates_ingresses = creates_ingresses
 
     async def give(self, services: Sequence[core.Service]) -> list[networking.Ingress]:
-        """Gives names to stored Services, and returns the Ingresses that it has made."""
-        if not services or not self._makes:
+        """Creates Ingresses for these Services, which must exist in the cluster. Returns the Ingresses."""
+        if not services or not self._creates_ingresses:
             return []
         made = []
         for ingress in local_ingresses(services, (await self._client.list(INGRESS, "")).items):
@@ -102,11 +125,12 @@ class Names:
         return made
 
     async def lines(self, ingresses: Sequence[networking.Ingress] | None = None) -> list[str]:
-        """Returns a line for each host of the Ingresses, by default of all: its URL, or a warning."""
+        """Tests each host of the Ingresses, by default of all. Returns a line with its URL or a warning."""
         if ingresses is None:
             ingresses = (await self._client.list(INGRESS, "")).items
         if not ingresses:
             return []
+        # Only Ingresses of the classes that Orchestra's own proxy serves are tested.
         classes = served_names([*(await self._client.list(INGRESS_CLASS)).items])
         routes = shown_routes(each for each in ingresses if class_of(each) in classes)
         try:
@@ -117,15 +141,19 @@ class Names:
             return [
                 "when HAProxy has been downloaded, `orchestra get ingress -A` shows the names that answer"
             ]
-        lines = await asyncio.gather(*(self._line(*each) for each in routes[:_SHOWN_MAX]))
-        more = len(routes) - _SHOWN_MAX
-        return [*filter(None, lines), *[f"`orchestra get ingress -A` shows {more} more names"] * (more > 0)]
+        results = await asyncio.gather(*(self._line(*each) for each in routes[:_SHOWN_MAX]))
+        lines = [line for line in results if line]
+        if len(routes) > _SHOWN_MAX:
+            lines.append(f"`orchestra get ingress -A` shows {len(routes) - _SHOWN_MAX} more names")
+        return lines
 
     async def _line(self, ingress: networking.Ingress, route: Route) -> str:
+        """Requests a route. Returns a line for the user, or "" if it has deleted the route's Ingress."""
         from orchestra.client.waiting.routes import wait_for_route
 
         try:
-            # HTTP comes first, because a certificate of a public authority may never come.
+            # Try HTTP first, and HTTPS only after a redirect, because a public CA may never issue the
+            # certificate.
             plain = route._replace(has_tls=False)
             outcome = await wait_for_route(self._client, ingress, plain, _ANSWER_S, _LOOPBACK)
             if route.has_tls and not outcome.why_not and outcome.status in (301, 302, 307, 308):
@@ -135,11 +163,12 @@ class Names:
         except ApiError as error:
             return f"warning: cannot try {route.host}: {error}"
         if outcome.status == 502 and is_made_by_up(ingress):
-            # The guess was wrong.
+            # "Bad Gateway" means that the Service does not serve HTTP after all.
             with contextlib.suppress(ApiError):
                 await self._client.delete(INGRESS, ingress.metadata.namespace, ingress.metadata.name)
             return ""
         if outcome.why_not:
+            # `why_not` is the reason why the route has not answered.
             return f"warning: {route.host} does not answer: {outcome.why_not}"
         when = "" if is_in_domain(route.host, "localhost") else f"  (once that name points to {_LOOPBACK})"
         return f"{route.service or ingress.metadata.name} in a browser:  {route.url(outcome.port)}{when}"

@@ -1,4 +1,9 @@
-"""Downloads HAProxy into the user's cache when a local cluster has a route, and the machine has none."""
+"""Downloads HAProxy for `orchestra up`, which runs a cluster on this machine, if the machine has none.
+
+Nodes need HAProxy to serve "routes", the HTTP rules of Ingresses and Gateways. So it is downloaded only when
+the cluster gets its first route. It comes from Debian's archive, and is unpacked into the user's cache. The
+nodes' agents keep looking for HAProxy, and find it there without a restart.
+"""
 
 import asyncio
 import contextlib
@@ -20,17 +25,19 @@ if TYPE_CHECKING:
     from orchestra.client import Client
     from orchestra.hosts.debian.archive import DebianArchive
 
-# Unused ones are removed at once, so this only bounds the ones in use.
+# How many unpacked versions the cache may hold. Unused ones are removed at once, so this limits those in use.
 _KEPT_MAX = 16
 
 
 class OwnHAProxy:
-    """The HAProxy of one run of `orchestra up`. The agents look for it by themselves until they find it."""
+    """Provides HAProxy during one run of `orchestra up`. `say` prints a line for the user."""
 
     def __init__(self, say: Callable[[str], None], archive: "DebianArchive | None" = None) -> None:
         self._say = say
         self._archive = archive
+        # The one attempt to find or download HAProxy, which all callers of `provide` share.
         self._providing: asyncio.Task[bool] | None = None
+        # Whether `run` has started and has not finished its work yet.
         self._is_running = False
         # Whether `run` waits for the cluster's first route.
         self.awaits_route = False
@@ -42,16 +49,18 @@ class OwnHAProxy:
         return is_providing or (self._is_running and not self.awaits_route)
 
     async def provide(self) -> bool:
-        """Returns whether the machine has HAProxy, after one try to download it. A failure is said once."""
+        """Returns whether the machine has HAProxy, after one attempt to download it. It warns only once."""
         self._providing = self._providing or asyncio.create_task(self._provide())
         return await asyncio.shield(self._providing)
 
     async def run(self, client: "Client") -> None:
-        """Provides HAProxy as soon as a node asks for it, and renews a downloaded one that runs. Endless."""
+        """Provides HAProxy once the cluster has a route, and updates a downloaded one. It never returns."""
         self._is_running = True
         if await self._is_ours_to_provide():
             self.awaits_route = True
             proxies = ",".join(f"{key}={value}" for key, value in PROXY_LABELS.items())
+            # Wait for the first Event of a node whose proxy cannot start, or for the first proxy pod. The
+            # condition `bool` holds as soon as any object matches.
             await first_of(
                 follow(client, EVENT, "", bool, None, fields="reason=ProxyFailed"),
                 follow(client, POD, "kube-system", bool, None, labels=proxies),
@@ -66,11 +75,12 @@ class OwnHAProxy:
         await asyncio.Event().wait()
 
     async def aclose(self) -> None:
-        """Ends a download."""
+        """Cancels a download that is in progress."""
         if self._providing and self._providing.cancel():
             await asyncio.wait([self._providing])
 
     async def _is_ours_to_provide(self) -> bool:
+        """Whether the machine has no HAProxy, or only the one that `up` has downloaded."""
         try:
             return (await in_thread(find_haproxy)).folder == user_folder()
         except NoHAProxy:
@@ -88,13 +98,14 @@ class OwnHAProxy:
                 why = f"the one in {user_folder()} does not run" if isinstance(error, NoHAProxy) else error
                 self._say(
                     f"warning: Ingresses and Gateways are not served, because HAProxy cannot be downloaded: "
-                    f"{why}.\n  To mend that, {missing.remedy}. The cluster finds it without a restart."
+                    f"{why}.\n  To fix that, {missing.remedy}. The cluster finds it without a restart."
                 )
                 return False
             self._say(f"HAProxy is in {user_folder()}")
         return True
 
     async def _install(self) -> None:
+        """Unpacks the newest HAProxy into the cache, points the link there, and removes unused versions."""
         from orchestra.hosts.debian.archive import DebianArchive
         from orchestra.hosts.debian.haproxy import HAPROXY_NAME_PREFIX, newest_haproxy, unpack
 
@@ -112,13 +123,14 @@ class OwnHAProxy:
                 link.replace(folder / LINK)
                 for old in folder.glob(f"{HAPROXY_NAME_PREFIX}*"):
                     if old.name != packed.name and not _runs(old.name):
+                        # Everything in the scratch folder is deleted at the end of the block.
                         old.rename(place.new_path())
         except OSError as error:
             raise OrchestraError(f"cannot write to {folder}: {error.strerror or error}") from error
 
 
 def _runs(name: str) -> bool:
-    """Whether a process runs from the folder of this name."""
+    """Whether any process has a folder of this name in its command line."""
     for process in filter(str.isdecimal, os.listdir("/proc")):
         with contextlib.suppress(OSError):
             if f"/{name}/".encode() in Path("/proc", process, "cmdline").read_bytes():

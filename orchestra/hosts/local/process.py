@@ -1,4 +1,8 @@
-"""A process of a local cluster, which may be restarted."""
+"""One child process of a cluster that runs on this machine: a master, an agent, or the load balancer.
+
+`cluster.py` starts and restarts these processes. `orchestra up` replaces its own program (exec) to save
+memory while its children keep running, so a process can also be saved before an exec, and adopted after it.
+"""
 
 import asyncio
 import os
@@ -18,7 +22,7 @@ _ADOPTED_POLL_SECONDS = 0.02
 
 
 def descendants(root: int) -> list[int]:
-    """Child processes of `root`, and theirs, from /proc. Orphans are not found."""
+    """Returns the ids of all descendants of a process, from /proc. Reparented orphans are not found."""
     children: dict[int, list[int]] = {}
     for entry in Path("/proc").iterdir():
         if not entry.name.isdigit():
@@ -26,18 +30,20 @@ def descendants(root: int) -> list[int]:
         try:
             fields = (entry / "stat").read_text(errors="replace").rpartition(")")[2].split()
         except OSError:
-            continue  # It has ended.
-        children.setdefault(int(fields[1]), []).append(int(entry.name))
+            continue  # The process has exited.
+        parent = int(fields[1])
+        children.setdefault(parent, []).append(int(entry.name))
     found: list[int] = []
-    waiting = [root]
-    while waiting:
-        waiting += (kids := children.get(waiting.pop(), []))
-        found += kids
+    pending = [root]
+    while pending:
+        direct_children = children.get(pending.pop(), [])
+        pending += direct_children
+        found += direct_children
     return found
 
 
 class AdoptedProcess:
-    """A child that this process started before an exec. It stands in for asyncio's Process, which is lost."""
+    """A child that this process started before an exec. It replaces asyncio's lost Process object."""
 
     def __init__(self, pid: int) -> None:
         self.pid = pid
@@ -67,7 +73,7 @@ class AdoptedProcess:
 
 
 class ProcessState(TypedDict):
-    """A running LocalProcess, as JSON. The fields are explained there."""
+    """A running LocalProcess, as it is saved in JSON. That class explains the fields."""
 
     name: str
     arguments: list[str]
@@ -80,23 +86,27 @@ class ProcessState(TypedDict):
 
 @dataclass(slots=True)
 class LocalProcess:
-    """A master's, an agent's or the load balancer's process, across its restarts."""
+    """A master's, an agent's or the load balancer's process. The object stays the same across restarts."""
 
     name: str
     arguments: Sequence[str]
     log_path: Path
-    # The first and the longest back-off between restarts. With None the process is not restarted.
+    # The first and the longest delay before a restart. With None, the process is not restarted.
     restart_ms: tuple[int, int] | None
     # The Python module that runs with the arguments.
     module: str = "orchestra.cli.main"
+    # The current or most recent process, or None before the first start.
     process: asyncio.subprocess.Process | AdoptedProcess | None = None
-    # The write end of its standard input: the process stops when it is closed.
+    # The file descriptor of the pipe to its standard input, or -1. The process exits when that is closed.
     stdin: int = -1
+    # Whether it is being stopped on purpose, so that its exit is neither reported nor followed by a restart.
     stopping: bool = False
     restarts: int = 0
     # When the running process was started, on the monotonic clock.
     started_at: float = 0.0
+    # The cluster's task that waits for the process to exit, and restarts it.
     watcher: asyncio.Task[None] | None = None
+    # Is set at each start, and cleared while an automatic restart is pending.
     started: asyncio.Event = field(default_factory=asyncio.Event)
 
     @property
@@ -105,15 +115,16 @@ class LocalProcess:
         return self.process.pid if self.process is not None and self.process.returncode is None else 0
 
     async def spawn(self) -> None:
-        """Starts the process. It stops when this one ends, however that happens: `stdin` is closed then."""
-        # These variables are for the machine's own master and agent, which belong to another cluster.
-        foreign = tuple(FLAG_VARIABLE_PREFIXES.values())
-        environment = {name: text for name, text in os.environ.items() if not name.startswith(foreign)}
+        """Starts the process. It exits when its parent does, even on SIGKILL, because `stdin` then closes."""
+        # Variables such as ORCHESTRA_AGENT_NAME set flags. They are meant for a master or an agent that is
+        # installed on this machine, which belongs to another cluster.
+        prefixes = tuple(FLAG_VARIABLE_PREFIXES.values())
+        environment = {name: text for name, text in os.environ.items() if not name.startswith(prefixes)}
         read_end, write_end = os.pipe()
         try:
             with self.log_path.open("ab") as output:
                 self.process = await asyncio.create_subprocess_exec(
-                    # -P: no file of the current folder is taken for a module.
+                    # -P keeps files in the current folder from being imported as modules.
                     *(sys.executable, "-P", "-X", "utf8", "-m", self.module),
                     *self.arguments,
                     stdin=read_end,
@@ -132,7 +143,7 @@ class LocalProcess:
         self.started.set()
 
     def state(self) -> ProcessState:
-        """What `adopted` needs after an exec."""
+        """Returns the state that `adopted` needs after an exec."""
         return ProcessState(
             name=self.name,
             arguments=list(self.arguments),
@@ -154,13 +165,13 @@ class LocalProcess:
         return member
 
     def close_stdin(self) -> None:
-        """Has the process stop by itself."""
+        """Closes the pipe to the process's standard input, which makes the process exit."""
         if self.stdin >= 0:
             os.close(self.stdin)
             self.stdin = -1
 
     def log_tail(self, lines: int = 5) -> str:
-        """The last lines of the process's log; only the last one if that is an error message."""
+        """Returns the last lines of the process's log, or only the last one if that is an error message."""
         try:
             with self.log_path.open("rb") as log_file:
                 # The log may be large.

@@ -1,4 +1,8 @@
-"""Waits until the nodes of a local cluster are Ready, and until they answer on a Service's node ports."""
+"""Waits until the nodes of a local cluster are Ready, and until they answer on a Service's NodePorts.
+
+A local cluster runs all its masters and nodes as processes on this machine. `orchestra up`, the tests and the
+benchmarks call these functions. Each of the cluster's "agents" runs the node of the same name.
+"""
 
 import asyncio
 from collections.abc import Mapping, Sequence
@@ -25,7 +29,10 @@ READY_SECONDS = 60.0
 
 
 async def wait_for_nodes(client: "Client", cluster: LocalCluster, show: Show) -> None:
-    """Waits until the nodes of all agents are Ready. It raises OrchestraError after READY_SECONDS."""
+    """Waits until all nodes are Ready, and passes lines of progress to `show`.
+
+    Raises: OrchestraError after READY_SECONDS, or if the masters fail to start.
+    """
     wanted = len(cluster.agents)
 
     def ready(nodes: "Mapping[str, core.Node]") -> bool:
@@ -62,8 +69,10 @@ async def wait_for_node_ports(
 ) -> list[tuple[str, int]]:
     """Waits until nodes, by default all, accept connections on a Service's TCP node ports.
 
-    A ready endpoint does not prove this, because agents receive an EndpointSlice slightly later than a
-    client. It returns the addresses, or raises OrchestraError after ROLLOUT_SECONDS.
+    A ready endpoint does not prove this, because the nodes may receive an EndpointSlice slightly later than a
+    client does. Returns each node's address with each port.
+
+    Raises: OrchestraError after ROLLOUT_SECONDS.
     """
     targets = [
         (cluster.address(agent), port.nodePort)

@@ -1,4 +1,9 @@
-"""A LocalCluster that outlives an exec of the process that runs it. `hibernation.py` uses that."""
+"""A local cluster whose processes survive an exec of their parent process.
+
+`orchestra up` runs a cluster's masters and agents as its children. While it is idle, it replaces its own
+program with a small one to save memory, and later executes the full program again (see `hibernation.py`).
+This module saves and restores what it knows about its children across those execs.
+"""
 
 import os
 import socket
@@ -14,15 +19,19 @@ from orchestra.hosts.local.process import LocalProcess, ProcessState
 
 
 class ClusterState(TypedDict):
-    """A running LocalCluster, as JSON. Its descriptors must stay open until it is resumed."""
+    """A running LocalCluster, as it is saved in JSON. Its file descriptors must stay open across the exec."""
 
     data_dir: str
+    # Whether the data directory is removed when the cluster stops, and whether volumes with data prevent
+    # that.
     is_temporary: bool
     keeps_volumes: bool
+    # The API address of each master, by name.
     servers: dict[str, str]
-    # The descriptor that locks the data directory, or -1.
+    # The file descriptor that locks the data directory, or -1.
     lock: int
-    # The number of the address block, and the descriptor of the socket that reserves it.
+    # The number N of the cluster's loopback addresses 127.77.N.0/24, and the file descriptor of the socket
+    # that reserves them.
     block: int
     block_lock: int
     masters: list[ProcessState]
@@ -31,7 +40,7 @@ class ClusterState(TypedDict):
 
 
 class ResumableCluster(LocalCluster):
-    """Its `state` before an exec gives the same cluster, with the same processes, to `resumed` after it."""
+    """A LocalCluster that can be saved with `state` before an exec, and restored with `resumed` after it."""
 
     _is_resumed = False
 
@@ -45,7 +54,10 @@ class ResumableCluster(LocalCluster):
 
     @property
     def is_steady(self) -> bool:
-        """Whether all processes run, and the restarted ones for so long that their back-off is reset."""
+        """Whether all processes run, and none was restarted so recently that its backoff still matters.
+
+        Only then may the cluster be saved, because the state includes no backoff.
+        """
         now = time.monotonic()
         return all(
             member.pid and (not member.restarts or now - member.started_at > HEALTHY_SECONDS)
@@ -53,7 +65,7 @@ class ResumableCluster(LocalCluster):
         )
 
     def state(self) -> ClusterState:
-        """What `resumed` needs after an exec of this process. The cluster must be steady."""
+        """Returns the state that `resumed` needs after an exec. `is_steady` must hold."""
         assert self._block is not None
         return ClusterState(
             data_dir=str(self.data_dir),
@@ -69,14 +81,17 @@ class ResumableCluster(LocalCluster):
         )
 
     def descriptors(self) -> list[int]:
-        """The open locks and pipes that `state` refers to."""
+        """Returns the file descriptors of the locks and pipes that `state` refers to."""
         assert self._block is not None
         held = [self._lock, self._block.lock.fileno(), *(member.stdin for member in self.members())]
         return [descriptor for descriptor in held if descriptor >= 0]
 
     @classmethod
     def resumed(cls, state: ClusterState, report: Callable[[str], None]) -> Self:
-        """The cluster that this process ran before an exec. It cannot add masters."""
+        """Returns the cluster that this process ran before an exec. `report` receives messages for the user.
+
+        The original options are not saved, so `join_master` must not be called on it.
+        """
         data_dir = Path(state["data_dir"])
         given_dir = None if state["is_temporary"] else data_dir
         cluster = cls(data_dir=given_dir, keeps_volumes=state["keeps_volumes"], report=report)
@@ -92,7 +107,7 @@ class ResumableCluster(LocalCluster):
             cluster.agents[agent["name"]] = LocalProcess.adopted(agent, AGENT_RESTART_MS)
         if balancer := state["balancer"]:
             cluster.balancer = LocalProcess.adopted(balancer, MASTER_RESTART_MS)
-        # A restarted process must not inherit the locks, or the pipes of the others.
+        # A restarted child must not inherit the locks, or the pipes to the other children.
         for descriptor in cluster.descriptors():
             os.set_inheritable(descriptor, False)
         return cluster

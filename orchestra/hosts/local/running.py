@@ -1,4 +1,7 @@
-"""Brings up a local cluster whose processes have started, and keeps it running until it is told to stop."""
+"""The main steps of `orchestra up`, once it has started the processes of a cluster on this machine.
+
+They deploy the user's manifests, and keep the cluster running until the user stops it.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
@@ -18,9 +21,9 @@ Step: TypeAlias = Callable[[], Awaitable[None]]
 
 
 async def keep_running(cluster: LocalCluster, stop: asyncio.Event, bring_up: Step, then: Step | None) -> None:
-    """Runs `bring_up` and after it `then`, and returns once `stop` is set, which cancels either.
+    """Runs the step `bring_up` and then the step `then`. Returns once `stop` is set, which cancels either.
 
-    It raises the error of a step, and OrchestraError when too few masters are left.
+    Raises: the error of a step; OrchestraError if too few masters are left running.
     """
     bringing_up = asyncio.ensure_future(bring_up())
     await first_of(stop.wait(), asyncio.shield(bringing_up))
@@ -39,9 +42,10 @@ async def deploy(
 ) -> "list[core.Service]":
     """Applies the objects, and waits until each is ready and each Service answers on its nodes.
 
-    `show` gets lines of progress, and `say` gets lines that should stay. It returns the Services.
+    `show` receives a progress line, which the next one replaces. `say` receives lines that stay on the
+    screen. Returns the Services among the objects, as the cluster has stored them.
     """
-    # This import is slow, and by now the cluster's processes are already running.
+    # This import is slow, so it is deferred until now, when the cluster's processes have been started.
     from orchestra.client.waiting.jobs import wait_for_job
 
     services = []

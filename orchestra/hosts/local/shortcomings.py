@@ -1,4 +1,12 @@
-"""Says what the nodes of a local cluster cannot do for their pods, and what follows for applications."""
+"""The warnings of `orchestra up` about features that its nodes cannot provide on this machine.
+
+`up` runs a cluster locally, often without root. Its nodes may then lack container isolation, a pod network or
+resource limits, which they report in their conditions and labels. This module turns those into warnings that
+explain the consequences for applications.
+
+"Ids" are the user's subordinate uids and gids (/etc/subuid), without which a rootless container can run as
+only one user. A "pushed folder" is an image that `orchestra push` has built from a source folder.
+"""
 
 import contextlib
 from collections.abc import Iterable, Iterator, Mapping
@@ -15,8 +23,9 @@ from orchestra.pb import core
 if TYPE_CHECKING:
     from orchestra.client import Client
 
+# How long to wait for the nodes to try to set up their pod network.
 _DECIDED_SECONDS: Final = 10.0
-# What follows when a condition of a node is not True.
+# The consequence of each node condition that is not True. It is "" if the condition's message says enough.
 _CONSEQUENCES: Final = {
     "PodsIsolated": (
         "Images are ignored but for pushed folders, volumes are not mounted, and pods see all files of "
@@ -33,41 +42,56 @@ _BRING_NFT: Final = "`orchestra up --fix` installs nft"
 
 
 def shortcomings(nodes: Iterable[core.Node], why_no_ids: str = "") -> list[str]:
-    """Returns a warning for each thing that nodes lack. Nodes that lack the same share one.
+    """Returns a warning for each feature that nodes lack, without duplicates.
 
-    `why_no_ids` says why an ordinary user has no subordinate ids on this machine, if that is known.
+    `why_no_ids` says why the user has no subordinate ids on this machine, if that is known.
     """
     return list(dict.fromkeys(text for node in nodes for text in _of_node(node, why_no_ids)))
 
 
 def _of_node(node: core.Node, why_no_ids: str) -> Iterator[str]:
-    is_user = USER_LABEL in node.metadata.labels
-    if is_user and IDS_LABEL not in node.metadata.labels:
+    # A rootless node has the first label, and also the second if it can use subordinate ids.
+    is_rootless = USER_LABEL in node.metadata.labels
+    if is_rootless and IDS_LABEL not in node.metadata.labels:
         yield _ONE_USER.format(why_no_ids or "the agents are not root, and cannot use the ids of /etc/subuid")
-    for each in node.status.conditions:
-        if each.type in _CONSEQUENCES and each.status != "True":
-            follows = _CONSEQUENCES[each.type] * (each.type != POD_NETWORK or each.reason == "HostNetwork")
-            message = each.message.removesuffix(f": {why_no_ids}")
-            sentences = (message, follows, _BRING_NFT * ("nft is missing" in message and not is_user))
-            yield "\n  ".join(f"{sentence}." for sentence in sentences if sentence)
+    for condition in node.status.conditions:
+        if condition.type not in _CONSEQUENCES or condition.status == "True":
+            continue
+        # The warning above has already given the cause.
+        message = condition.message.removesuffix(f": {why_no_ids}")
+        sentences = [message]
+        # The consequence for the pod network holds only if pods use the host's network instead.
+        if condition.type != POD_NETWORK or condition.reason == "HostNetwork":
+            sentences.append(_CONSEQUENCES[condition.type])
+        if "nft is missing" in message and not is_rootless:
+            sentences.append(_BRING_NFT)
+        yield "\n  ".join(f"{sentence}." for sentence in sentences if sentence)
 
 
 def _is_pending(node: core.Node, condition: core.NodeCondition, data_dir: Path | None) -> bool:
-    """Whether a node has yet to try. In a used data directory it has the last run's condition until then."""
+    """Whether a condition is not final yet, because the node has still to try to set up its pod network.
+
+    A node tries once it has a pod CIDR. Until then, a new node's message contains NO_RANGE. In a reused data
+    directory, the node still has the condition of the previous run, so outdated messages count too.
+    """
     said = condition.message
     if condition.type == POD_NETWORK and USER_LABEL in node.metadata.labels and NO_RANGE not in said:
+        # This message says that images which version 0.4.0 has unpacked prevent the use of subordinate ids.
+        # It is outdated if those images are gone.
         if data_dir is not None and f"images {rootless.OLDER_THAN_IDS}" in said:
             from orchestra_agent.images.layout import Layout
 
             return not Layout(data_dir / node.metadata.name / "images").has_unmarked_images
+        # Only version 0.4.0 reported NOT_ROOT. The other case is a problem of the machine that has been
+        # fixed.
         return said.endswith(NOT_ROOT) or rootless.is_mended(said)
     return NO_RANGE in said
 
 
 async def find_shortcomings(client: "Client", data_dir: Path | None = None) -> list[str]:
-    """Returns `shortcomings` once each node has tried to make its pod network. Bound: 10 s.
+    """Returns the warnings, after waiting up to 10 seconds for each node to try to set up its pod network.
 
-    `data_dir` is the cluster's, with a folder for each agent.
+    `data_dir` is the cluster's data directory, which has a folder for each node.
     """
 
     def have_tried(nodes: Mapping[str, core.Node]) -> bool:
@@ -75,7 +99,7 @@ async def find_shortcomings(client: "Client", data_dir: Path | None = None) -> l
             _is_pending(node, each, data_dir) for node in nodes.values() for each in node.status.conditions
         )
 
-    # A node that still has no range is named in the result.
+    # After a timeout, the warnings include the message of a node that still has no pod CIDR.
     with contextlib.suppress(TimeoutError):
         await follow(client, NODE, "", have_tried, _DECIDED_SECONDS)
     why_no_ids = rootless.why_no_ids() or rootless.why_no_namespaces()

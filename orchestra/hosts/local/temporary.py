@@ -1,4 +1,8 @@
-"""Removes the temporary data directory of a local cluster, whose files may belong to subordinate ids."""
+"""Removes the temporary data directory of a cluster that has run on this machine, as in `orchestra up`.
+
+Rootless containers create files that belong to the user's subordinate ids (/etc/subuid). The user can delete
+those only from inside a user namespace, so this module then runs itself as a program that enters one.
+"""
 
 import os
 import shlex
@@ -12,28 +16,38 @@ from orchestra.objects.volumes import DATA_FOLDER, VOLUMES_FOLDER
 
 
 def remove_temporary(data_dir: Path, keeps_volumes: bool) -> str:
-    """Removes the directory, unless it `keeps_volumes` that have data. Returns what to tell the user then."""
-    has_ids = bool(os.geteuid()) and not rootless.why_no_ids()
-    if has_ids:
-        # A process of its own, because nothing leads back out of a user namespace.
-        words = [sys.executable, "-P", "-m", __name__, str(data_dir), *["keep"] * keeps_volumes]
-        subprocess.run(words, stdin=subprocess.DEVNULL, start_new_session=True, check=False)
+    """Removes the directory, unless `keeps_volumes` is set and a persistent volume in it has data.
+
+    Returns a message for the user if the directory stays, and otherwise "".
+    """
+    has_subordinate_ids = os.geteuid() != 0 and not rootless.why_no_ids()
+    if has_subordinate_ids:
+        # This takes a separate process, because a process cannot leave a user namespace again.
+        command = [sys.executable, "-P", "-m", __name__, str(data_dir)]
+        if keeps_volumes:
+            command.append("keep")
+        subprocess.run(command, stdin=subprocess.DEVNULL, start_new_session=True, check=False)
     else:
         _remove(data_dir, keeps_volumes)
     if not keeps_volumes or not any(data_dir.glob(f"*/{VOLUMES_FOLDER}/*")):
         return ""
-    how = f" with `unshare --map-auto -r rm -r {shlex.quote(str(data_dir))}`" * has_ids
+    how = f" with `unshare --map-auto -r rm -r {shlex.quote(str(data_dir))}`" if has_subordinate_ids else ""
     return f"{data_dir} stays, because volumes have data: delete it{how}, or give it to --data-dir"
 
 
 def _remove(data_dir: Path, keeps_volumes: bool) -> None:
-    folders = data_dir.glob(f"*/{VOLUMES_FOLDER}/*/{DATA_FOLDER}") if keeps_volumes else ()
-    if not any(each.is_dir() and (not os.access(each, os.R_OK) or os.listdir(each)) for each in folders):
-        shutil.rmtree(data_dir, ignore_errors=True)
+    if keeps_volumes and any(map(_may_have_data, data_dir.glob(f"*/{VOLUMES_FOLDER}/*/{DATA_FOLDER}"))):
+        return
+    shutil.rmtree(data_dir, ignore_errors=True)
+
+
+def _may_have_data(volume: Path) -> bool:
+    """Whether a volume's folder is not empty, or cannot be read."""
+    return volume.is_dir() and (not os.access(volume, os.R_OK) or bool(os.listdir(volume)))
 
 
 if __name__ == "__main__":
     from orchestra_agent.network.rootless import user_namespace
 
     user_namespace.enter_for(Path(sys.argv[1]))
-    _remove(Path(sys.argv[1]), len(sys.argv) > 2)
+    _remove(Path(sys.argv[1]), keeps_volumes=len(sys.argv) > 2)

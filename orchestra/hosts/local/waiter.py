@@ -1,13 +1,14 @@
-"""The small program that `orchestra up` turns into while its cluster runs. See `hibernation.py`.
+"""The small program that `orchestra up` replaces itself with (exec) while its local cluster needs nothing.
 
-It runs with `python -I -S`, and imports nothing of Orchestra. It sleeps until there is work, and then
-executes the full program again. Its arguments are:
+That frees the memory of `up`; `hibernation.py` has the other half. This program runs with `python -I -S`, and
+imports nothing of Orchestra. It sleeps until there is work, and then executes COMMAND, which is the full
+program again. Its arguments are:
 
     TITLE  PID,PID,...  FILE...  --  COMMAND...
 
-TITLE is for people who read `ps`. There is work when SIGINT or SIGTERM arrives, when one of the child
-processes has exited, or when one of the files exists. The caller has blocked both signals, and they
-stay blocked.
+TITLE only identifies the process in `ps`. There is work when SIGINT or SIGTERM arrives, when one of the child
+processes with these PIDs has exited, or when one of the FILEs exists. The caller has blocked both signals,
+and they stay blocked.
 """
 
 import os
@@ -29,7 +30,8 @@ def _wait_for_work(pids: list[int], files: list[str]) -> None:
     while not any(map(_has_exited, pids)) and not any(map(os.path.exists, files)):
         arrived = signal.sigtimedwait(signals, _FILE_POLL_SECONDS) if files else signal.sigwaitinfo(signals)
         if arrived is not None and arrived.si_signo in _STOP_SIGNALS:
-            # It is pending again, until the full program has installed its handlers.
+            # Waiting has consumed the signal. Send it again, so that it stays pending until the full program
+            # has installed its handlers.
             os.kill(os.getpid(), arrived.si_signo)
             break
     signal.pthread_sigmask(signal.SIG_UNBLOCK, (signal.SIGCHLD,))
@@ -40,7 +42,7 @@ def main(arguments: list[str]) -> None:
     separator = arguments.index("--")
     _title, pids, *files = arguments[:separator]
     command = arguments[separator + 1 :]
-    # So that `pkill orchestra` and `top` still know the process by its name.
+    # The exec has renamed the process to "python". Restore the name that `pkill orchestra` and `top` use.
     try:
         with open("/proc/self/comm", "w") as name:
             name.write("orchestra")

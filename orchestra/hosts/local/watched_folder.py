@@ -1,4 +1,8 @@
-"""Runs a folder on a local cluster, and runs it anew when a file is saved, for `orchestra up --watch`."""
+"""Implements `orchestra up --watch FOLDER`, a development loop on a cluster that runs on this machine.
+
+Whenever a file in the folder is saved, it builds an image of the folder, pushes that to the cluster's
+registry, and updates a Deployment. It prints the pod's state and output, and the URL at which it answers.
+"""
 
 import asyncio
 import codecs
@@ -30,9 +34,9 @@ from orchestra.objects.manifests import load_documents
 if TYPE_CHECKING:
     from orchestra.pb import core
 
-# An editor saves in several steps.
+# Changes are collected until there has been none for this long, because an editor saves in several steps.
 _QUIET_MS: Final = 50
-# Steps of every start, which are not worth a line.
+# Matches the reasons for not being ready that every pod passes through as it starts. They are not printed.
 _STARTING: Final = re.compile(r"ContainerCreating($|: pulling)|(scheduler|is not ready|yet)$")
 _NAMESPACE: Final = "default"
 
@@ -43,32 +47,32 @@ class App(NamedTuple):
     folder: Path
     # The name of its image, its Deployment and its Service.
     name: str
-    # Paths in the folder that are watched although a build leaves such files out by default.
+    # Paths in the folder that are watched even if a build excludes such files by default, as it does .env.
     include: Sequence[str]
     # The port on which it listens.
     port: int
 
 
 class Output(NamedTuple):
-    """The callbacks through which the user learns what happens."""
+    """The callbacks that show the user what happens."""
 
-    # Gets a line about the program's state.
+    # Receives a line about the program's state.
     say: Callable[[str], None]
-    # Gets what the program prints.
+    # Receives what the program prints.
     write: Callable[[str], None]
-    # Gets the error that keeps a version from running.
+    # Receives the error that keeps a version of the program from being built or deployed.
     failed: Callable[[Exception], None]
 
 
 class Shipper(Protocol):
-    """Decides how an image is built, and stores it with the masters."""
+    """Decides how an image is built, and pushes it to the cluster. The command line implements it."""
 
     async def recipe(self, source: Path) -> Recipe:
-        """Returns how the folder is built."""
+        """Returns the instructions for building the folder's image."""
         ...
 
     async def send(self, image: Image, name: Reference) -> str:
-        """Stores the image, and returns in words how much has travelled."""
+        """Pushes the image, and returns a phrase for the user that says how much was uploaded."""
         ...
 
 
@@ -88,16 +92,24 @@ class WatchedFolder:
         self._client = client
         self._open_shipper = open_shipper
         self._say, self._write, self._failed = output
+        # Is set when a file has been saved since the last build began.
         self._saved = asyncio.Event()
+        # Is set whenever a pod of the newest version is seen to be ready.
         self._is_ready = asyncio.Event()
+        # The image of the newest version, as NAME@DIGEST.
         self._image = ""
+        # The URL of the Service's NodePort.
         self._address = ""
+        # The last line that was printed about the newest version's state.
         self._state = ""
-        # The tasks that pass on pods' output, by the pod's name and its count of restarts.
+        # The tasks that print pods' logs, by the pod's name and its restart count.
         self._outputs: dict[tuple[str, int], asyncio.Task[None]] = {}
 
     async def run(self, names: Names | None = None) -> None:
-        """Runs until it is cancelled. It raises OrchestraError if it cannot begin or cannot watch."""
+        """Runs until it is cancelled. `names` gives the program a URL under localhost, with an Ingress.
+
+        Raises: OrchestraError if it cannot create the Service or watch the folder.
+        """
         ports = [{"name": "http", "port": 80, "targetPort": "http"}]
         spec = {"type": "NodePort", "selector": {"app": self._name}, "ports": ports}
         service = await self._apply("v1", "Service", spec)
@@ -118,7 +130,10 @@ class WatchedFolder:
                 await asyncio.wait(self._outputs.values())
 
     async def _announce(self, names: Names | None, service: "core.Service") -> None:
-        """Says the program's name under localhost once it answers there. Endless."""
+        """Prints the program's URL under localhost once it answers there. It never returns.
+
+        Until that has worked, it tries again each time that a pod is ready.
+        """
         said: list[str] = []
         while names and all(line.startswith("warning") for line in said):
             await self._is_ready.wait()
@@ -134,21 +149,26 @@ class WatchedFolder:
         await asyncio.Event().wait()
 
     async def _notice_saves(self) -> None:
+        """Sets `_saved` whenever a relevant file changes. It never returns."""
         included = [self._folder / each for each in self._include]
 
-        def matters(_: object, name: str) -> bool:
+        def is_relevant(_: object, name: str) -> bool:
             parts = Path(name).parts[len(self._folder.parts) :]
-            return not any(map(UNASKED.fullmatch, parts)) or any(map(Path(name).is_relative_to, included))
+            # A build skips files such as .git and editors' temporary files, unless the user has included
+            # them.
+            is_skipped = any(map(UNASKED.fullmatch, parts))
+            return not is_skipped or any(map(Path(name).is_relative_to, included))
 
         try:
             async for _ in watchfiles.awatch(
-                self._folder, watch_filter=matters, step=_QUIET_MS, ignore_permission_denied=True
+                self._folder, watch_filter=is_relevant, step=_QUIET_MS, ignore_permission_denied=True
             ):
                 self._saved.set()
         except (OSError, ExceptionGroup) as error:
             raise OrchestraError(f"cannot watch {self._folder}: {error!r}") from error
 
     async def _run_versions(self) -> None:
+        """Builds and deploys the folder now, and again after each save. It never returns."""
         async with self._open_shipper() as ship:
             recipe = await ship.recipe(self._folder)
             while True:
@@ -161,6 +181,7 @@ class WatchedFolder:
                 self._saved.clear()
 
     async def _run_version(self, ship: Shipper, recipe: Recipe) -> None:
+        """Builds the folder's image, and deploys it unless it equals the one that runs."""
         with workplace(self._say) as place:
             image, command, _, _, warnings = await build_and_check(recipe, place)
             exact = f"{self._name}@{image.descriptor.digest}"
@@ -200,7 +221,11 @@ class WatchedFolder:
         return (await self._client.apply(loaded.objects[0].obj))[0]
 
     def _report(self, pods: "Mapping[str, core.Pod]") -> bool:
-        """Says what becomes of the newest version. It returns False, so that the watch goes on."""
+        """Prints the state of the newest version's pods, and starts to print their logs.
+
+        It returns False, which makes `follow` keep watching.
+        """
+        # The containers that have logs, each as its pod's name and its restart count.
         runs = set()
         state = self._state
         for pod in pods.values():
