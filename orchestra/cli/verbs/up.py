@@ -32,12 +32,12 @@ from orchestra.cli.verbs.up_progress import Progress, run_and_report
 from orchestra.cli.verbs.up_report import print_state
 from orchestra.hosts.local.cluster import DEFAULT_PORT, MASTERS_MAX, LocalCluster
 from orchestra.hosts.local.hibernation import hibernate_when_idle
-from orchestra.hosts.local.names import Names
-from orchestra.hosts.local.own_haproxy import OwnHAProxy
+from orchestra.hosts.local.names import LocalhostIngresses
+from orchestra.hosts.local.own_haproxy import HAProxyProvider
 from orchestra.hosts.local.readiness import wait_for_nodes
 from orchestra.hosts.local.resumable import ResumableCluster
 from orchestra.hosts.local.running import deploy, keep_running
-from orchestra.hosts.local.shortcomings import find_shortcomings
+from orchestra.hosts.local.shortcomings import find_node_limitations
 from orchestra.objects.kinds import ApiObject
 
 if TYPE_CHECKING:
@@ -157,7 +157,7 @@ async def _up(session: Session, objects: Sequence[ApiObject], stop: asyncio.Even
         report=progress.say,
     )
 
-    async def work(haproxy: OwnHAProxy) -> None:
+    async def work(haproxy: HAProxyProvider) -> None:
         progress.say(
             f"starting {_count(options.masters, 'master')} and {_count(options.agents, 'agent')}, "
             f"logs in {cluster.data_dir}"
@@ -172,7 +172,7 @@ async def _bring_up(
     session: Session,
     cluster: LocalCluster,
     progress: Progress,
-    haproxy: OwnHAProxy,
+    haproxy: HAProxyProvider,
     objects: Sequence[ApiObject],
 ) -> None:
     from orchestra.client import Client, Credentials
@@ -187,25 +187,31 @@ async def _bring_up(
             await renew_entries(known, Credentials(), progress.say)
             warn_of_stopped_cluster(known, progress.say)
         # Before the applications start, because they may fail for these reasons.
-        for text in await find_shortcomings(client, cluster.data_dir):
+        for text in await find_node_limitations(client, cluster.data_dir):
             progress.say(f"warning: {text}")
-        names = Names(client, haproxy, progress.say, makes=session.options.localhost)
+        names = LocalhostIngresses(client, haproxy, progress.say, creates_ingresses=session.options.localhost)
         # The proxy starts after the applications, so that it takes no port of theirs on the machine.
-        await names.give(await deploy(client, cluster, objects, progress.show, progress.say))
-        by_name = await names.lines() if cluster.agents else []
+        await names.create_for(await deploy(client, cluster, objects, progress.show, progress.say))
+        by_name = await names.report_urls() if cluster.agents else []
         progress.clear()
         await print_state(client, cluster, by_name)
 
 
 async def _serve(
-    session: Session, cluster: ResumableCluster, progress: Progress, haproxy: OwnHAProxy, stop: asyncio.Event
+    session: Session,
+    cluster: ResumableCluster,
+    progress: Progress,
+    haproxy: HAProxyProvider,
+    stop: asyncio.Event,
 ) -> None:
     """What `up` does while the cluster runs."""
     from orchestra.client import Client, Credentials
 
     async with Client(cluster.server, credentials=Credentials()) as client:
         if session.options.watch:
-            names = Names(client, haproxy, progress.say, makes=session.options.localhost)
+            names = LocalhostIngresses(
+                client, haproxy, progress.say, creates_ingresses=session.options.localhost
+            )
             work = _watch(session, cluster, progress, client, names)
         else:
             work = hibernate_when_idle(
@@ -215,17 +221,19 @@ async def _serve(
 
 
 async def _watch(
-    session: Session, cluster: LocalCluster, progress: Progress, client: "Client", names: Names
+    session: Session, cluster: LocalCluster, progress: Progress, client: "Client", names: LocalhostIngresses
 ) -> None:
     from orchestra.cli.errors import sentences
     from orchestra.cli.images.shipping import shipping
     from orchestra.cli.verbs.push import workload_name
-    from orchestra.hosts.local.watched_folder import App, Output, WatchedFolder
+    from orchestra.hosts.local.watched_folder import WatchCallbacks, WatchedApp, WatchedFolder
 
     options = session.options
     folder = Path(session.options.watch).resolve()
-    app = App(folder, workload_name(folder.name), options.include, options.app_port)
-    output = Output(progress.say, session.write, lambda error: progress.say("\n".join(sentences(error))))
+    app = WatchedApp(folder, workload_name(folder.name), options.include, options.app_port)
+    output = WatchCallbacks(
+        progress.say, session.write, lambda error: progress.say("\n".join(sentences(error)))
+    )
     ship = partial(shipping, session, progress.say, cluster.server, client)
     await WatchedFolder(app, cluster, client, ship, output).run(names)
 

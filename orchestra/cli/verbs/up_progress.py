@@ -9,7 +9,7 @@ from contextlib import aclosing
 from orchestra.base.errors import OrchestraError
 from orchestra.cli.kubeconfig.locations import paths_with_own_entries
 from orchestra.hosts.local.cluster import LocalCluster
-from orchestra.hosts.local.own_haproxy import OwnHAProxy
+from orchestra.hosts.local.own_haproxy import HAProxyProvider
 
 
 class Progress:
@@ -44,12 +44,12 @@ class Progress:
 
 
 async def run_and_report(
-    cluster: LocalCluster, progress: Progress, work: Callable[[OwnHAProxy], Awaitable[None]]
+    cluster: LocalCluster, progress: Progress, work: Callable[[HAProxyProvider], Awaitable[None]]
 ) -> int:
     """Runs the cluster until `work` ends, then stops it and prints the outcome. Returns the exit code."""
     failed = False
     try:
-        async with cluster, aclosing(OwnHAProxy(progress.say)) as haproxy:
+        async with cluster, aclosing(HAProxyProvider(progress.say)) as haproxy:
             await work(haproxy)
             progress.say("stopping")
     except OrchestraError as error:

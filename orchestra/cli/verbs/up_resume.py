@@ -19,7 +19,7 @@ from orchestra.hosts.local.hibernation import (
     load_state,
     unblock_stop_signals,
 )
-from orchestra.hosts.local.own_haproxy import OwnHAProxy
+from orchestra.hosts.local.own_haproxy import HAProxyProvider
 from orchestra.hosts.local.resumable import ResumableCluster
 
 
@@ -31,7 +31,7 @@ async def _resume(state: SavedState, stop: asyncio.Event) -> int:
 
 
 async def _serve(
-    state: SavedState, cluster: ResumableCluster, stop: asyncio.Event, haproxy: OwnHAProxy
+    state: SavedState, cluster: ResumableCluster, stop: asyncio.Event, haproxy: HAProxyProvider
 ) -> None:
     work = [hibernate_when_idle(cluster, haproxy, stop, began=state["began"], verbosity=state["verbosity"])]
     if state["awaits_route"]:
@@ -41,7 +41,7 @@ async def _serve(
         raise cluster.start_error()
 
 
-async def _provide_haproxy(cluster: ResumableCluster, haproxy: OwnHAProxy) -> None:
+async def _provide_haproxy(cluster: ResumableCluster, haproxy: HAProxyProvider) -> None:
     from orchestra.client import Client, Credentials
 
     async with Client(cluster.server, credentials=Credentials()) as client:

@@ -18,9 +18,9 @@ from orchestra.base.records import dataclass
 # The default port of a master's API.
 DEFAULT_PORT = 7070
 # The number of address blocks, which limits how many clusters run at once.
-BLOCKS = 200
+_BLOCK_COUNT = 200
 # The last byte of agent N's address is this number plus N. The masters have 1 to MASTERS_MAX.
-AGENTS_FROM = 10
+_AGENT_ADDRESS_OFFSET = 10
 MASTERS_MAX = 7
 # The port for Raft traffic between masters. It is below the ephemeral range, so that no outgoing connection
 # takes it while a master restarts.
@@ -30,17 +30,17 @@ ETCD_PORT = 2379
 BALANCER_PORT = 7200
 # Free ports are picked from this range. It is above Linux's ephemeral range, in which an outgoing connection
 # could take a port before its server binds it.
-_OWN_PORTS = range(61_000, 65_536)
+_PORT_RANGE = range(61_000, 65_536)
 # How many random ports of that range are tried.
 _TRIES = 100
 # The ports that were picked recently. They are not picked again, as they look free until their servers start.
-_drawn: deque[int] = deque(maxlen=1024)
+_recently_picked: deque[int] = deque(maxlen=1024)
 # This file in the data directory records the number of masters and their address block.
-_KEPT = "masters.json"
+_MASTERS_FILE = "masters.json"
 
 
 @dataclass(frozen=True, slots=True)
-class Block:
+class AddressBlock:
     """The loopback addresses 127.77.<number>.0/24, reserved for this cluster while `lock` is open."""
 
     number: int
@@ -48,14 +48,14 @@ class Block:
 
     def address(self, agent: int) -> str:
         """The address of agent 1, 2, …"""
-        return f"127.77.{self.number}.{AGENTS_FROM + agent}"
+        return f"127.77.{self.number}.{_AGENT_ADDRESS_OFFSET + agent}"
 
     def master_address(self, master: int) -> str:
         """The address at which master 1, 2, … serves the other masters, and its etcd-compatible API."""
         return f"127.77.{self.number}.{master}"
 
 
-def reserve_block(wanted: int | None = None, *, is_persistent: bool = False) -> Block:
+def reserve_block(wanted: int | None = None, *, is_persistent: bool = False) -> AddressBlock:
     """Reserves an unused address block, or exactly the block `wanted`.
 
     `is_persistent` says that the cluster will need the same block after a restart. It then gets a random
@@ -63,7 +63,7 @@ def reserve_block(wanted: int | None = None, *, is_persistent: bool = False) -> 
 
     Raises: OrchestraError if the wanted block, or every block, is taken.
     """
-    numbers = [*range(BLOCKS)] if wanted is None else [wanted]
+    numbers = [*range(_BLOCK_COUNT)] if wanted is None else [wanted]
     if is_persistent:
         random.shuffle(numbers)
     for number in numbers:
@@ -74,23 +74,23 @@ def reserve_block(wanted: int | None = None, *, is_persistent: bool = False) -> 
         except OSError:
             lock.close()
             continue
-        return Block(number, lock)
+        return AddressBlock(number, lock)
     if wanted is not None:
         raise OrchestraError(
             f"another cluster on this machine uses the addresses 127.77.{wanted}.0/24 of this cluster's "
             "masters: stop it first"
         )
-    raise OrchestraError(f"{BLOCKS} clusters run on this machine already: stop one with Ctrl-C")
+    raise OrchestraError(f"{_BLOCK_COUNT} clusters run on this machine already: stop one with Ctrl-C")
 
 
 def is_free(port: int) -> bool:
     """Whether the number is a valid port, and nothing listens there on 127.0.0.1."""
-    return port < _OWN_PORTS.stop and free_port(port) == port
+    return port < _PORT_RANGE.stop and free_port(port) == port
 
 
 def free_port(preferred: int = 0) -> int:
     """Returns `preferred` if it is not 0 and nothing listens there, and otherwise another free port."""
-    others = (port for port in random.sample(_OWN_PORTS, _TRIES) if port not in _drawn)
+    others = (port for port in random.sample(_PORT_RANGE, _TRIES) if port not in _recently_picked)
     # As a last resort, port 0 lets the kernel choose.
     for port in chain([preferred] if preferred else [], others, [0]):
         with socket.socket() as probe:
@@ -100,7 +100,7 @@ def free_port(preferred: int = 0) -> int:
             except OSError:
                 continue
             found: int = probe.getsockname()[1]
-            _drawn.append(found)
+            _recently_picked.append(found)
             return found
     raise OrchestraError("no port is free on 127.0.0.1")
 
@@ -113,14 +113,14 @@ def free_ports(count: int) -> list[int]:
     return list(found)
 
 
-def reserve_for_masters(data_dir: Path, masters: int) -> Block:
+def reserve_for_masters(data_dir: Path, masters: int) -> AddressBlock:
     """Reserves an address block for the cluster with this data directory and this number of masters.
 
     Several masters have stored each other's addresses, so they get the same block as in their last run.
 
     Raises: OrchestraError if the directory has another number of masters.
     """
-    path = data_dir / _KEPT
+    path = data_dir / _MASTERS_FILE
     try:
         saved = json.loads(path.read_text())
         count = int(saved["masters"])
@@ -146,7 +146,7 @@ def reserve_for_masters(data_dir: Path, masters: int) -> Block:
     return block
 
 
-def balancer_address(block: Block, masters: Collection[str]) -> str:
+def balancer_address(block: AddressBlock, masters: Collection[str]) -> str:
     """Returns the address for the load balancer in front of the masters with these API addresses.
 
     The port is derived from the block, so that it stays the same when the cluster is restarted.
@@ -156,7 +156,7 @@ def balancer_address(block: Block, masters: Collection[str]) -> str:
     return f"127.0.0.1:{free_port(0 if is_of_master else preferred)}"
 
 
-def api_addresses(block: Block, masters: int, port: int, *, exact: bool) -> dict[str, str]:
+def api_addresses(block: AddressBlock, masters: int, port: int, *, exact: bool) -> dict[str, str]:
     """Returns the API address of each master by name: consecutive ports on 127.0.0.1, starting at `port`.
 
     If `port` is 0 or a port is taken, it chooses other addresses. With `exact`, a taken port raises

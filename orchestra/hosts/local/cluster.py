@@ -27,7 +27,7 @@ from orchestra.hosts.local.addresses import (
     ETCD_PORT,
     MASTERS_MAX,
     PEER_PORT,
-    Block,
+    AddressBlock,
     api_addresses,
     balancer_address,
     free_port,
@@ -44,7 +44,7 @@ log = get_logger("up")
 # is below the NodePorts and the kernel's ephemeral ports.
 FIRST_POD_PORT = 10_000
 LAST_POD_PORT = 29_999
-POD_PORTS_EACH_MAX = 1_000
+POD_PORTS_PER_AGENT_MAX = 1_000
 # A master is not restarted any more after this many consecutive failures, each within this time of its start.
 # That happens with a corrupt write-ahead log, for example.
 MASTER_TRIES = 3
@@ -57,7 +57,7 @@ LEADER_SECONDS = 30.0
 MASTER_RESTART_MS = (50, 5_000)
 AGENT_RESTART_MS = (5_000, 30_000)
 # The module that runs the load balancer in front of several masters.
-_BALANCER = "orchestra.cli.verbs.up_balancer"
+_BALANCER_MODULE = "orchestra.cli.verbs.up_balancer"
 
 
 class LocalCluster:
@@ -112,13 +112,13 @@ class LocalCluster:
         self._agent_flags = agent_flags
         self._store = store
         self._etcd = etcd
-        self._keep = keep
+        self._auto_restart = keep
         self._keeps_volumes = keeps_volumes
         self._balanced = balanced
         self._verbosity = verbosity
         self._report = report or log.info
         # The reserved loopback addresses, between `start` and `stop`.
-        self._block: Block | None = None
+        self._block: AddressBlock | None = None
         # `start` sets the actual data directory.
         self.data_dir = Path()
         # The API addresses of all masters, separated by commas, as --server takes them.
@@ -161,17 +161,17 @@ class LocalCluster:
         self.server = ",".join(self.servers.values())
         if self._balanced and count > 1:
             addresses = list(self.servers.values())
-            front = balancer_address(self._block, addresses)
-            self._master_flags = [*self._master_flags, f"--cluster-address={front}"]
+            front_address = balancer_address(self._block, addresses)
+            self._master_flags = [*self._master_flags, f"--cluster-address={front_address}"]
             log_path = self.data_dir / "balancer.log"
             self.balancer = LocalProcess(
-                "balancer", [front, *addresses], log_path, MASTER_RESTART_MS, _BALANCER
+                "balancer", [front_address, *addresses], log_path, MASTER_RESTART_MS, _BALANCER_MODULE
             )
-            await self._run(self.balancer)
+            await self._start_member(self.balancer)
         for name in self.servers:
-            await self._run(self._master(name))
+            await self._start_member(self._create_master(name))
         for number in range(1, self._agent_count + 1):
-            await self._run(self._agent(number))
+            await self._start_member(self._create_agent(number))
 
     def members(self) -> list[LocalProcess]:
         """The masters, the agents, and the load balancer if there is one."""
@@ -182,46 +182,46 @@ class LocalCluster:
         """The first master."""
         return next(iter(self.masters.values()), None)
 
-    def _master(self, name: str, *, join: bool = False) -> LocalProcess:
+    def _create_master(self, name: str, *, join: bool = False) -> LocalProcess:
         """Creates and registers a master's process, without starting it.
 
         With `join`, the master joins the running cluster instead of being one of its initial members.
         """
         assert self._block is not None
-        own = self._block.master_address(int(name.removeprefix("m")))
+        peer_host = self._block.master_address(int(name.removeprefix("m")))
         # --with-parent makes a process exit when its standard input closes, and so when this process exits.
-        words = ["master", "--name", name, "--listen", self.servers[name], "--with-parent"]
-        words += ["--data-dir", str(self.data_dir / name)]
+        arguments = ["master", "--name", name, "--listen", self.servers[name], "--with-parent"]
+        arguments += ["--data-dir", str(self.data_dir / name)]
         if self._store:
-            words += ["--store", self._store]
+            arguments += ["--store", self._store]
         if join:
             others = [server for other, server in self.servers.items() if other != name]
-            words += ["--peer-listen", f"{own}:{PEER_PORT}", "--join", ",".join(others)]
+            arguments += ["--peer-listen", f"{peer_host}:{PEER_PORT}", "--join", ",".join(others)]
         elif self._master_count > 1 and not self._store:
             peers = [
                 f"m{number}={self._block.master_address(number)}:{PEER_PORT}"
                 for number in range(1, self._master_count + 1)
             ]
-            words += ["--initial-cluster", ",".join(peers), "--initial-cluster-token", str(self.data_dir)]
+            arguments += ["--initial-cluster", ",".join(peers), "--initial-cluster-token", str(self.data_dir)]
         if self._etcd:
-            words += ["--etcd-listen", f"{own}:{ETCD_PORT}"]
+            arguments += ["--etcd-listen", f"{peer_host}:{ETCD_PORT}"]
         if self._verbosity:
-            words += ["-v", str(self._verbosity)]
-        words += self._master_flags
-        made = LocalProcess(name, words, self.data_dir / f"{name}.log", MASTER_RESTART_MS)
-        self.masters[name] = made
-        return made
+            arguments += ["-v", str(self._verbosity)]
+        arguments += self._master_flags
+        member = LocalProcess(name, arguments, self.data_dir / f"{name}.log", MASTER_RESTART_MS)
+        self.masters[name] = member
+        return member
 
     async def join_master(self, name: str) -> LocalProcess:
         """Starts a master, such as `m4`, that joins the cluster. Restarts it if it exists."""
         assert self._block is not None
         before = self.masters.get(name)
         if before is not None:
-            await self._end(before)
+            await self._stop_member(before)
         number = int(name.removeprefix("m"))
         self.servers.setdefault(name, f"{self._block.master_address(number)}:{DEFAULT_PORT}")
-        joining = self._master(name, join=True)
-        await self._run(joining)
+        joining = self._create_master(name, join=True)
+        await self._start_member(joining)
         return joining
 
     def etcd_address(self, name: str) -> str:
@@ -264,22 +264,30 @@ class LocalCluster:
                 f"{self.data_dir}: cannot be used as data directory ({error.strerror})"
             ) from error
 
-    def _agent(self, number: int) -> LocalProcess:
+    def _create_agent(self, number: int) -> LocalProcess:
         """Creates and registers an agent's process, without starting it."""
         assert self._block is not None
         name = f"n{number}"
-        port_count = min(POD_PORTS_EACH_MAX, (LAST_POD_PORT - FIRST_POD_PORT + 1) // self._agent_count)
+        port_count = min(POD_PORTS_PER_AGENT_MAX, (LAST_POD_PORT - FIRST_POD_PORT + 1) // self._agent_count)
         first_port = FIRST_POD_PORT + (number - 1) * port_count
-        words = ["agent", "--name", name, "--master", self.server, "--data-dir", str(self.data_dir / name)]
-        words += ["--address", self._block.address(number), "--runtime", self._runtime]
-        words += ["--port-range", f"{first_port}-{first_port + port_count - 1}"]
-        words += ["--with-parent", "--stop-pods"]
+        arguments = [
+            "agent",
+            "--name",
+            name,
+            "--master",
+            self.server,
+            "--data-dir",
+            str(self.data_dir / name),
+        ]
+        arguments += ["--address", self._block.address(number), "--runtime", self._runtime]
+        arguments += ["--port-range", f"{first_port}-{first_port + port_count - 1}"]
+        arguments += ["--with-parent", "--stop-pods"]
         if self._capacity:
-            words += ["--capacity", self._capacity]
+            arguments += ["--capacity", self._capacity]
         if self._verbosity:
-            words += ["-v", str(self._verbosity)]
-        words += self._agent_flags
-        member = LocalProcess(name, words, self.data_dir / f"{name}.log", AGENT_RESTART_MS)
+            arguments += ["-v", str(self._verbosity)]
+        arguments += self._agent_flags
+        member = LocalProcess(name, arguments, self.data_dir / f"{name}.log", AGENT_RESTART_MS)
         self.agents[name] = member
         return member
 
@@ -288,7 +296,7 @@ class LocalCluster:
         assert self._block is not None
         return self._block.address(int(agent.removeprefix("n")))
 
-    async def _run(self, member: LocalProcess) -> None:
+    async def _start_member(self, member: LocalProcess) -> None:
         await member.spawn()
         self._start_watching(member)
 
@@ -317,7 +325,7 @@ class LocalCluster:
             if member.name in self.masters and failures >= MASTER_TRIES:
                 self._give_up(member.name)
                 return
-            if not self._keep or member.restart_ms is None:
+            if not self._auto_restart or member.restart_ms is None:
                 return
             member.started.clear()
             if not await self._restart(member, backoff):
@@ -392,14 +400,14 @@ class LocalCluster:
         if member.watcher is not None:
             await member.watcher
         member.restarts += 1
-        await self._run(member)
+        await self._start_member(member)
 
     async def stop(self) -> None:
         """Stops the agents, which stop their pods, then stops the masters, and frees all resources."""
-        await asyncio.gather(*(self._end(agent) for agent in self.agents.values()))
+        await asyncio.gather(*(self._stop_member(agent) for agent in self.agents.values()))
         others = filter(None, [*self.masters.values(), self.balancer])
-        await asyncio.gather(*map(self._end, others))
-        await self._clear_leftovers()
+        await asyncio.gather(*map(self._stop_member, others))
+        await self._stop_orphaned_pods()
         if self._block is not None:
             self._block.lock.close()
             self._block = None
@@ -411,7 +419,7 @@ class LocalCluster:
             if why:
                 self._report(why)
 
-    async def _clear_leftovers(self) -> None:
+    async def _stop_orphaned_pods(self) -> None:
         """Stops the pods of agents that were killed and not restarted."""
         from orchestra_agent.daemon.cleanup import stop_leftovers
 
@@ -420,7 +428,7 @@ class LocalCluster:
             if stopped:
                 log.info("stopped pods of a killed agent", agent=agent.name, processes=stopped)
 
-    async def _end(self, member: LocalProcess) -> None:
+    async def _stop_member(self, member: LocalProcess) -> None:
         """Stops a process permanently: with SIGTERM, and with SIGKILL after STOP_SECONDS."""
         member.stopping = True
         process = member.process

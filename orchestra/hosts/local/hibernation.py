@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Final, NoReturn, TypedDict
 
 from orchestra.base.log import get_logger
-from orchestra.hosts.local.own_haproxy import OwnHAProxy
+from orchestra.hosts.local.own_haproxy import HAProxyProvider
 from orchestra.hosts.local.resumable import ClusterState, ResumableCluster
 
 log = get_logger("up")
@@ -46,7 +46,7 @@ class SavedState(TypedDict):
 
 
 async def hibernate_when_idle(
-    cluster: ResumableCluster, haproxy: OwnHAProxy, stop: asyncio.Event, *, began: float, verbosity: int
+    cluster: ResumableCluster, haproxy: HAProxyProvider, stop: asyncio.Event, *, began: float, verbosity: int
 ) -> None:
     """Replaces this program with the waiter as soon as there is no work. It never returns.
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
 from orchestra.base.errors import ApiError
-from orchestra.hosts.local.own_haproxy import OwnHAProxy
+from orchestra.hosts.local.own_haproxy import HAProxyProvider
 from orchestra.objects.kinds import INGRESS, INGRESS_CLASS
 from orchestra.objects.network.exposing import (
     UP_LABELS,
@@ -32,8 +32,8 @@ if TYPE_CHECKING:
 # Browsers resolve NAME.localhost to this address. One node of the cluster serves Ingresses there.
 _LOOPBACK: Final = "127.0.0.1"
 # How long to wait for a download of HAProxy, which serves the Ingresses, and for a route to answer.
-_DOWNLOAD_S = 60.0
-_ANSWER_S = 10.0
+_DOWNLOAD_SECONDS = 60.0
+_ANSWER_SECONDS = 10.0
 # At most this many hosts are tested and shown.
 _SHOWN_MAX: Final = 20
 
@@ -98,33 +98,38 @@ def shown_routes(ingresses: Iterable[networking.Ingress]) -> list[tuple[networki
     ]
 
 
-class Names:
+class LocalhostIngresses:
     """Creates the Ingresses of `orchestra up`, and tests all Ingresses.
 
     `say` prints a line for the user. Without `creates_ingresses`, it only tests the user's own.
     """
 
     def __init__(
-        self, client: "Client", haproxy: OwnHAProxy, say: Callable[[str], None], *, creates_ingresses: bool
+        self,
+        client: "Client",
+        haproxy: HAProxyProvider,
+        say: Callable[[str], None],
+        *,
+        creates_ingresses: bool,
     ) -> None:
         self._client = client
         self._haproxy = haproxy
         self._say = say
         self._creates_ingresses = creates_ingresses
 
-    async def give(self, services: Sequence[core.Service]) -> list[networking.Ingress]:
+    async def create_for(self, services: Sequence[core.Service]) -> list[networking.Ingress]:
         """Creates Ingresses for these Services, which must exist in the cluster. Returns the Ingresses."""
         if not services or not self._creates_ingresses:
             return []
-        made = []
+        created = []
         for ingress in local_ingresses(services, (await self._client.list(INGRESS, "")).items):
             try:
-                made.append((await self._client.apply(ingress))[0])
+                created.append((await self._client.apply(ingress))[0])
             except ApiError as error:
                 self._say(f"warning: cannot make the ingress {ingress.metadata.name}: {error}")
-        return made
+        return created
 
-    async def lines(self, ingresses: Sequence[networking.Ingress] | None = None) -> list[str]:
+    async def report_urls(self, ingresses: Sequence[networking.Ingress] | None = None) -> list[str]:
         """Tests each host of the Ingresses, by default of all. Returns a line with its URL or a warning."""
         if ingresses is None:
             ingresses = (await self._client.list(INGRESS, "")).items
@@ -134,32 +139,32 @@ class Names:
         classes = served_names([*(await self._client.list(INGRESS_CLASS)).items])
         routes = shown_routes(each for each in ingresses if class_of(each) in classes)
         try:
-            async with asyncio.timeout(_DOWNLOAD_S):
+            async with asyncio.timeout(_DOWNLOAD_SECONDS):
                 if not routes or not await self._haproxy.provide():
                     return []
         except TimeoutError:
             return [
                 "when HAProxy has been downloaded, `orchestra get ingress -A` shows the names that answer"
             ]
-        results = await asyncio.gather(*(self._line(*each) for each in routes[:_SHOWN_MAX]))
+        results = await asyncio.gather(*(self._test_route(*each) for each in routes[:_SHOWN_MAX]))
         lines = [line for line in results if line]
         if len(routes) > _SHOWN_MAX:
             lines.append(f"`orchestra get ingress -A` shows {len(routes) - _SHOWN_MAX} more names")
         return lines
 
-    async def _line(self, ingress: networking.Ingress, route: Route) -> str:
+    async def _test_route(self, ingress: networking.Ingress, route: Route) -> str:
         """Requests a route. Returns a line for the user, or "" if it has deleted the route's Ingress."""
         from orchestra.client.waiting.routes import wait_for_route
 
         try:
             # Try HTTP first, and HTTPS only after a redirect, because a public CA may never issue the
             # certificate.
-            plain = route._replace(has_tls=False)
-            outcome = await wait_for_route(self._client, ingress, plain, _ANSWER_S, _LOOPBACK)
+            http_route = route._replace(has_tls=False)
+            outcome = await wait_for_route(self._client, ingress, http_route, _ANSWER_SECONDS, _LOOPBACK)
             if route.has_tls and not outcome.why_not and outcome.status in (301, 302, 307, 308):
-                outcome = await wait_for_route(self._client, ingress, route, _ANSWER_S / 2, _LOOPBACK)
+                outcome = await wait_for_route(self._client, ingress, route, _ANSWER_SECONDS / 2, _LOOPBACK)
             else:
-                route = plain
+                route = http_route
         except ApiError as error:
             return f"warning: cannot try {route.host}: {error}"
         if outcome.status == 502 and is_made_by_up(ingress):

@@ -26,10 +26,10 @@ if TYPE_CHECKING:
     from orchestra.hosts.debian.archive import DebianArchive
 
 # How many unpacked versions the cache may hold. Unused ones are removed at once, so this limits those in use.
-_KEPT_MAX = 16
+_CACHED_VERSIONS_MAX = 16
 
 
-class OwnHAProxy:
+class HAProxyProvider:
     """Provides HAProxy during one run of `orchestra up`. `say` prints a line for the user."""
 
     def __init__(self, say: Callable[[str], None], archive: "DebianArchive | None" = None) -> None:
@@ -56,17 +56,17 @@ class OwnHAProxy:
     async def run(self, client: "Client") -> None:
         """Provides HAProxy once the cluster has a route, and updates a downloaded one. It never returns."""
         self._is_running = True
-        if await self._is_ours_to_provide():
+        if await self._lacks_system_haproxy():
             self.awaits_route = True
-            proxies = ",".join(f"{key}={value}" for key, value in PROXY_LABELS.items())
+            proxy_selector = ",".join(f"{key}={value}" for key, value in PROXY_LABELS.items())
             # Wait for the first Event of a node whose proxy cannot start, or for the first proxy pod. The
             # condition `bool` holds as soon as any object matches.
             await first_of(
                 follow(client, EVENT, "", bool, None, fields="reason=ProxyFailed"),
-                follow(client, POD, "kube-system", bool, None, labels=proxies),
+                follow(client, POD, "kube-system", bool, None, labels=proxy_selector),
             )
             self.awaits_route = False
-            if await self.provide() and await self._is_ours_to_provide():
+            if await self.provide() and await self._lacks_system_haproxy():
                 try:
                     await self._install()
                 except OrchestraError as error:
@@ -79,7 +79,7 @@ class OwnHAProxy:
         if self._providing and self._providing.cancel():
             await asyncio.wait([self._providing])
 
-    async def _is_ours_to_provide(self) -> bool:
+    async def _lacks_system_haproxy(self) -> bool:
         """Whether the machine has no HAProxy, or only the one that `up` has downloaded."""
         try:
             return (await in_thread(find_haproxy)).folder == user_folder()
@@ -114,22 +114,22 @@ class OwnHAProxy:
             with workplace(self._say) as place:
                 packed = await newest_haproxy(processor(), place, self._archive or DebianArchive())
                 if not (folder / packed.name).is_dir():
-                    made = place.new_path()
-                    await in_thread(unpack, packed, made)
-                    place.keep(made, folder / packed.name, _KEPT_MAX)
+                    scratch_folder = place.new_path()
+                    await in_thread(unpack, packed, scratch_folder)
+                    place.keep(scratch_folder, folder / packed.name, _CACHED_VERSIONS_MAX)
                     folder.chmod(0o755)
                 link = place.new_path()
                 link.symlink_to(packed.name)
                 link.replace(folder / LINK)
                 for old in folder.glob(f"{HAPROXY_NAME_PREFIX}*"):
-                    if old.name != packed.name and not _runs(old.name):
+                    if old.name != packed.name and not _is_in_use(old.name):
                         # Everything in the scratch folder is deleted at the end of the block.
                         old.rename(place.new_path())
         except OSError as error:
             raise OrchestraError(f"cannot write to {folder}: {error.strerror or error}") from error
 
 
-def _runs(name: str) -> bool:
+def _is_in_use(name: str) -> bool:
     """Whether any process has a folder of this name in its command line."""
     for process in filter(str.isdecimal, os.listdir("/proc")):
         with contextlib.suppress(OSError):

@@ -58,10 +58,10 @@ async def serving_nodes(client: "Client", cluster: LocalCluster, service: "core.
         return list(cluster.agents)
     labels = f"kubernetes.io/service-name={service.metadata.name}"
     slices = (await client.list(ENDPOINT_SLICE, service.metadata.namespace, labels=labels)).items
-    having = {
+    with_endpoints = {
         endpoint.nodeName for each in slices for endpoint in each.endpoints if endpoint.conditions.ready
     }
-    return [name for name in cluster.agents if name in having]
+    return [name for name in cluster.agents if name in with_endpoints]
 
 
 async def wait_for_node_ports(

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Self, TypedDict
 
 from orchestra.aio.supervisor import HEALTHY_SECONDS
-from orchestra.hosts.local.addresses import Block
+from orchestra.hosts.local.addresses import AddressBlock
 from orchestra.hosts.local.cluster import AGENT_RESTART_MS, MASTER_RESTART_MS, LocalCluster
 from orchestra.hosts.local.process import LocalProcess, ProcessState
 
@@ -100,7 +100,7 @@ class ResumableCluster(LocalCluster):
         cluster.servers = state["servers"]
         cluster.server = ",".join(cluster.servers.values())
         cluster._lock = state["lock"]
-        cluster._block = Block(state["block"], socket.socket(fileno=state["block_lock"]))
+        cluster._block = AddressBlock(state["block"], socket.socket(fileno=state["block_lock"]))
         for master in state["masters"]:
             cluster.masters[master["name"]] = LocalProcess.adopted(master, MASTER_RESTART_MS)
         for agent in state["agents"]:

@@ -50,16 +50,16 @@ async def deploy(
 
     services = []
     for obj in objects:
-        answer, outcome = await client.apply(obj)
-        say(f"{kind_of(answer).singular}/{answer.metadata.name} {outcome}")
-        if kind_of(answer) is SERVICE:
-            services.append(cast("core.Service", answer))
+        applied, outcome = await client.apply(obj)
+        say(f"{kind_of(applied).singular}/{applied.metadata.name} {outcome}")
+        if kind_of(applied) is SERVICE:
+            services.append(cast("core.Service", applied))
     for obj in objects:
         if kind_of(obj) is JOB:
             await wait_for_job(client, cast("batch.Job", obj), show, say)
         else:
             await wait_for_object(client, obj, show, say)
         if kind_of(obj) is SERVICE and cast("core.Service", obj).spec.selector:
-            kept = await client.get(SERVICE, obj.metadata.namespace, obj.metadata.name)
-            await wait_for_node_ports(cluster, kept, await serving_nodes(client, cluster, kept))
+            stored = await client.get(SERVICE, obj.metadata.namespace, obj.metadata.name)
+            await wait_for_node_ports(cluster, stored, await serving_nodes(client, cluster, stored))
     return services

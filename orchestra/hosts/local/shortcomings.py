@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from orchestra.client import Client
 
 # How long to wait for the nodes to try to set up their pod network.
-_DECIDED_SECONDS: Final = 10.0
+_NETWORK_SETUP_SECONDS: Final = 10.0
 # The consequence of each node condition that is not True. It is "" if the condition's message says enough.
 _CONSEQUENCES: Final = {
     "PodsIsolated": (
@@ -34,26 +34,28 @@ _CONSEQUENCES: Final = {
     POD_NETWORK: "Cluster IPs and DNS do not work, and a program has to listen on $PORT or on a free port",
     "LimitsEnforced": "",
 }
-_ONE_USER: Final = (
+_SINGLE_USER_WARNING: Final = (
     "containers have only one user, so most public images, such as nginx and redis, fail.\n"
     "  The cause is that {}."
 )
-_BRING_NFT: Final = "`orchestra up --fix` installs nft"
+_INSTALL_NFT_HINT: Final = "`orchestra up --fix` installs nft"
 
 
-def shortcomings(nodes: Iterable[core.Node], why_no_ids: str = "") -> list[str]:
+def limitation_warnings(nodes: Iterable[core.Node], why_no_ids: str = "") -> list[str]:
     """Returns a warning for each feature that nodes lack, without duplicates.
 
     `why_no_ids` says why the user has no subordinate ids on this machine, if that is known.
     """
-    return list(dict.fromkeys(text for node in nodes for text in _of_node(node, why_no_ids)))
+    return list(dict.fromkeys(text for node in nodes for text in _node_warnings(node, why_no_ids)))
 
 
-def _of_node(node: core.Node, why_no_ids: str) -> Iterator[str]:
+def _node_warnings(node: core.Node, why_no_ids: str) -> Iterator[str]:
     # A rootless node has the first label, and also the second if it can use subordinate ids.
     is_rootless = USER_LABEL in node.metadata.labels
     if is_rootless and IDS_LABEL not in node.metadata.labels:
-        yield _ONE_USER.format(why_no_ids or "the agents are not root, and cannot use the ids of /etc/subuid")
+        yield _SINGLE_USER_WARNING.format(
+            why_no_ids or "the agents are not root, and cannot use the ids of /etc/subuid"
+        )
     for condition in node.status.conditions:
         if condition.type not in _CONSEQUENCES or condition.status == "True":
             continue
@@ -64,7 +66,7 @@ def _of_node(node: core.Node, why_no_ids: str) -> Iterator[str]:
         if condition.type != POD_NETWORK or condition.reason == "HostNetwork":
             sentences.append(_CONSEQUENCES[condition.type])
         if "nft is missing" in message and not is_rootless:
-            sentences.append(_BRING_NFT)
+            sentences.append(_INSTALL_NFT_HINT)
         yield "\n  ".join(f"{sentence}." for sentence in sentences if sentence)
 
 
@@ -74,21 +76,21 @@ def _is_pending(node: core.Node, condition: core.NodeCondition, data_dir: Path |
     A node tries once it has a pod CIDR. Until then, a new node's message contains NO_RANGE. In a reused data
     directory, the node still has the condition of the previous run, so outdated messages count too.
     """
-    said = condition.message
-    if condition.type == POD_NETWORK and USER_LABEL in node.metadata.labels and NO_RANGE not in said:
+    message_text = condition.message
+    if condition.type == POD_NETWORK and USER_LABEL in node.metadata.labels and NO_RANGE not in message_text:
         # This message says that images which version 0.4.0 has unpacked prevent the use of subordinate ids.
         # It is outdated if those images are gone.
-        if data_dir is not None and f"images {rootless.OLDER_THAN_IDS}" in said:
+        if data_dir is not None and f"images {rootless.OLDER_THAN_IDS}" in message_text:
             from orchestra_agent.images.layout import Layout
 
             return not Layout(data_dir / node.metadata.name / "images").has_unmarked_images
         # Only version 0.4.0 reported NOT_ROOT. The other case is a problem of the machine that has been
         # fixed.
-        return said.endswith(NOT_ROOT) or rootless.is_mended(said)
-    return NO_RANGE in said
+        return message_text.endswith(NOT_ROOT) or rootless.is_mended(message_text)
+    return NO_RANGE in message_text
 
 
-async def find_shortcomings(client: "Client", data_dir: Path | None = None) -> list[str]:
+async def find_node_limitations(client: "Client", data_dir: Path | None = None) -> list[str]:
     """Returns the warnings, after waiting up to 10 seconds for each node to try to set up its pod network.
 
     `data_dir` is the cluster's data directory, which has a folder for each node.
@@ -101,6 +103,6 @@ async def find_shortcomings(client: "Client", data_dir: Path | None = None) -> l
 
     # After a timeout, the warnings include the message of a node that still has no pod CIDR.
     with contextlib.suppress(TimeoutError):
-        await follow(client, NODE, "", have_tried, _DECIDED_SECONDS)
+        await follow(client, NODE, "", have_tried, _NETWORK_SETUP_SECONDS)
     why_no_ids = rootless.why_no_ids() or rootless.why_no_namespaces()
-    return shortcomings((await client.list(NODE)).items, why_no_ids)
+    return limitation_warnings((await client.list(NODE)).items, why_no_ids)

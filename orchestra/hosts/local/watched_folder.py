@@ -22,7 +22,7 @@ from orchestra.client import Client
 from orchestra.client.waiting.unready import unready_reason
 from orchestra.client.waiting.watches import follow
 from orchestra.hosts.local.cluster import LocalCluster
-from orchestra.hosts.local.names import Names
+from orchestra.hosts.local.names import LocalhostIngresses
 from orchestra.images.building.build import Recipe, build_and_check
 from orchestra.images.building.folders import UNASKED
 from orchestra.images.building.images import Image
@@ -41,7 +41,7 @@ _STARTING: Final = re.compile(r"ContainerCreating($|: pulling)|(scheduler|is not
 _NAMESPACE: Final = "default"
 
 
-class App(NamedTuple):
+class WatchedApp(NamedTuple):
     """The program in a watched folder."""
 
     folder: Path
@@ -53,7 +53,7 @@ class App(NamedTuple):
     port: int
 
 
-class Output(NamedTuple):
+class WatchCallbacks(NamedTuple):
     """The callbacks that show the user what happens."""
 
     # Receives a line about the program's state.
@@ -81,11 +81,11 @@ class WatchedFolder:
 
     def __init__(
         self,
-        app: App,
+        app: WatchedApp,
         cluster: LocalCluster,
         client: Client,
         open_shipper: Callable[[], AbstractAsyncContextManager[Shipper]],
-        output: Output,
+        output: WatchCallbacks,
     ) -> None:
         self._folder, self._name, self._include, self._port = app
         self._cluster = cluster
@@ -105,8 +105,8 @@ class WatchedFolder:
         # The tasks that print pods' logs, by the pod's name and its restart count.
         self._outputs: dict[tuple[str, int], asyncio.Task[None]] = {}
 
-    async def run(self, names: Names | None = None) -> None:
-        """Runs until it is cancelled. `names` gives the program a URL under localhost, with an Ingress.
+    async def run(self, ingresses: LocalhostIngresses | None = None) -> None:
+        """Runs until it is cancelled. `ingresses` gives the program a URL under localhost, with an Ingress.
 
         Raises: OrchestraError if it cannot create the Service or watch the folder.
         """
@@ -118,9 +118,9 @@ class WatchedFolder:
         try:
             # The watch starts before the first build, so that no save is missed.
             await first_of(
-                self._notice_saves(),
+                self._watch_files(),
                 self._run_versions(),
-                self._announce(names, service),
+                self._announce(ingresses, service),
                 follow(self._client, POD, _NAMESPACE, self._report, None),
             )
         finally:
@@ -129,26 +129,26 @@ class WatchedFolder:
             if self._outputs:
                 await asyncio.wait(self._outputs.values())
 
-    async def _announce(self, names: Names | None, service: "core.Service") -> None:
+    async def _announce(self, ingresses: LocalhostIngresses | None, service: "core.Service") -> None:
         """Prints the program's URL under localhost once it answers there. It never returns.
 
         Until that has worked, it tries again each time that a pod is ready.
         """
-        said: list[str] = []
-        while names and all(line.startswith("warning") for line in said):
+        printed: list[str] = []
+        while ingresses and all(line.startswith("warning") for line in printed):
             await self._is_ready.wait()
             self._is_ready.clear()
             try:
-                lines = await names.lines(await names.give([service]))
+                lines = await ingresses.report_urls(await ingresses.create_for([service]))
             except OrchestraError as error:
                 lines = [f"warning: cannot give {self._name} a name under localhost: {error}"]
-            if lines != said:
-                said = lines
+            if lines != printed:
+                printed = lines
                 for line in lines:
                     self._say(line)
         await asyncio.Event().wait()
 
-    async def _notice_saves(self) -> None:
+    async def _watch_files(self) -> None:
         """Sets `_saved` whenever a relevant file changes. It never returns."""
         included = [self._folder / each for each in self._include]
 
@@ -169,25 +169,25 @@ class WatchedFolder:
 
     async def _run_versions(self) -> None:
         """Builds and deploys the folder now, and again after each save. It never returns."""
-        async with self._open_shipper() as ship:
-            recipe = await ship.recipe(self._folder)
+        async with self._open_shipper() as shipper:
+            recipe = await shipper.recipe(self._folder)
             while True:
                 try:
-                    await self._run_version(ship, recipe)
+                    await self._run_version(shipper, recipe)
                 except (OrchestraError, OSError) as error:
                     self._failed(error)
                     self._say(f"save a file in {self._folder} to try again")
                 await self._saved.wait()
                 self._saved.clear()
 
-    async def _run_version(self, ship: Shipper, recipe: Recipe) -> None:
+    async def _run_version(self, shipper: Shipper, recipe: Recipe) -> None:
         """Builds the folder's image, and deploys it unless it equals the one that runs."""
         with workplace(self._say) as place:
             image, command, _, _, warnings = await build_and_check(recipe, place)
-            exact = f"{self._name}@{image.descriptor.digest}"
-            if exact == self._image:
+            pinned_image = f"{self._name}@{image.descriptor.digest}"
+            if pinned_image == self._image:
                 return
-            sent = await ship.send(image, Reference("", self._name, "latest"))
+            sent = await shipper.send(image, Reference("", self._name, "latest"))
         for warning in warnings:
             self._say(warning)
         self._say(f"{self._name}: {sent}, starting `{shlex.join(command)}`")
@@ -195,7 +195,7 @@ class WatchedFolder:
         labels = {"app": self._name}
         pod = {
             "terminationGracePeriodSeconds": 1,
-            "containers": [{"name": self._name, "image": exact, "ports": [port]}],
+            "containers": [{"name": self._name, "image": pinned_image, "ports": [port]}],
         }
         spec = {
             "selector": {"matchLabels": labels},
@@ -204,7 +204,7 @@ class WatchedFolder:
             "revisionHistoryLimit": 2,
             "template": {"metadata": {"labels": labels}, "spec": pod},
         }
-        self._image = exact
+        self._image = pinned_image
         self._state = ""
         try:
             await self._apply("apps/v1", "Deployment", spec)

@@ -20,7 +20,7 @@ from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.progress import FleetProgress
 from orchestra.hosts.fleet.proxies import ensure_haproxy
 from orchestra.hosts.fleet.ssh.shell import SshPool
-from orchestra.hosts.local.own_haproxy import OwnHAProxy
+from orchestra.hosts.local.own_haproxy import HAProxyProvider
 from tests.integration.fleet.debian_mirror import Mirror
 from tests.integration.fleet.machines import Machines
 from tests.needs import needs, needs_root
@@ -129,14 +129,14 @@ async def test_a_mirror_is_asked_once_a_day_and_only_what_debian_has_signed_is_t
 async def test_up_downloads_haproxy_for_its_user_or_says_what_to_install(mirror, tmp_path, monkeypatch):
     said, cache = [], tmp_path / "cache"
     monkeypatch.setenv("XDG_CACHE_HOME", str(cache))
-    assert await OwnHAProxy(said.append, mirror.archive).provide()
+    assert await HAProxyProvider(said.append, mirror.archive).provide()
     assert (said, cache.exists()) == ([], False)
 
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr(finding, "SYSTEM_FOLDERS", ())
-    failing = OwnHAProxy(said.append, DebianArchive((tmp_path / "away").as_uri()))
+    failing = HAProxyProvider(said.append, DebianArchive((tmp_path / "away").as_uri()))
     assert [await failing.provide(), await failing.provide()] == [False, False]
     assert sum("install the distribution's package haproxy" in line for line in said) == 1
 
-    assert await OwnHAProxy(said.append, mirror.archive).provide()
+    assert await HAProxyProvider(said.append, mirror.archive).provide()
     assert finding.find_haproxy().folder == str(cache / "orchestra/proxy")

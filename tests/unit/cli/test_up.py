@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.cli.verbs.up_report import how_to_reach
-from orchestra.hosts.local.shortcomings import shortcomings
+from orchestra.hosts.local.shortcomings import limitation_warnings
 from orchestra.pb import core
 from orchestra_agent.network.condition import host_network
 from orchestra_agent.node.facts import isolation_condition
@@ -42,13 +42,15 @@ def test_it_warns_of_the_variable(environment: dict[str, str]) -> None:
 
 
 def test_each_lack_is_named_once_with_what_follows() -> None:
-    assert shortcomings([core.Node(status={"conditions": [isolation_condition("namespaces", 0)]})]) == []
+    assert (
+        limitation_warnings([core.Node(status={"conditions": [isolation_condition("namespaces", 0)]})]) == []
+    )
     conditions = [isolation_condition("host", 0), host_network("the program nft is missing")]
     node = core.Node(metadata={"labels": {"orchestra.dev/user": "1000"}}, status={"conditions": conditions})
-    user, isolation, network = shortcomings([node, node])
+    user, isolation, network = limitation_warnings([node, node])
     assert "public images" in user
     assert "Images are ignored" in isolation
     assert "Cluster IPs and DNS do not work" in network
     assert "up --fix" not in network
     node.metadata.ClearField("labels")
-    assert "up --fix" in shortcomings([node])[-1]
+    assert "up --fix" in limitation_warnings([node])[-1]

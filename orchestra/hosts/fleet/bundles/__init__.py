@@ -5,5 +5,5 @@ and with a Python if the host has no suitable one. Each of these is a "part": a 
 a hash, and is sent to a host only once. The user's computer builds the parts, so a host needs no network
 access, pip or venv.
 
-Start at `maker.py`, which builds bundles, and at `releases.py`, which installs them.
+Start at `builder.py`, which builds bundles, and at `releases.py`, which installs them.
 """
