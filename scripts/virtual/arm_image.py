@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 
 from orchestra.hosts.doctor.facts import MachineFacts
-from orchestra.hosts.fleet.bundles.maker import BundleBuilder
+from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from scripts.virtual.image import bootstrap, cached, make_disk, run
 
 PACKAGES = (

@@ -12,14 +12,14 @@ from orchestra.cli.printing.structured import STRUCTURED
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.cluster_checks import ClusterChecks
 from orchestra.hosts.doctor.clocks import clock_skew_findings
-from orchestra.hosts.doctor.here import (
+from orchestra.hosts.doctor.host import host_findings
+from orchestra.hosts.doctor.local_machine import (
     apply_fix,
     local_facts,
     local_purpose,
     rootless_findings,
     route_findings,
 )
-from orchestra.hosts.doctor.host import host_findings
 from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.services.layout import MASTER, ROLES
 from orchestra.objects.findings.finding import Finding, worst_first

@@ -16,14 +16,14 @@ from orchestra.cli.verbs.fleets import backup_to_restore, operation, saved_fleet
 from orchestra.client.contexts import load_config
 from orchestra.client.credentials import of_context
 from orchestra.hosts.fleet import removal
-from orchestra.hosts.fleet.bundles.maker import BundleBuilder
-from orchestra.hosts.fleet.changes import RollingChanges, copy_release
-from orchestra.hosts.fleet.control import UnlistedMachine
+from orchestra.hosts.fleet.bundles.builder import BundleBuilder
+from orchestra.hosts.fleet.cluster_client import UnlistedMachine
+from orchestra.hosts.fleet.haproxy import ensure_haproxy
 from orchestra.hosts.fleet.launch import Launch
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import MasterInfo, is_older, target_and_port
-from orchestra.hosts.fleet.proxies import ensure_haproxy
 from orchestra.hosts.fleet.remote import RemoteHost
+from orchestra.hosts.fleet.rolling_changes import RollingChanges, copy_release
 from orchestra.hosts.fleet.saved import SavedFleet
 from orchestra.hosts.services.layout import AGENT, MASTER, ROLES
 from orchestra.objects.findings.finding import some

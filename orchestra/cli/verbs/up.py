@@ -31,13 +31,13 @@ from orchestra.cli.session import Session
 from orchestra.cli.verbs.up_progress import Progress, run_and_report
 from orchestra.cli.verbs.up_report import print_state
 from orchestra.hosts.local.cluster import DEFAULT_PORT, MASTERS_MAX, LocalCluster
+from orchestra.hosts.local.haproxy_provider import HAProxyProvider
 from orchestra.hosts.local.hibernation import hibernate_when_idle
-from orchestra.hosts.local.names import LocalhostIngresses
-from orchestra.hosts.local.own_haproxy import HAProxyProvider
+from orchestra.hosts.local.localhost_ingresses import LocalhostIngresses
+from orchestra.hosts.local.node_limitations import find_node_limitations
 from orchestra.hosts.local.readiness import wait_for_nodes
 from orchestra.hosts.local.resumable import ResumableCluster
 from orchestra.hosts.local.running import deploy, keep_running
-from orchestra.hosts.local.shortcomings import find_node_limitations
 from orchestra.objects.kinds import ApiObject
 
 if TYPE_CHECKING:
@@ -72,8 +72,8 @@ def process(session: Session) -> int:
 
 def _install_nft(session: Session) -> None:
     """Installs nft if it is missing, as `fleet up --fix` does. Raises: OrchestraError."""
-    from orchestra.hosts.doctor.here import apply_fix, local_facts
     from orchestra.hosts.doctor.host import missing_nft_findings
+    from orchestra.hosts.doctor.local_machine import apply_fix, local_facts
     from orchestra.hosts.doctor.purpose import MachinePurpose
 
     if os.geteuid():

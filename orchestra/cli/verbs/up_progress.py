@@ -9,7 +9,7 @@ from contextlib import aclosing
 from orchestra.base.errors import OrchestraError
 from orchestra.cli.kubeconfig.locations import paths_with_own_entries
 from orchestra.hosts.local.cluster import LocalCluster
-from orchestra.hosts.local.own_haproxy import HAProxyProvider
+from orchestra.hosts.local.haproxy_provider import HAProxyProvider
 
 
 class Progress:

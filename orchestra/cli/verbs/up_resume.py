@@ -13,13 +13,13 @@ from orchestra.base import log as logging
 from orchestra.base.startup.garbage_collection import skip_last_collections
 from orchestra.cli.line import PIPE_CLOSED, report
 from orchestra.cli.verbs.up_progress import Progress, run_and_report
+from orchestra.hosts.local.haproxy_provider import HAProxyProvider
 from orchestra.hosts.local.hibernation import (
     SavedState,
     hibernate_when_idle,
     load_state,
     unblock_stop_signals,
 )
-from orchestra.hosts.local.own_haproxy import HAProxyProvider
 from orchestra.hosts.local.resumable import ResumableCluster
 
 

@@ -13,17 +13,17 @@ from functools import partial
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
-from orchestra.hosts.fleet import checks, plans
+from orchestra.hosts.fleet import plans, preflight
+from orchestra.hosts.fleet.address_changes import readdress_masters, redirect_agents
 from orchestra.hosts.fleet.bundles import releases
-from orchestra.hosts.fleet.bundles.maker import BundleBuilder
-from orchestra.hosts.fleet.changes import RollingChanges, copy_release
+from orchestra.hosts.fleet.bundles.builder import BundleBuilder
+from orchestra.hosts.fleet.haproxy import ensure_haproxy
 from orchestra.hosts.fleet.labels import label_patch, restricted_labels
-from orchestra.hosts.fleet.moves import readdress_masters, redirect_agents
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import Settings
-from orchestra.hosts.fleet.proxies import ensure_haproxy
 from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.fleet.restoring import FleetRestore
+from orchestra.hosts.fleet.rolling_changes import RollingChanges, copy_release
 from orchestra.hosts.fleet.ssh.shell import CommandFailed
 from orchestra.hosts.services.layout import AGENT, MASTER, ROLES
 from orchestra.objects.findings.finding import Finding, some
@@ -87,7 +87,7 @@ class Launch:
         """Returns the problems of each host that has not failed."""
         remotes = self.fleet.working
         candidates = [
-            checks.CandidateHost(
+            preflight.CandidateHost(
                 each.shell,
                 each.facts,
                 each.name,
@@ -97,7 +97,7 @@ class Launch:
             )
             for each in remotes
         ]
-        return dict(zip(remotes, await checks.examine_hosts(candidates), strict=True))
+        return dict(zip(remotes, await preflight.examine_hosts(candidates), strict=True))
 
     async def _apply_fixes(self, findings_by_host: dict[RemoteHost, list[Finding]]) -> None:
         """Runs the automatic fixes of the findings, and reboots the hosts on which a fix needs that."""

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.hosts.fleet.control import SshClusterClient
+from orchestra.hosts.fleet.cluster_client import SshClusterClient
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.plans import restart_rank
 from orchestra.hosts.fleet.progress import FleetProgress

@@ -17,7 +17,7 @@ from orchestra.base.addresses import API_PORT
 from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
 from orchestra.hosts.doctor.facts import MachineFacts
-from orchestra.hosts.fleet import checks
+from orchestra.hosts.fleet import preflight
 from orchestra.hosts.fleet.bundles.releases import CURRENT, PROGRAM, ROOT
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.plans import Installation, Settings, settings_of
@@ -136,7 +136,7 @@ class RemoteHost:
 
     async def inspect(self) -> None:
         """Reads the machine's facts and what is installed, and fills in a missing name and missing roles."""
-        self.facts = await checks.gather_facts(self.shell)
+        self.facts = await preflight.gather_facts(self.shell)
         result = await self.shell.run(_READ_SCRIPT, CURRENT, _FALLBACK_FILE, *map(settings_path, ROLES))
         texts = result.out.split("\0")
         release, fallback = (basename(text.strip()) for text in texts[:2])

@@ -9,7 +9,7 @@ from typing import Final
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.fleet import restoring
 from orchestra.hosts.fleet.bundles import releases
-from orchestra.hosts.fleet.control import SshClusterClient
+from orchestra.hosts.fleet.cluster_client import SshClusterClient
 from orchestra.hosts.fleet.plans import Installation
 from orchestra.hosts.fleet.remote import RemoteHost, settings_path
 from orchestra.hosts.services.layout import AGENT, DATA_DIRS, MASTER

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Final, NoReturn, TypedDict
 
 from orchestra.base.log import get_logger
-from orchestra.hosts.local.own_haproxy import HAProxyProvider
+from orchestra.hosts.local.haproxy_provider import HAProxyProvider
 from orchestra.hosts.local.resumable import ClusterState, ResumableCluster
 
 log = get_logger("up")

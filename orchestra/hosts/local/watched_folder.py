@@ -22,7 +22,7 @@ from orchestra.client import Client
 from orchestra.client.waiting.unready import unready_reason
 from orchestra.client.waiting.watches import follow
 from orchestra.hosts.local.cluster import LocalCluster
-from orchestra.hosts.local.names import LocalhostIngresses
+from orchestra.hosts.local.localhost_ingresses import LocalhostIngresses
 from orchestra.images.building.build import Recipe, build_and_check
 from orchestra.images.building.folders import UNASKED
 from orchestra.images.building.images import Image

@@ -13,7 +13,7 @@ from dataclasses import replace
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra.hosts.fleet.bundles.maker import BundleBuilder
+from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.bundles.releases import PARTS
 from tests.integration.fleet.wheels import write_wheel
 from tests.unit.hosts.fleet.test_bundles import PI, content

@@ -5,8 +5,8 @@ from pathlib import Path
 
 from orchestra.hosts.doctor.host import host_findings
 from orchestra.hosts.doctor.purpose import MachinePurpose
-from orchestra.hosts.fleet.checks import CandidateHost, examine_hosts, gather_facts
 from orchestra.hosts.fleet.inventory.files import parse_hosts
+from orchestra.hosts.fleet.preflight import CandidateHost, examine_hosts, gather_facts
 from orchestra.hosts.fleet.ssh.shell import SshPool
 from orchestra.objects.findings.finding import Finding
 from tests.integration.fleet.machines import Machines

@@ -14,13 +14,13 @@ from orchestra.base.system import haproxy as finding
 from orchestra.base.system.portability import processor
 from orchestra.hosts.debian.archive import DebianArchive
 from orchestra.hosts.fleet.bundles import releases
-from orchestra.hosts.fleet.bundles.maker import BundleBuilder
+from orchestra.hosts.fleet.bundles.builder import BundleBuilder
+from orchestra.hosts.fleet.haproxy import ensure_haproxy
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.progress import FleetProgress
-from orchestra.hosts.fleet.proxies import ensure_haproxy
 from orchestra.hosts.fleet.ssh.shell import SshPool
-from orchestra.hosts.local.own_haproxy import HAProxyProvider
+from orchestra.hosts.local.haproxy_provider import HAProxyProvider
 from tests.integration.fleet.debian_mirror import Mirror
 from tests.integration.fleet.machines import Machines
 from tests.needs import needs, needs_root

@@ -7,9 +7,9 @@ import pytest
 
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.fleet.bundles import releases
-from orchestra.hosts.fleet.bundles.maker import BundleBuilder
-from orchestra.hosts.fleet.checks import gather_facts
+from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
+from orchestra.hosts.fleet.preflight import gather_facts
 from orchestra.hosts.fleet.ssh.shell import SshPool
 from tests.integration.fleet.machines import Machines
 from tests.integration.fleet.wheels import wheel_of

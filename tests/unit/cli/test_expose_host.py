@@ -10,7 +10,7 @@ from orchestra.cli.verbs.create_ingress import ingress
 from orchestra.cli.verbs.expose_advice import advice, complaint
 from orchestra.cli.verbs.expose_host import places, web_port, with_routes
 from orchestra.client.waiting.routes import NO_ANSWER, NO_CERTIFICATE, Outcome
-from orchestra.hosts.local.names import local_ingresses, shown_routes
+from orchestra.hosts.local.localhost_ingresses import local_ingresses, shown_routes
 from orchestra.objects import names
 from orchestra.objects.codec import to_json
 from orchestra.objects.network.exposing import Route, port_of, routes_of, secret_for

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.cli.verbs.up_report import how_to_reach
-from orchestra.hosts.local.shortcomings import limitation_warnings
+from orchestra.hosts.local.node_limitations import limitation_warnings
 from orchestra.pb import core
 from orchestra_agent.network.condition import host_network
 from orchestra_agent.node.facts import isolation_condition

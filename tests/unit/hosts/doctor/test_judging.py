@@ -7,18 +7,18 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.base.errors import OrchestraError
-from orchestra.hosts.doctor.facts import ClockOffset, MachineFacts, parse_facts
-from orchestra.hosts.doctor.firewalls import find_dropping_chains
-from orchestra.hosts.doctor.group import (
+from orchestra.hosts.doctor.between_hosts import (
     ExaminedHost,
     ProbePath,
     between_hosts_findings,
     blocked_port_findings,
     paths_to_probe,
 )
+from orchestra.hosts.doctor.facts import ClockOffset, MachineFacts, parse_facts
+from orchestra.hosts.doctor.firewalls import find_dropping_chains
 from orchestra.hosts.doctor.host import host_findings
 from orchestra.hosts.doctor.purpose import VXLAN_PORT, MachinePurpose
-from orchestra.hosts.fleet.checks import installation_findings
+from orchestra.hosts.fleet.preflight import installation_findings
 from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.objects.findings import cluster
 from orchestra.pb import core

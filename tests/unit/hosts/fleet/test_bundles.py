@@ -10,7 +10,7 @@ import pytest
 from orchestra import __version__
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.doctor.facts import MachineFacts
-from orchestra.hosts.fleet.bundles.maker import BundleBuilder
+from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.bundles.platform import HostPlatform
 from tests.integration.fleet.wheels import wheel_of, write_wheel
 

@@ -17,14 +17,14 @@ from typing import Any, Final
 from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
 from orchestra.hosts.doctor import probe
-from orchestra.hosts.doctor.facts import MachineFacts, parse_facts
-from orchestra.hosts.doctor.group import (
+from orchestra.hosts.doctor.between_hosts import (
     ExaminedHost,
     ProbePath,
     between_hosts_findings,
     blocked_port_findings,
     paths_to_probe,
 )
+from orchestra.hosts.doctor.facts import MachineFacts, parse_facts
 from orchestra.hosts.doctor.host import MIB, host_findings, unwritable_disk_finding
 from orchestra.hosts.doctor.purpose import VXLAN_PORT, MachinePurpose, RolePort
 from orchestra.hosts.doctor.script import FACTS_SCRIPT

@@ -6,7 +6,7 @@ A node needs HAProxy to serve Ingresses and Gateways. The user's computer downlo
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.haproxy import why_unfit
 from orchestra.hosts.fleet.bundles import releases
-from orchestra.hosts.fleet.bundles.maker import BundleBuilder
+from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.fleet.ssh.shell import Unreachable
 from orchestra.hosts.services.layout import AGENT

@@ -15,7 +15,7 @@ from functools import partial
 from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
 from orchestra.hosts.fleet.bundles import releases
-from orchestra.hosts.fleet.bundles.maker import BundleBuilder
+from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import Settings
 from orchestra.hosts.fleet.remote import RemoteHost, poll_until_ok

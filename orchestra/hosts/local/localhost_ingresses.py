@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
 from orchestra.base.errors import ApiError
-from orchestra.hosts.local.own_haproxy import HAProxyProvider
+from orchestra.hosts.local.haproxy_provider import HAProxyProvider
 from orchestra.objects.kinds import INGRESS, INGRESS_CLASS
 from orchestra.objects.network.exposing import (
     UP_LABELS,
