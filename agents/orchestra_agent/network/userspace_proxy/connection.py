@@ -56,6 +56,8 @@ class ProxySide(asyncio.Protocol):
         # The data that was received before `join`, and whether reading was paused because of it.
         self._early_data = b""
         self._paused_until_join = False
+        # Whether this socket's write buffer is over its limit. The peer must not read meanwhile.
+        self.is_buffer_full = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
@@ -82,7 +84,8 @@ class ProxySide(asyncio.Protocol):
             self._early_data = b""
         if self.at_eof:
             peer.transport.write_eof()
-        elif self._paused_until_join and self.transport is not None:
+        elif self._paused_until_join and self.transport is not None and not peer.is_buffer_full:
+            # If the early data has filled the peer's buffer, its `resume_writing` resumes reading instead.
             self.transport.resume_reading()
         self._paused_until_join = False
 
@@ -92,10 +95,12 @@ class ProxySide(asyncio.Protocol):
             self.transport.resume_reading()
 
     def pause_writing(self) -> None:
+        self.is_buffer_full = True
         if self.peer is not None and self.peer.transport is not None:
             self.peer.transport.pause_reading()
 
     def resume_writing(self) -> None:
+        self.is_buffer_full = False
         if self.peer is not None and self.peer.transport is not None and not self.peer.transport.is_closing():
             self.peer.transport.resume_reading()
 

@@ -6,6 +6,7 @@ import os
 import random
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from types import SimpleNamespace
 
 import pytest
 
@@ -19,6 +20,7 @@ from orchestra_agent.network.services.endpoints import (
     routes_of,
 )
 from orchestra_agent.network.userspace_proxy.balancer import PortBalancer
+from orchestra_agent.network.userspace_proxy.connection import ProxySide
 from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
 from orchestra_agent.runtime.listening_sockets import OwnSockets
 from tests.waiting import DEADLINE_SECONDS, until
@@ -298,6 +300,31 @@ async def test_a_slow_reader_stops_the_sender(proxy: NodePortProxy, backends: Ba
     writer.transport.abort()
     assert reader is not None
     await until(lambda: not proxy.in_flight()[ProxyPort(port)])
+
+
+async def test_early_data_that_fills_the_endpoints_buffer_stops_the_client() -> None:
+    loop = asyncio.get_running_loop()
+    owner = SimpleNamespace(sender=None, lost=lambda side: None)
+    client_side = ProxySide(owner)
+    backend_side = ProxySide(owner)
+    client, from_client = socket.socketpair()
+    endpoint, to_endpoint = socket.socketpair()
+    with client, endpoint:
+        # Over Ethernet, a new connection's send buffer is also smaller than one read.
+        to_endpoint.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
+        client.sendall(bytes(128 << 10))
+        reading, _ = await loop.create_connection(lambda: client_side, sock=from_client)
+        writing, _ = await loop.create_connection(lambda: backend_side, sock=to_endpoint)
+        with contextlib.closing(reading), contextlib.closing(writing):
+            await until(lambda: owner.sender is client_side)
+            backend_side.join(client_side)
+            client_side.join(backend_side)
+            assert not reading.is_reading()
+            endpoint.setblocking(False)
+            received = 0
+            while received < 128 << 10:
+                received += len(await loop.sock_recv(endpoint, 1 << 16))
+            assert reading.is_reading()
 
 
 async def test_a_taken_node_port_is_listened_on_once_it_is_free(
