@@ -1,5 +1,6 @@
 """Services of the type LoadBalancer: announces their addresses, and answers health checks.
 
-The agents on one link elect a node for each address, which then answers ARP and NDP for it (`announcer.py`).
-External load balancers check the node (`health_ports.py`) or one Service (`service_health.py`).
+As in MetalLB's layer 2 mode, the agents on one Ethernet segment elect a node for each address, which then
+answers ARP and NDP for it. Start reading at `announcer.py`. External load balancers check the health of the
+node (`health_ports.py`) or of one Service (`service_health.py`). See docs/load-balancers.md.
 """

@@ -1,4 +1,9 @@
-"""Encodes and decodes the election's advertisements as payloads of Ethernet frames. Pure."""
+"""The wire format of the advertisements with which agents elect a node for each LoadBalancer address.
+
+An advertisement (`election.py`) lists the addresses that its sender holds. They are grouped in *blocks* of
+256 addresses that differ only in their last byte, and each block is sent as its prefix and a bitmap.
+`link_sockets.py` sends the payloads in Ethernet frames.
+"""
 
 import struct
 from typing import Final
@@ -9,12 +14,14 @@ from orchestra_agent.network.load_balancer.election import Advertisement
 # The EtherType of advertisements: IEEE 802's "local experimental 1".
 ADVERTISEMENT = 0x88B5
 
-# An advertisement's header has the magic (with the version), the sender, the silence and the number of
-# blocks. Each block that follows has the length of its prefix, the prefix and the bitmap.
+# The header has the magic number (which includes the version), the fields `sender` and `silence`, and the
+# number of blocks. Each block that follows has the length of its prefix in bytes, the prefix, and the bitmap.
 _HEADER: Final = struct.Struct("!4sQHB")
 _MAGIC: Final = b"OLB1"
 _BITMAP_BYTES: Final = 32
-# So many blocks of IPv6 fit into an MTU of 1280.
+# The lengths of an IPv4 and an IPv6 address without the last byte.
+_PREFIX_BYTES: Final = (3, 15)
+# This many IPv6 blocks fit into an MTU of 1280.
 _BLOCKS_MAX: Final = 26
 
 
@@ -39,8 +46,12 @@ def decode_advertisement(payload: bytes) -> Advertisement | None:
     rest = payload[_HEADER.size :]
     blocks: Blocks = {}
     for _ in range(count):
-        if not rest or rest[0] not in (3, 15) or len(rest) < (end := 1 + rest[0] + _BITMAP_BYTES):
+        if not rest or rest[0] not in _PREFIX_BYTES:
             return None
-        blocks[rest[1 : end - _BITMAP_BYTES]] = int.from_bytes(rest[end - _BITMAP_BYTES : end])
+        bitmap_start = 1 + rest[0]
+        end = bitmap_start + _BITMAP_BYTES
+        if len(rest) < end:
+            return None
+        blocks[rest[1:bitmap_start]] = int.from_bytes(rest[bitmap_start:end])
         rest = rest[end:]
     return Advertisement(sender, silence, blocks)

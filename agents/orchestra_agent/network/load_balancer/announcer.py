@@ -1,6 +1,11 @@
-"""Does this node's part of serving LoadBalancer Services.
+"""Announces the addresses of LoadBalancer Services on the local network, as MetalLB's layer 2 mode does.
 
-It hands each address to the speaker of the link that the address belongs to, and records events about it.
+`network/servers.py` runs the announcer. It finds the *link* (Ethernet interface) whose network contains each
+address, and passes the address to that link's *speaker*. The speakers of all nodes elect one *holder* for
+each address, which answers ARP and NDP for it. The announcer also records Events about the outcome, and
+serves the Services' health check node ports.
+
+Addresses are packed into 4 or 16 bytes. The catalog is the node's copy of all Services and EndpointSlices.
 """
 
 import asyncio
@@ -29,10 +34,11 @@ from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
 log = get_logger("agent.announcer")
 
-# Every pod that starts changes links and routes. They are read once for all changes in this time.
+# Every pod that starts changes links and routes. They are read once for all changes within this time.
 _BATCH_WAIT_S: Final = 0.5
-# How often a link that has failed is tried again, and how often health checks look at the node's address.
-_AGAIN_S: Final = 2.0
+# How often a failed link is retried, and how often the health check ports follow a change of the node's
+# address.
+_RETRY_S: Final = 2.0
 _NO_ENDPOINT: Final = (
     "no node in the network of this address has a working pod network and, if externalTrafficPolicy is "
     "Local, a ready endpoint"
@@ -42,9 +48,9 @@ _NO_ENDPOINT: Final = (
 class Announcer:
     """Follows the LoadBalancer Services and the machine's interfaces, and runs a speaker on each link in use.
 
-    Without LoadBalancer Services it has no socket, thread or timer. `address` returns the node's address.
-    `alarm` is called when the holder of an address seems to be out of reach. `is_healthy` says whether the
-    node's rules follow the Services.
+    Without LoadBalancer Services it has no socket, thread or timer. `address` returns the node's address, and
+    `record` records an Event about a Service. `alarm` is called when another node that holds an address seems
+    unreachable. `is_healthy` returns whether the node's nftables rules for Services are up to date and work.
     """
 
     def __init__(
@@ -64,50 +70,59 @@ class Announcer:
         self._can_serve = True
         self._pool: str | None = None
         self._is_healthy = is_healthy
+        # Set when `run` has work to do.
         self._wake = asyncio.Event()
+        # The Services that `run` has not read since they changed.
         self._changed: set[ServiceKey] = set()
+        # The addresses to announce, by Service.
         self._addresses: dict[ServiceKey, set[bytes]] = {}
-        # Maps each address to its Services, and each of those to whether it lets this node hold the address.
+        # The inverse: maps each address to its Services, and each Service to whether this node can serve it.
+        # The node stands for election only if it can serve all Services of an address.
         self._owners: dict[bytes, dict[ServiceKey, bool]] = {}
-        # Maps each address to its link, or to the reason why it has none.
-        self._places: dict[bytes, Link | str] = {}
+        # Maps each address to its link, which then has a speaker, or to the reason why it has no link.
+        self._links: dict[bytes, Link | str] = {}
         self._speakers: dict[Link, Speaker] = {}
+        # Each speaker's status as of the last Events.
         self._reported: dict[Link, Standing] = {}
+        # The links whose sockets have failed, each with the message. It is cleared when interfaces are next
+        # read.
         self._failed: dict[Link, str] = {}
         self._interfaces = Interfaces()
+        # The subscription to netlink notifications about interfaces; None while there are no addresses.
         self._watch: contextlib.ExitStack | None = None
+        # The timer sets the flag, which makes `run` read the interfaces again.
         self._read_timer: asyncio.TimerHandle | None = None
         self._read_due = False
         catalog.subscribe(self._service_changed)
 
     async def run(self) -> None:
-        """Serves until it is cancelled. Other nodes then take its addresses at once."""
-        health = HealthChecks(self._catalog, self._node, self._health_port, self._is_healthy)
+        """Serves until it is cancelled. Other nodes then take over this node's addresses at once."""
+        health = HealthChecks(self._catalog, self._node, self._report_health_port, self._is_healthy)
         self._changed.update(self._catalog.service_keys())
         try:
             while True:
                 self._wake.clear()
                 for address in self._read_services(health) | self._read_interfaces():
-                    self._place(address)
-                await self._tend_speakers()
+                    self._assign_link(address)
+                await self._sync_speakers()
                 await health.sync(self._address())
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(_AGAIN_S if health.ports else None):
+                    async with asyncio.timeout(_RETRY_S if health.ports else None):
                         await self._wake.wait()
         finally:
             self._stop_watching()
-            self._places.clear()
+            self._links.clear()
             await asyncio.gather(*map(self._close, list(self._speakers)), health.close())
 
     def set_can_serve(self, can_serve: bool) -> None:
-        """Says whether clients' packets would reach pods through this node. If not, it holds no address."""
+        """Sets whether this node can forward clients' packets to pods. If not, it holds no address."""
         if can_serve != self._can_serve:
             self._can_serve = can_serve
             self._changed.update(self._addresses)
             self._wake.set()
 
     def set_pool(self, pool: str | None) -> None:
-        """Sets the addresses that the node may announce, as `Layout.load_balancer_pool` has them."""
+        """Sets the addresses that may be announced: the masters' --load-balancer-pool, or None if unknown."""
         if pool != self._pool:
             self._pool = pool
             self._changed.update(self._catalog.service_keys())
@@ -120,7 +135,7 @@ class Announcer:
         self._wake.set()
 
     def _read_services(self, health: HealthChecks) -> set[bytes]:
-        """Takes in the Services that have changed, and returns the addresses that they may affect."""
+        """Reads the Services that have changed, and returns their old and new addresses."""
         touched: set[bytes] = set()
         while self._changed:
             key = self._changed.pop()
@@ -131,7 +146,9 @@ class Announcer:
                 del self._owners[address][key]
                 if not self._owners[address]:
                     del self._owners[address]
-            if service is not None and (addresses := set(announced_addresses(service, self._pool))):
+            if service is None:
+                continue
+            if addresses := set(announced_addresses(service, self._pool)):
                 self._addresses[key] = addresses
                 touched |= addresses
                 candidate = self._can_serve and is_candidate(service, self._catalog.slices(key), self._node)
@@ -140,7 +157,7 @@ class Announcer:
         return touched
 
     def _read_interfaces(self) -> set[bytes]:
-        """Reads the machine's interfaces if that is due. Returns the addresses to place again."""
+        """Reads the machine's interfaces if that is due. Returns the addresses to assign again."""
         if not self._owners:
             self._stop_watching()
             return set()
@@ -157,6 +174,7 @@ class Announcer:
         return set(self._owners) if failed or before != self._interfaces else set()
 
     def _notified(self, message: bytes) -> None:
+        # The masters' virtual IP may come and go on an interface, which changes none of the networks.
         if not is_about_virtual_ip(message):
             self._read_later()
 
@@ -178,24 +196,29 @@ class Announcer:
 
     # -- speakers --------------------------------------------------------------------------------
 
-    def _place(self, address: bytes) -> None:
-        before = self._places.pop(address, "")
+    def _assign_link(self, address: bytes) -> None:
+        """Passes an address to the speaker of its link, or withdraws it if no Service has it any more."""
+        before = self._links.pop(address, "")
         if isinstance(before, Link) and before in self._speakers:
             self._speakers[before].set(address, known=False, wanted=False)
         if address not in self._owners:
             return
-        place = self._interfaces.link_for(address)
-        if isinstance(place, Link):
-            place = self._open(place) or place
-        self._places[address] = place
-        if isinstance(place, Link):
-            self._speakers[place].set(address, known=True, wanted=all(self._owners[address].values()))
-        elif place != before:
-            message = f"node {self._node} cannot announce {ip_address(address)}: {place}"
-            self._tell(address, "Warning", "CannotAnnounce", message)
+        link_or_reason = self._interfaces.link_for(address)
+        if isinstance(link_or_reason, Link):
+            failure = self._ensure_speaker(link_or_reason)
+            if failure:
+                link_or_reason = failure
+        self._links[address] = link_or_reason
+        if isinstance(link_or_reason, Link):
+            self._speakers[link_or_reason].set(
+                address, known=True, wanted=all(self._owners[address].values())
+            )
+        elif link_or_reason != before:
+            message = f"node {self._node} cannot announce {ip_address(address)}: {link_or_reason}"
+            self._record_for_address(address, "Warning", "CannotAnnounce", message)
 
-    def _open(self, link: Link) -> str:
-        """Starts a speaker on the link unless it has one. Returns why it can have none, or ""."""
+    def _ensure_speaker(self, link: Link) -> str:
+        """Starts a speaker on the link unless it has one. Returns why the link has failed, or ""."""
         if link not in self._speakers and link not in self._failed:
             try:
                 self._speakers[link] = Speaker(link, self._wake.set, self._alarm)
@@ -206,9 +229,10 @@ class Announcer:
     def _fail(self, link: Link, error: Exception) -> None:
         remedy = ". The agent needs CAP_NET_RAW" if isinstance(error, PermissionError) else ""
         self._failed[link] = f"its sockets on {link.name} fail: {error}{remedy}"
-        self._read_later(_AGAIN_S)
+        self._read_later(_RETRY_S)
 
-    async def _tend_speakers(self) -> None:
+    async def _sync_speakers(self) -> None:
+        """Commits the changes to each speaker, handles its failure, and closes it if it has no addresses."""
         for link, speaker in list(self._speakers.items()):
             error = speaker.error
             try:
@@ -218,8 +242,8 @@ class Announcer:
             if error is not None:
                 log.error("cannot announce addresses", error, interface=link.name)
                 self._fail(link, error)
-                for address in [address for address, place in self._places.items() if place == link]:
-                    self._place(address)
+                for address in [address for address, assigned in self._links.items() if assigned == link]:
+                    self._assign_link(address)
             if speaker.is_idle:
                 await self._close(link)
             else:
@@ -231,31 +255,35 @@ class Announcer:
 
     # -- events ----------------------------------------------------------------------------------
 
-    def _report(self, link: Link, now: Standing) -> None:
+    def _report(self, link: Link, status: Standing) -> None:
         before = self._reported.get(link, Standing({}, {}))
-        self._reported[link] = now
-        for address in addresses_in(without(now.held, before.held)):
+        self._reported[link] = status
+        for address in addresses_in(without(status.held, before.held)):
             message = f"node {self._node} announces {ip_address(address)} on {link.name}"
-            self._tell(address, "Normal", "Announcing", message)
-        for address in addresses_in(without(before.held, now.held)):
+            self._record_for_address(address, "Normal", "Announcing", message)
+        for address in addresses_in(without(before.held, status.held)):
             message = f"node {self._node} no longer announces {ip_address(address)}"
-            self._tell(address, "Normal", "StoppedAnnouncing", message)
-        for address in addresses_in(without(now.unheld, before.unheld)):
+            self._record_for_address(address, "Normal", "StoppedAnnouncing", message)
+        for address in addresses_in(without(status.unheld, before.unheld)):
             message = f"no node announces {ip_address(address)}: {_NO_ENDPOINT}"
-            self._tell(address, "Warning", "NotAnnounced", message)
+            self._record_for_address(address, "Warning", "NotAnnounced", message)
 
-    def _tell(self, address: bytes, kind: str, reason: str, message: str) -> None:
+    def _record_for_address(self, address: bytes, event_type: str, reason: str, message: str) -> None:
         for key in self._owners.get(address, ()):
-            self._event(key, kind, reason, message)
+            self._record_for_service(key, event_type, reason, message)
 
-    def _health_port(self, key: ServiceKey, port: int, why: str) -> None:
-        where = f"health checks on port {port}"
+    def _report_health_port(self, key: ServiceKey, port: int, why: str) -> None:
+        checks = f"health checks on port {port}"
         if why:
-            self._event(key, "Warning", "NodePortTaken", f"node {self._node} cannot answer {where}: {why}")
+            self._record_for_service(
+                key, "Warning", "NodePortTaken", f"node {self._node} cannot answer {checks}: {why}"
+            )
         else:
-            self._event(key, "Normal", "NodePortServed", f"node {self._node} answers {where} again")
+            self._record_for_service(
+                key, "Normal", "NodePortServed", f"node {self._node} answers {checks} again"
+            )
 
-    def _event(self, key: ServiceKey, kind: str, reason: str, message: str) -> None:
+    def _record_for_service(self, key: ServiceKey, event_type: str, reason: str, message: str) -> None:
         if (service := self._catalog.service(key)) is not None:
             log.info(message, service="/".join(key))
-            self._record(service, RecordEvent(kind, reason, message, ""))
+            self._record(service, RecordEvent(event_type, reason, message, ""))

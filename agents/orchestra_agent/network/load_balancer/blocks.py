@@ -1,26 +1,28 @@
-"""Represents sets of IP addresses as bitmaps. Pure.
+"""Sets of IP addresses as bitmaps, for the election of the nodes that announce LoadBalancer addresses.
 
-A block is the 256 addresses that differ only in their last byte. A pool's addresses lie side by side, so a
-whole block costs as little to send and to compare as one address.
+A *block* is the 256 addresses that differ only in their last byte. LoadBalancer addresses are allocated
+consecutively from a pool, so few blocks hold them all, and a block is as cheap to send and to compare as one
+address.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TypeAlias
 
-# Maps a block's prefix (a packed address without its last byte) to a bit for each value of that byte.
+# Maps a block's prefix (a packed address without its last byte) to a bitmap, in which bit N stands for the
+# address whose last byte is N. The functions here never store an empty bitmap.
 Blocks: TypeAlias = dict[bytes, int]
 
 
 def blocks_of(addresses: Iterable[bytes]) -> Blocks:
-    """The set of these packed addresses."""
-    found: Blocks = {}
+    """Returns the set of these packed addresses."""
+    blocks: Blocks = {}
     for address in addresses:
-        add(found, address[:-1], 1 << address[-1])
-    return found
+        add(blocks, address[:-1], 1 << address[-1])
+    return blocks
 
 
 def addresses_in(blocks: Mapping[bytes, int]) -> Iterator[bytes]:
-    """The packed addresses of a set."""
+    """Yields the packed addresses of a set."""
     for prefix, bits in blocks.items():
         while bits:
             last = bits.bit_length() - 1
@@ -34,7 +36,7 @@ def contains(blocks: Blocks, address: bytes) -> bool:
 
 
 def add(blocks: Blocks, prefix: bytes, bits: int) -> None:
-    """Adds addresses of one block."""
+    """Adds the addresses in one block's bitmap to the set, in place."""
     if bits:
         blocks[prefix] = blocks.get(prefix, 0) | bits
 

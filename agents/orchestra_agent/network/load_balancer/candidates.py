@@ -1,4 +1,8 @@
-"""Which addresses a Service has, and whether this node may announce them. Pure."""
+"""Decides which addresses of a LoadBalancer Service are announced, and which nodes can serve its clients.
+
+The agents elect one node for each address, which answers ARP and NDP for it. `announcer.py` uses this module
+to decide whether its node is a candidate, and `service_health.py` to answer external load balancers.
+"""
 
 from collections.abc import Collection
 from ipaddress import ip_address
@@ -12,11 +16,12 @@ from orchestra_agent.network.services.endpoints import has_ready_endpoints, is_a
 def announced_addresses(service: core.Service, pool: str | None) -> list[bytes]:
     """Returns the packed addresses that the agents announce for a Service.
 
-    Another program announces those outside the `pool`, and all of a Service with a loadBalancerClass.
+    `pool` is the masters' --load-balancer-pool. Addresses outside it are left to another controller, as are
+    all addresses of a Service with a loadBalancerClass.
     """
     if service.spec.type != "LoadBalancer" or service.spec.loadBalancerClass:
         return []
-    found = []
+    addresses = []
     for ingress in service.status.loadBalancer.ingress:
         try:
             address = ip_address(ingress.ip)
@@ -24,8 +29,8 @@ def announced_addresses(service: core.Service, pool: str | None) -> list[bytes]:
             # The entry has a host name instead.
             continue
         if ingress.ipMode != "Proxy" and in_pool(pool, address):
-            found.append(address.packed)
-    return found
+            addresses.append(address.packed)
+    return addresses
 
 
 def local_endpoints(slices: Collection[discovery.EndpointSlice], node: str) -> int:
@@ -37,22 +42,29 @@ def local_endpoints(slices: Collection[discovery.EndpointSlice], node: str) -> i
     for each in slices:
         for endpoint in each.endpoints:
             if each.ports and endpoint.addresses and endpoint.nodeName == node and is_ready(endpoint):
-                # Pods in the node's network share an address.
+                # Pods in the node's network share an IP address, so they are counted by uid.
                 identity = endpoint.targetRef.uid or endpoint.addresses[0]
                 by_family.setdefault(each.addressType, set()).add(identity)
     return max(map(len, by_family.values()), default=0)
 
 
 def weight(slices: Collection[discovery.EndpointSlice], node: str) -> int:
-    """Returns a node's share of a Service's clients. While the Service sleeps, every node can hold them."""
-    return local_endpoints(slices, node) or int(is_asleep(slices))
+    """Returns a node's relative share of a Service's clients: the number of its ready endpoints.
+
+    While the Service is scaled to zero, every node has the weight 1, since any node can hold a connection
+    until a pod has started.
+    """
+    count = local_endpoints(slices, node)
+    if not count and is_asleep(slices):
+        return 1
+    return count
 
 
 def is_candidate(service: core.Service, slices: Collection[discovery.EndpointSlice], node: str) -> bool:
-    """Returns whether a node may hold a Service's addresses, which it may if it can serve their clients."""
+    """Returns whether a node can serve a Service's external clients, and so may announce its addresses."""
     if service.spec.externalTrafficPolicy != "Local" or weight(slices, node) > 0:
         return True
-    # While no node has a ready pod, the address stays with those whose terminating pods still serve.
+    # While no node has a ready pod, the candidates are the nodes whose terminating pods are still serving.
     return not has_ready_endpoints(slices) and any(
         endpoint.nodeName == node and is_last_resort(endpoint)
         for each in slices

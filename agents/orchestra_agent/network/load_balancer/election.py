@@ -1,11 +1,17 @@
-"""Elects the holder of each address among the agents on one link. Pure.
+"""Elects the node that answers ARP and NDP for each LoadBalancer address, among the agents on one link.
 
-As in VRRP without preemption (RFC 9568), a holder advertises what it holds and the others listen. A candidate
-takes an address that nobody advertises. Nobody needs a majority, or a list of the others: each side of a
-partition gets a holder.
+This is a state machine without I/O, which `speaker.py` drives. As in VRRP without preemption (RFC 9568), the
+*holder* of an address broadcasts an *advertisement* at every interval, which the other agents remember as its
+*claim*. A *candidate* takes an address that has no claim. No majority and no list of members is needed, so each
+side of a partition gets a holder. To *announce* an address is to send a gratuitous ARP or NDP message for it.
 
-A holder that sends but receives nothing cannot tell that from a quiet link. So it advertises its silence, and
-a candidate that hears of one sends a frame. If the silence grows all the same, the holder's claims are void.
+A holder is *deaf* if it can send but not receive. It cannot distinguish that from a quiet link, so it
+advertises its *silence*: the number of intervals since its interface last received any packet. A candidate
+that sees a silence broadcasts a *ping*. If the silence keeps growing despite that, the others ignore the
+holder's claims.
+
+Sets of addresses are `Blocks`: for each prefix (an address without its last byte), a bitmap of 256 addresses.
+All times are milliseconds on the election's own clock, which starts at 0.
 """
 
 from dataclasses import field
@@ -18,23 +24,23 @@ from orchestra_agent.network.load_balancer.blocks import Blocks, add, common, wi
 INTERVAL_MS: Final = 200
 # A holder is dead when three advertisements in a row are missing.
 DEAD_MS: Final = 3 * INTERVAL_MS + 50
-# Candidates wait for different times up to this, so that most hear the first one before they act.
+# Candidates wait for different times up to this, so that most of them hear the fastest one before they act.
 SKEW_MS: Final = 50
-# Neighbours may miss an announcement: it is repeated after these times.
+# Other machines on the link may miss an announcement, so it is repeated after these times.
 _REPEATS_MS: Final = (INTERVAL_MS, 1000, 3000)
-# Announcements are also repeated at this interval, because a rival may have come and gone on the other side
-# of a partition.
+# Announcements are also repeated at this interval. During a partition, another holder may have overwritten
+# the neighbours' ARP caches and then gone away.
 _REFRESH_MS: Final = 10_000
-# How long a long silence is still advertised after it has ended. By then two holders have heard each
-# other.
+# How long a silence of at least _DEAF_SILENCE is still advertised after it has ended. When a partition heals,
+# its two holders compare their silences within this time.
 _SILENCE_KEPT_MS: Final = 1000
 _SILENCE_MAX: Final = 0xFFFF
 # A holder is deaf when its silence has this many intervals, and it has missed this many frames in that time.
 _DEAF_SILENCE = 3
 _DEAF_MISSES = 2
-# At most this many blocks of other agents are remembered.
+# The limit on remembered claims, and separately on remembered silent holders.
 CLAIMS_MAX: Final = 16_384
-# The blocks of a frame that is only there to be heard. A frame has at least one.
+# The content of a ping from an agent that holds nothing: one empty block, since a frame needs at least one.
 CALL: Final[Blocks] = {bytes(3): 0}
 
 
@@ -42,12 +48,14 @@ CALL: Final[Blocks] = {bytes(3): 0}
 class Advertisement:
     """The message in which an agent tells the others which addresses it holds."""
 
-    # The identity of the agent.
+    # The sending agent's identity, a random 64-bit number.
     sender: int
-    # For how many intervals the sender's interface has lately received nothing. Of two holders, the one with
-    # the longer silence yields: it was cut off, and the other has the clients' connections.
+    # For how many intervals the sender's interface has received nothing. Of two holders of an address, the
+    # one
+    # with the longer silence yields: it was cut off, and the other has the clients' connections. At equal
+    # silences, the higher identity yields.
     silence: int
-    # The addresses that the sender holds in each block. A block without bits gives its addresses up.
+    # The addresses that the sender holds in each block. An empty bitmap withdraws its claim on that block.
     blocks: Blocks
 
 
@@ -59,115 +67,142 @@ class Output:
     advertisement: Advertisement | None = None
     # The addresses to announce to the neighbours with ARP or NDP.
     announce: Blocks = field(default_factory=dict)
-    # Whether a holder seems to be dead or deaf, so that its node's pods may be out of reach too.
+    # Whether a holder seems to be dead or deaf, so that its node's pods may be unreachable too.
     alarm: bool = False
 
 
 @dataclass(slots=True)
-class _Silent:
-    """Another holder that advertises a silence."""
+class _SilentHolder:
+    """What is known about another holder whose advertisements report a silence."""
 
+    # The silence in its last advertisement.
     silence: int = 0
-    # When it is forgotten.
-    expires: int = 0
-    # The election's count of frames at its last advertisement.
-    frames: int = 0
-    # How often its silence has grown although a frame was sent.
+    # When this record is dropped, unless another advertisement renews it.
+    expires_at: int = 0
+    # `Election._frame_count` just after its last advertisement. A higher count means that it should have
+    # received a frame since.
+    frame_count: int = 0
+    # How often its silence has grown although it should have received a frame.
     misses: int = 0
 
 
 class Election:
     """One agent's state in the election.
 
-    Call `elapse`, then give it all input that waits, then call `step`. `identity` is a number of 64 bits that
-    no other agent has.
+    In each round, call `elapse`, then pass in all pending input, then call `step` if `wait_ms` is 0.
+    `identity` is a 64-bit number that no other agent has.
     """
 
     def __init__(self, identity: int) -> None:
         self._identity = identity
+        # The addresses that this agent holds. It is always a subset of `_wanted`.
         self.held: Blocks = {}
+        # The addresses for which this agent is a candidate.
         self._wanted: Blocks = {}
         self._now = 0
-        self._due = 0
-        # What the other agents hold. It maps (sender, prefix) to (bits, when the claim expires).
+        # When `step` must next run, apart from `_ping_at`.
+        self._step_at = 0
+        # What the other agents hold. It maps (sender, prefix) to (bitmap, when the claim expires).
         self._claims: dict[tuple[int, bytes], tuple[int, int]] = {}
-        # When this agent will take the free addresses of each block, by prefix.
+        # When this agent will take the unclaimed addresses of each block, by prefix.
         self._take_at: dict[bytes, int] = {}
+        # The scheduled announcements, by their time. An address is skipped if it is no longer held by then.
         self._announce_at: dict[int, Blocks] = {}
+        # When all held addresses are next announced.
         self._refresh_at = _REFRESH_MS
+        # `held` as of the last advertisement, and when the next one is due if anything is held.
         self._advertised: Blocks = {}
         self._advertise_at = 0
+        # When the interface last received a packet.
         self._received_at = 0
+        # The silence in this agent's last advertisement, and until when it is kept if it is long.
         self._silence = 0
         self._silence_until = 0
-        self._silent: dict[int, _Silent] = {}
-        # How many advertisements this agent has sent or heard from the link.
-        self._frames = 0
-        # When this agent will send a frame for a silent holder to hear, unless another one is faster.
-        self._call_at: int | None = None
+        # By the holder's identity.
+        self._silent_holders: dict[int, _SilentHolder] = {}
+        # How many advertisements this agent has sent, or received from other machines.
+        self._frame_count = 0
+        # When this agent will ping a silent holder. Any other frame on the link serves as well, and resets
+        # this to None.
+        self._ping_at: int | None = None
+        # Whether the next output raises the alarm.
         self._alarm = False
 
     def elapse(self, ms: int) -> None:
         """Advances the election's clock.
 
-        A stall counts as only one interval, because the holder may have stood still as well.
+        A longer pause counts as only one interval, because the holder may have been paused as well.
         """
         self._now += min(ms, INTERVAL_MS)
 
     def wait_ms(self) -> int:
-        """The time until `step` has something to do."""
-        due = self._due if self._call_at is None else min(self._due, self._call_at)
+        """Returns the time until `step` has something to do."""
+        due = self._step_at if self._ping_at is None else min(self._step_at, self._ping_at)
         return max(due - self._now, 0)
 
     def want(self, wanted: Blocks) -> None:
         """Sets the addresses that this agent is a candidate for. It gives up all others."""
         self._wanted = wanted
         self.held = common(self.held, wanted)
-        self._due = self._now
+        self._step_at = self._now
 
     def received(self) -> None:
         """Records that the interface has received a packet of any kind, and so is not cut off."""
         self._received_at = self._now
 
-    def hear(self, heard: Advertisement, *, is_sibling: bool = False) -> None:
-        """Takes another agent's advertisement. A sibling is on this machine, and shares the interface."""
-        if heard.sender == self._identity:
+    def hear(self, advertisement: Advertisement, *, is_sibling: bool = False) -> None:
+        """Processes another agent's advertisement.
+
+        A *sibling* is another agent on this machine. Its advertisements arrive over loopback, and so are no
+        evidence that the interface works.
+        """
+        if advertisement.sender == self._identity:
             return
-        is_deaf = not is_sibling and self._is_deaf(heard)
-        if (heard.silence, heard.sender) < (self._silence, self._identity):
-            self.held = without(self.held, heard.blocks)
-        for prefix, bits in heard.blocks.items():
-            before, _ = self._claims.pop((heard.sender, prefix), (0, 0))
+        is_deaf = False if is_sibling else self._track_silence(advertisement)
+        sender_wins = (advertisement.silence, advertisement.sender) < (self._silence, self._identity)
+        if sender_wins:
+            self.held = without(self.held, advertisement.blocks)
+        for prefix, bits in advertisement.blocks.items():
+            before, _ = self._claims.pop((advertisement.sender, prefix), (0, 0))
             if bits and not is_deaf and len(self._claims) < CLAIMS_MAX:
-                self._claims[heard.sender, prefix] = (bits, self._now + DEAD_MS)
-            # Neighbours may have learned the other holder's hardware address.
+                self._claims[advertisement.sender, prefix] = (bits, self._now + DEAD_MS)
+            # Where the sender has claimed addresses that this agent keeps, neighbours may have learned the
+            # sender's MAC address. Announce them again.
             self._announce(prefix, (before | bits) & self.held.get(prefix, 0))
             if bits != before or is_deaf or bits & self._advertised.get(prefix, 0):
-                self._due = self._now
+                self._step_at = self._now
+            # Answer a new conflicting claim at once, so that the sender yields.
             if bits & ~before & self.held.get(prefix, 0):
                 self._advertise_at = self._now
 
-    def _is_deaf(self, heard: Advertisement) -> bool:
-        """Counts a frame from the link, and returns whether its sender misses the frames of others."""
-        # Some drivers update the interface's counter only once a second.
+    def _track_silence(self, advertisement: Advertisement) -> bool:
+        """Records an advertisement from another machine, and returns whether its sender is deaf."""
+        # The caller detects packets by the interface's counter, which some drivers update only once a second.
         self.received()
-        frames, self._frames, self._call_at = self._frames, self._frames + 1, None
-        known = self._silent.pop(heard.sender, None)
-        if not heard.silence or not any(heard.blocks.values()) or len(self._silent) >= CLAIMS_MAX:
+        frame_count_before = self._frame_count
+        self._frame_count += 1
+        self._ping_at = None
+        silence = advertisement.silence
+        holder = self._silent_holders.pop(advertisement.sender, None)
+        if not silence or not any(advertisement.blocks.values()) or len(self._silent_holders) >= CLAIMS_MAX:
             return False
-        if known is None or heard.silence < known.silence:
-            known = _Silent()
-        elif heard.silence > known.silence and frames > known.frames and known.misses < _DEAF_MISSES:
-            known.misses += 1
+        if holder is None or silence < holder.silence:
+            holder = _SilentHolder()
+        elif (
+            silence > holder.silence
+            and frame_count_before > holder.frame_count
+            and holder.misses < _DEAF_MISSES
+        ):
+            holder.misses += 1
             self._alarm = True
-            self._due = self._now
-        known.silence = heard.silence
-        known.frames = self._frames
-        known.expires = self._now + DEAD_MS
-        self._silent[heard.sender] = known
-        if common(self._wanted, heard.blocks):
-            self._call_at = self._now + self._identity % SKEW_MS
-        return known.silence >= _DEAF_SILENCE and known.misses >= _DEAF_MISSES
+            self._step_at = self._now
+        holder.silence = silence
+        holder.frame_count = self._frame_count
+        holder.expires_at = self._now + DEAD_MS
+        self._silent_holders[advertisement.sender] = holder
+        if common(self._wanted, advertisement.blocks):
+            self._ping_at = self._now + self._identity % SKEW_MS
+        return holder.silence >= _DEAF_SILENCE and holder.misses >= _DEAF_MISSES
 
     def unheld(self, addresses: Blocks) -> Blocks:
         """Returns the given addresses without the ones that some agent holds."""
@@ -179,25 +214,33 @@ class Election:
     def step(self) -> Output:
         """Expires claims, takes free addresses, and returns what is due to be sent."""
         now = self._now
-        claims = len(self._claims)
-        self._claims = {key: claim for key, claim in self._claims.items() if claim[1] > now}
-        self._silent = {sender: known for sender, known in self._silent.items() if known.expires > now}
-        # A newcomer first listens for as long as a living holder may be unheard.
+        claim_count_before = len(self._claims)
+        self._claims = {
+            key: (bits, expires_at) for key, (bits, expires_at) in self._claims.items() if expires_at > now
+        }
+        self._silent_holders = {
+            sender: holder for sender, holder in self._silent_holders.items() if holder.expires_at > now
+        }
+        # A new agent first listens for DEAD_MS, so that it has heard every live holder before it takes
+        # anything.
         if now >= DEAD_MS:
-            self._take()
-        output, self._alarm = Output(alarm=self._alarm or len(self._claims) < claims), False
+            self._take_free_addresses()
+        has_expired_claim = len(self._claims) < claim_count_before
+        output = Output(alarm=self._alarm or has_expired_claim)
+        self._alarm = False
         if now >= self._refresh_at:
             output.announce = dict(self.held)
             self._refresh_at = now + _REFRESH_MS
         for at in [at for at in self._announce_at if at <= now]:
             for prefix, bits in common(self._announce_at.pop(at), self.held).items():
                 add(output.announce, prefix, bits)
-        is_calling = self._call_at is not None and now >= self._call_at
-        # An announcement comes with an advertisement, so that a better holder corrects it at once.
-        is_due = is_calling or output.announce or (self.held and now >= self._advertise_at)
+        is_ping_due = self._ping_at is not None and now >= self._ping_at
+        # An announcement comes with an advertisement, so that a holder with a better claim corrects it at
+        # once.
+        is_due = is_ping_due or output.announce or (self.held and now >= self._advertise_at)
         if is_due or self.held != self._advertised:
             output.advertisement = self._advertise()
-        self._due = min(
+        self._step_at = min(
             self._advertise_at if self.held else now + INTERVAL_MS,
             DEAD_MS if now < DEAD_MS else now + INTERVAL_MS,
             *self._take_at.values(),
@@ -206,7 +249,8 @@ class Election:
         )
         return output
 
-    def _take(self) -> None:
+    def _take_free_addresses(self) -> None:
+        """Takes the wanted addresses that no agent holds, once this agent's skew has passed."""
         free = self.unheld(self._wanted)
         self._take_at = {
             prefix: self._take_at.get(prefix, self._now + self._skew(prefix, bits))
@@ -227,6 +271,7 @@ class Election:
         return int.from_bytes(digest) % SKEW_MS
 
     def _announce(self, prefix: bytes, bits: int) -> None:
+        """Schedules announcements of these addresses, now and after each of _REPEATS_MS."""
         if bits:
             # The time is rounded to an interval, which bounds the number of entries.
             start = self._now - self._now % INTERVAL_MS
@@ -234,14 +279,17 @@ class Election:
                 add(self._announce_at.setdefault(start + after, {}), prefix, bits)
 
     def _advertise(self) -> Advertisement:
-        # The silence changes only here, so that two holders compare the same two numbers.
+        # `_silence` changes only here, so that two holders compare the same two numbers: the advertised ones.
         silence = min((self._now - self._received_at) // INTERVAL_MS, _SILENCE_MAX)
         if silence >= self._silence or self._silence < _DEAF_SILENCE or self._now >= self._silence_until:
             self._silence = silence
             self._silence_until = self._now + _SILENCE_KEPT_MS
-        blocks = dict.fromkeys(self._advertised, 0) | self.held or CALL
-        self._frames = self._frames + 1
-        self._call_at = None
+        # A block that was given up since the last advertisement is sent once with an empty bitmap.
+        blocks = dict.fromkeys(self._advertised, 0) | self.held
+        if not blocks:
+            blocks = CALL
+        self._frame_count += 1
+        self._ping_at = None
         self._advertised = dict(self.held)
         self._advertise_at = self._now + INTERVAL_MS
         return Advertisement(self._identity, self._silence, blocks)

@@ -1,7 +1,8 @@
-"""Listens on kube-proxy's ports, where load balancers and tools ask whether the node serves Services.
+"""Listens on kube-proxy's two HTTP ports, at which load balancers and tools check the health of a node.
 
-`NodeNetwork` runs this. Until the first request it costs only its sockets: `load_balancer/node_health.py` has
-the pages, and is loaded then.
+The *health port* (10256 by default) serves /healthz and /livez, and the *status port* serves /proxyMode.
+`NodeNetwork` runs this. Until the first request it costs only its sockets: the HTTP code and the pages
+(`node_health.py`) are imported then.
 """
 
 import asyncio
@@ -23,22 +24,24 @@ log = get_logger("agent.network")
 # kube-proxy's port for /proxyMode, which is open only on loopback.
 STATUS_PORT: Final = 10249
 _LOCALHOST: Final = "127.0.0.1"
-# How often a port that another program has is tried again.
+# How often a port that another program is using is retried.
 _RETRY_S: Final = 30.0
 
 
 class HealthPorts:
-    """The sockets of the health port and the status port. With 0 as `port`, there are none."""
+    """The sockets of the health port and the status port. If the health port is 0, neither is opened."""
 
     def __init__(self, port: int, health: Callable[[], ServiceHealth]) -> None:
         self._port = port
         self._health = health
+        # The node's address; "" until the first `move`.
         self._address = ""
-        # Those of the two ports that a pod has as a hostPort.
+        # Those of the two ports that are left to a pod, because it has them as host ports.
         self._yielded: set[int] = set()
         self._changed = asyncio.Event()
+        # By (host, port).
         self._servers: dict[tuple[str, int], asyncio.Server] = {}
-        # The hosts and ports whose failure has been logged.
+        # The (host, port) pairs whose failure has been logged.
         self._reported: set[tuple[str, int]] = set()
         self._responder: Responder | None = None
 
@@ -49,7 +52,7 @@ class HealthPorts:
             self._changed.set()
 
     def yield_to(self, claims: Iterable[HostPortKey]) -> None:
-        """Leaves a port to the pod that has it as a hostPort, for as long as it is among the `claims`."""
+        """Sets the host ports of the node's pods. The agent does not listen on a port that is among them."""
         yielded = {port for protocol, _, port in claims if protocol == "TCP"} & {self._port, STATUS_PORT}
         if yielded != self._yielded:
             self._yielded = yielded
@@ -62,12 +65,9 @@ class HealthPorts:
             await self._changed.wait()
             while True:
                 self._changed.clear()
-                is_complete = await self._listen()
-                retry = (
-                    None
-                    if is_complete
-                    else asyncio.get_running_loop().call_later(_RETRY_S, self._changed.set)
-                )
+                retry = None
+                if not await self._listen():
+                    retry = asyncio.get_running_loop().call_later(_RETRY_S, self._changed.set)
                 await self._changed.wait()
                 if retry is not None:
                     retry.cancel()
@@ -79,35 +79,36 @@ class HealthPorts:
                 self._responder.close()
 
     def _wanted(self) -> dict[tuple[str, int], Callable[[str], "Reply"]]:
-        """Returns the hosts and ports to listen at, each with its pages.
+        """Returns the (host, port) pairs to listen at, each with the function that answers a path.
 
-        The agents of one machine share all of them but their nodes' addresses. The kernel prefers a socket
-        with the exact address, so each agent answers for its own node.
+        Several agents on one machine share the wildcard and localhost sockets through SO_REUSEPORT. The
+        kernel prefers a socket with the exact address, so at a node's own address, that node's agent answers.
         """
         hosts = [self._address, _LOCALHOST if ip_address(self._address).is_loopback else "0.0.0.0"]
         pages = {(host, self._port): self._health_page for host in hosts}
         pages[_LOCALHOST, STATUS_PORT] = self._status_page
-        return {place: page for place, page in pages.items() if place[1] not in self._yielded}
+        return {(host, port): page for (host, port), page in pages.items() if port not in self._yielded}
 
     async def _listen(self) -> bool:
         """Opens and closes sockets as needed. Returns whether all are open."""
         wanted = self._wanted()
-        for place in self._servers.keys() - wanted.keys():
-            self._servers.pop(place).close()
-        for place in wanted.keys() - self._servers.keys():
+        for host, port in self._servers.keys() - wanted.keys():
+            self._servers.pop((host, port)).close()
+        for host, port in wanted.keys() - self._servers.keys():
             try:
-                self._servers[place] = await self._open(place, wanted[place])
+                self._servers[host, port] = await self._open(host, port, wanted[host, port])
             except OSError as error:
-                if place not in self._reported:
-                    self._reported.add(place)
-                    # No load balancer asks on loopback, where another user's cluster may have the port.
-                    report = log.info if ip_address(place[0]).is_loopback else log.warning
-                    report("cannot answer health checks yet", address=place[0], port=place[1], why=error)
+                if (host, port) not in self._reported:
+                    self._reported.add((host, port))
+                    # A failure on loopback is harmless: no load balancer asks there, and another user's
+                    # cluster may have the port.
+                    report = log.info if ip_address(host).is_loopback else log.warning
+                    report("cannot answer health checks yet", address=host, port=port, why=error)
         return len(self._servers) == len(wanted)
 
-    async def _open(self, place: tuple[str, int], page: Callable[[str], "Reply"]) -> asyncio.Server:
-        family = socket.AF_INET6 if ":" in place[0] else socket.AF_INET
-        bound = socket.create_server(place, family=family, reuse_port=True)
+    async def _open(self, host: str, port: int, page: Callable[[str], "Reply"]) -> asyncio.Server:
+        family = socket.AF_INET6 if ":" in host else socket.AF_INET
+        bound = socket.create_server((host, port), family=family, reuse_port=True)
         return await asyncio.get_running_loop().create_server(lambda: self._accept(page), sock=bound)
 
     def _accept(self, page: Callable[[str], "Reply"]) -> asyncio.Protocol:

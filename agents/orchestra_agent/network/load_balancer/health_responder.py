@@ -1,6 +1,7 @@
-"""Answers the HTTP health checks of load balancers, with one response on each connection.
+"""A minimal HTTP server for the health checks of load balancers, with one response on each connection.
 
-It serves the Services' health check node ports (`service_health.py`) and the node's own (`node_health.py`).
+It serves the Services' health check node ports (`service_health.py`) and kube-proxy's ports
+(`health_ports.py`).
 """
 
 import asyncio
@@ -25,10 +26,10 @@ class Reply(NamedTuple):
 
 
 class Responder:
-    """The open connections of some health check ports. Bound: 64 connections, each for five seconds."""
+    """Serves the connections of any number of health check ports: at most 64, each for five seconds."""
 
     def __init__(self) -> None:
-        # The oldest connection is first.
+        # An ordered set, with the oldest connection first.
         self._clients: dict[asyncio.StreamWriter, None] = {}
 
     def accept(self, reply: Callable[[str], Reply]) -> asyncio.Protocol:
@@ -45,7 +46,7 @@ class Responder:
         self, reply: Callable[[str], Reply], reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
         if len(self._clients) >= _CLIENTS_MAX:
-            # Clients that send nothing must not keep the load balancer out.
+            # Evict the oldest, so that clients that send nothing cannot lock the load balancer out.
             oldest = next(iter(self._clients))
             del self._clients[oldest]
             oldest.close()
@@ -55,8 +56,10 @@ class Responder:
             # such as HTTP/1.1 without a Host header.
             async with asyncio.timeout(_REQUEST_S):
                 request = await reader.readuntil(b"\r\n\r\n")
-            method, _, rest = request.decode("latin-1").partition("\r\n")[0].partition(" ")
-            path = rest.partition(" ")[0].partition("?")[0]
+            request_line = request.decode("latin-1").partition("\r\n")[0]
+            method, _, rest = request_line.partition(" ")
+            target = rest.partition(" ")[0]
+            path = target.partition("?")[0]
             if not writer.is_closing():
                 writer.write(_encoded(reply(path), with_body=method != "HEAD"))
         except _CLIENT_ERRORS:
@@ -67,7 +70,7 @@ class Responder:
 
 
 def _encoded(reply: Reply, *, with_body: bool) -> bytes:
-    # Imported here, so that an agent whose health check ports nobody asks does not load it.
+    # Imported lazily, so that an agent that gets no health checks does not load it.
     import h11
 
     body = reply.body.encode()

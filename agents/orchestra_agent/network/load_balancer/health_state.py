@@ -1,23 +1,24 @@
-"""The state that kube-proxy's health pages report.
+"""The state that the agent reports on kube-proxy's health endpoints: /healthz, /livez and /proxyMode.
 
-`NodeNetwork` fills it in, and `node_health.py` turns it into the pages.
+`NodeNetwork` fills it in, and `node_health.py` turns it into HTTP responses.
 """
 
 from typing import NamedTuple
 
 
 class ServiceHealth(NamedTuple):
-    """How well a node serves Services."""
+    """Whether and how a node forwards the traffic of Services."""
 
-    # The wall time, in seconds, since which it does not serve them as it should; None while it does.
+    # The Unix time, in seconds, since which the node has been unhealthy; None while it is healthy.
     failing_since: float | None
     # Whether the node is about to be deleted.
     is_leaving: bool
-    # What serves them: "nftables" or "userspace".
+    # The proxy mode: "nftables" or "userspace".
     mode: str
+    # The IP families that the node serves: 4, 6 or both.
     ip_versions: tuple[int, ...]
 
     @property
     def is_healthy(self) -> bool:
-        """Whether the node serves Services as it should."""
+        """Whether the node forwards the traffic of Services as it should."""
         return self.failing_since is None

@@ -1,4 +1,8 @@
-"""Finds the interface on which neighbours ask for an address."""
+"""Finds the network interface on which a LoadBalancer address must be announced with ARP or NDP.
+
+That is the Ethernet interface (*link*) whose directly connected network contains the address. `announcer.py`
+takes a new snapshot whenever the kernel reports a change of links, addresses or routes.
+"""
 
 from ipaddress import ip_address
 from typing import Self
@@ -13,7 +17,8 @@ from orchestra.linux.rtnetlink import Link
 class Interfaces:
     """A snapshot of the Ethernet networks that the machine is on."""
 
-    # Each network with its interface, the best match first.
+    # Each network with its interface, in the kernel's order of preference: longest prefix, then lowest
+    # metric.
     networks: tuple[tuple[IpNetwork, Link], ...] = ()
     # The machine's own addresses in these networks.
     own: frozenset[Ip] = frozenset()
@@ -24,6 +29,8 @@ class Interfaces:
         with rtnetlink.Rtnetlink() as kernel:
             links = {link.ifindex: link for link in kernel.links() if link.is_ethernet}
             routes = [route for route in kernel.routes() if not route.to.is_link_local]
+        # A directly connected network has a route without a gateway. Default routes and Orchestra's own
+        # routes to pods do not count.
         networks = tuple(
             (route.to, links[route.link])
             for route in sorted(routes, key=lambda route: (-route.to.prefixlen, route.metric))

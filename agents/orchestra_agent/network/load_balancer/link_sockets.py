@@ -1,6 +1,10 @@
-"""Sends and receives the election's frames, ARP and NDP on one interface.
+"""The raw sockets with which a node announces LoadBalancer addresses on one Ethernet interface (*link*).
 
-It uses packet sockets, so no IP firewall is in the way. Source: packet(7).
+`speaker.py` uses them to exchange *advertisements*, by which the agents elect a node for each address, and to
+answer ARP and NDP. A *sibling* is another agent on the same machine. `Blocks` is a set of addresses, as a
+bitmap for each prefix (an address without its last byte).
+
+These are packet sockets, so no IP firewall interferes. Source: packet(7).
 """
 
 import errno
@@ -24,9 +28,12 @@ _READS_MAX: Final = 16
 _FRAME_BYTES: Final = 1500
 # These errors mean that the interface is busy, down or gone. They can be ignored, because every frame is sent
 # again later, and the announcer follows changes of interfaces.
-_PASSING: Final = (errno.EAGAIN, errno.ENOBUFS, errno.ENETDOWN, errno.ENXIO, errno.ENODEV)
+_TRANSIENT_ERRORS: Final = (errno.EAGAIN, errno.ENOBUFS, errno.ENETDOWN, errno.ENXIO, errno.ENODEV)
 _RTM_GETSTATS = 94
 _IFLA_STATS_LINK_64 = 1
+_IPV6_PREFIX_BYTES = 15
+# A classic BPF filter that accepts only neighbour solicitations. Byte 6 of an IPv6 packet is its next header,
+# and byte 40 the ICMPv6 type. An instruction is (opcode, jump if true, jump if false, operand).
 _ONLY_SOLICITATIONS: Final = (
     (LOAD_BYTE, 0, 0, 6),
     (JUMP_IF_EQUAL, 0, 3, arp_ndp.ICMPV6),
@@ -44,22 +51,29 @@ class LinkSockets:
         self._link = link
         with ExitStack() as stack:
             self._peers = _open(stack, link.name, advertisements.ADVERTISEMENT)
-            # A machine does not receive its own frames: its other agents get a copy over loopback.
+            # A machine does not receive its own frames, so siblings get a copy over loopback.
             self._siblings = _open(stack, "lo", advertisements.ADVERTISEMENT)
-            self._questions = {kind: _open(stack, link.name, kind) for kind in (arp_ndp.ARP, arp_ndp.IPV6)}
+            # The sockets for ARP requests and neighbour solicitations, by EtherType.
+            self._query_sockets = {
+                ether_type: _open(stack, link.name, ether_type) for ether_type in (arp_ndp.ARP, arp_ndp.IPV6)
+            }
             self._netlink = stack.enter_context(Netlink())
             self._stack = stack.pop_all()
         # The sockets that the caller must poll for input.
-        self.readers = (self._peers, self._siblings, *self._questions.values())
+        self.readers = (self._peers, self._siblings, *self._query_sockets.values())
+        # The copies on loopback begin with this, to show which link they are about.
         self._link_tag = link.ifindex.to_bytes(4)
-        # A socket for each block, because the kernel limits the groups of one socket.
+        # The sockets that hold the multicast memberships. There is one for each prefix, because the kernel
+        # limits the number of groups of one socket.
         self._members: dict[bytes, socket.socket] = {}
+        # The IPv6 addresses whose groups have been joined.
         self._joined: Blocks = {}
 
     def advertise(self, advertisement: Advertisement) -> None:
         """Sends an advertisement to every agent on the link."""
         for payload in advertisements.encode_advertisement(advertisement):
             self.send(arp_ndp.Frame(advertisements.ADVERTISEMENT, arp_ndp.BROADCAST, payload))
+            # A ping only tests whether a holder's interface receives, so siblings need no copy.
             if advertisement.blocks != CALL:
                 self.send(
                     arp_ndp.Frame(advertisements.ADVERTISEMENT, arp_ndp.BROADCAST, self._link_tag + payload),
@@ -73,7 +87,7 @@ class LinkSockets:
                 frame.payload, (device or self._link.name, frame.ether_type, 0, 0, frame.destination_mac)
             )
         except OSError as error:
-            if error.errno not in _PASSING:
+            if error.errno not in _TRANSIENT_ERRORS:
                 raise
 
     def advertisements(self) -> Iterator[tuple[Advertisement, bool]]:
@@ -83,30 +97,32 @@ class LinkSockets:
             (self._siblings, "lo", self._link_tag),
         ):
             for payload, _ in _read(reader, device):
-                if payload.startswith(tag) and (
-                    found := advertisements.decode_advertisement(payload[len(tag) :])
-                ):
-                    yield found, reader is self._siblings
+                if not payload.startswith(tag):
+                    continue
+                if advertisement := advertisements.decode_advertisement(payload[len(tag) :]):
+                    yield advertisement, reader is self._siblings
 
     def questions(self) -> Iterator[arp_ndp.AddressQuery]:
         """Yields a bounded number of the ARP requests and neighbour solicitations that have arrived."""
-        for kind, reader in self._questions.items():
+        for ether_type, reader in self._query_sockets.items():
             for payload, mac in _read(reader, self._link.name):
-                if found := arp_ndp.decode_query(kind, payload, mac):
-                    yield found
+                if query := arp_ndp.decode_query(ether_type, payload, mac):
+                    yield query
 
     def packets_received(self) -> int:
         """Returns how many packets the interface has received, from the kernel's counter."""
-        request = struct.pack("=4xII", self._link.ifindex, 1 << _IFLA_STATS_LINK_64 - 1)
+        # A struct if_stats_msg: the interface, and a mask of the statistics to return.
+        request = struct.pack("=4xII", self._link.ifindex, 1 << (_IFLA_STATS_LINK_64 - 1))
         counters = decode_attributes(self._netlink.request(_RTM_GETSTATS, request)[0], len(request))
+        # The first of the counters is rx_packets.
         return int(struct.unpack_from("=Q", counters[_IFLA_STATS_LINK_64])[0])
 
     def listen_for(self, addresses: Blocks) -> None:
-        """Joins the multicast groups in which neighbours ask for these IPv6 addresses, and leaves the others.
+        """Joins the solicited-node multicast groups of the IPv6 addresses in the set, and leaves the others.
 
         Switches and the network card then pass on the solicitations for just these addresses.
         """
-        wanted = {prefix: bits for prefix, bits in addresses.items() if len(prefix) == 15}
+        wanted = {prefix: bits for prefix, bits in addresses.items() if len(prefix) == _IPV6_PREFIX_BYTES}
         for prefix in wanted.keys() - self._members.keys():
             self._members[prefix] = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)
         for option, changed in (
@@ -128,23 +144,24 @@ class LinkSockets:
 
 
 def _open(stack: ExitStack, device: str, ether_type: int) -> socket.socket:
-    made = stack.enter_context(socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, 0))
-    made.setblocking(False)
+    packet_socket = stack.enter_context(socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, 0))
+    packet_socket.setblocking(False)
     if ether_type == arp_ndp.IPV6:
-        attach_filter(made, _ONLY_SOLICITATIONS)
-    made.bind((device, ether_type))
-    return made
+        attach_filter(packet_socket, _ONLY_SOLICITATIONS)
+    packet_socket.bind((device, ether_type))
+    return packet_socket
 
 
 def _read(reader: socket.socket, device: str) -> Iterator[tuple[bytes, bytes]]:
     """Yields the payload and the sender's hardware address of each waiting frame, up to _READS_MAX."""
     for _ in range(_READS_MAX):
         try:
-            payload, (arrived_at, _, kind, _, mac) = reader.recvfrom(_FRAME_BYTES)
+            payload, (arrival_device, _, packet_type, _, mac) = reader.recvfrom(_FRAME_BYTES)
         except OSError as error:
-            if error.errno in _PASSING:
+            if error.errno in _TRANSIENT_ERRORS:
                 return
             raise
-        # The socket also gets the frames of VLANs on this interface, and those for other machines.
-        if arrived_at == device and kind != socket.PACKET_OTHERHOST:
+        # Skip the frames of VLANs on this interface, and frames for other machines, which the socket also
+        # gets.
+        if arrival_device == device and packet_type != socket.PACKET_OTHERHOST:
             yield payload, mac

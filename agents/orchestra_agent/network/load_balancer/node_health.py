@@ -1,7 +1,7 @@
-"""The pages of kube-proxy's two ports, which say whether this node serves Services. Pure.
+"""Builds the responses of kube-proxy's health endpoints, which the agent serves in kube-proxy's place.
 
-A cloud's load balancer probes `/healthz` on port 10256 to choose the nodes that get connections.
-`network/load_balancer/health_ports.py` listens, and loads this module with the first request.
+A cloud's load balancer probes `/healthz` on the health port, 10256, to choose the nodes that get connections.
+The status port is 10249. `health_ports.py` listens on both, and imports this module at the first request.
 
 Source: Kubernetes, pkg/proxy/healthcheck/proxy_health.go.
 """
@@ -36,7 +36,7 @@ def health_page(path: str, health: ServiceHealth, now: float) -> Reply:
 
 
 def status_page(path: str, health: ServiceHealth) -> Reply:
-    """Answers on the status port, where `/healthz` says only that the process runs."""
+    """Answers on the status port, where `/healthz` shows only that the process is running."""
     if path == "/proxyMode":
         return Reply(HTTPStatus.OK, health.mode, _TEXT)
     return Reply(HTTPStatus.OK, "ok", _TEXT) if path == "/healthz" else _NOT_FOUND

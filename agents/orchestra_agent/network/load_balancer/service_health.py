@@ -1,4 +1,7 @@
-"""Serves spec.healthCheckNodePort: tells a load balancer outside the cluster whether to send clients here.
+"""Serves spec.healthCheckNodePort, which tells an external load balancer whether to use this node.
+
+Only LoadBalancer Services with externalTrafficPolicy Local have such a port. `announcer.py` runs this. The
+catalog is the node's copy of all Services and EndpointSlices.
 
 Source: Kubernetes, pkg/proxy/healthcheck/service_health.go.
 """
@@ -21,8 +24,9 @@ from orchestra_agent.network.userspace_proxy.listeners import NodePortListeners
 class HealthChecks:
     """Answers HTTP requests on each Service's health check port with the number of its endpoints here.
 
-    `on_port` is called with a Service, its port and the reason when the port cannot be listened on, and with
-    "" as the reason once it can. `is_healthy` says whether the node's rules follow the Services.
+    `on_port` is called with a Service, its port and the reason when the port cannot be bound, and with ""
+    once it has been bound. `is_healthy` returns whether the node's nftables rules for Services are up to date
+    and work.
     """
 
     def __init__(
@@ -36,14 +40,16 @@ class HealthChecks:
         self._node = node
         self._on_port = on_port
         self._is_healthy = is_healthy
+        # The health check port of each Service that has one.
         self.ports: dict[ServiceKey, int] = {}
+        # The inverse of `ports` as of the last `sync`, and whether `ports` has changed since.
         self._keys: dict[ProxyPort, ServiceKey] = {}
         self._changed = False
         self._responder = Responder()
         self._listeners = NodePortListeners("", self._accept, self._report, random.Random())
 
     def set(self, key: ServiceKey, service: core.Service | None) -> None:
-        """Notes a Service's health check port, or that it has none. The next `sync` acts on it."""
+        """Records a Service's health check port, or that it has none. The next `sync` applies the change."""
         port = service.spec.healthCheckNodePort if service is not None else 0
         self._changed |= self.ports.pop(key, 0) != port
         if port:
@@ -62,15 +68,16 @@ class HealthChecks:
         self._responder.close()
         await self._listeners.close()
 
-    def _report(self, place: ProxyPort, why: str) -> None:
-        if place in self._keys:
-            self._on_port(self._keys[place], place.port, why)
+    def _report(self, port: ProxyPort, why: str) -> None:
+        if port in self._keys:
+            self._on_port(self._keys[port], port.port, why)
 
-    def _accept(self, place: ProxyPort) -> asyncio.Protocol:
-        return self._responder.accept(partial(self._reply, self._keys.get(place, ("", ""))))
+    def _accept(self, port: ProxyPort) -> asyncio.Protocol:
+        # If the port was just removed, the empty key matches no Service, and the answer is 503.
+        return self._responder.accept(partial(self._reply, self._keys.get(port, ("", ""))))
 
     def _reply(self, key: ServiceKey, path: str) -> Reply:
-        """Every path gets the same answer."""
+        """Returns the response for a Service. It is the same for every path."""
         exists = self._catalog.service(key) is not None
         slices = self._catalog.slices(key) if exists else ()
         share = weight(slices, self._node)

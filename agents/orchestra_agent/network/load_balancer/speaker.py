@@ -1,7 +1,12 @@
-"""Runs the election on one link, and answers ARP and NDP for the addresses that this node holds.
+"""Answers ARP and NDP on one Ethernet interface (*link*), for this node's LoadBalancer addresses.
 
-This happens in a thread of its own, so that a busy event loop does not look like a dead node. The kernel goes
-on serving an address meanwhile, and a takeover would break the clients' connections for nothing.
+`announcer.py` starts a *speaker*, as MetalLB calls it, on each link that has such addresses. The speaker
+drives the election (`election.py`) in which the agents choose one *holder* for each address. `Blocks` is a
+set of addresses, as a bitmap for each prefix (an address without its last byte).
+
+The speaker has a thread of its own, so that a busy event loop does not look like a dead node. The kernel
+keeps forwarding an address's traffic meanwhile, and a takeover would needlessly break the clients'
+connections.
 """
 
 import asyncio
@@ -30,10 +35,13 @@ from orchestra_agent.network.load_balancer.blocks import (
 from orchestra_agent.network.load_balancer.election import Election
 from orchestra_agent.network.load_balancer.link_sockets import LinkSockets
 
-# At most this many announcements are sent each millisecond, because neighbours drop longer bursts.
+# At most this many gratuitous ARP or NDP messages are sent each millisecond, because receivers drop longer
+# bursts.
 _BURST: Final = 16
+# How often the thread updates `status`.
 _REPORT_MS: Final = 400
-# An address is reported as unheld after about five seconds, because a new Service's pods need a moment.
+# An address is reported as unheld only if it was so at this many updates in a row, about five seconds. A new
+# Service's pods need a moment to start.
 _UNHELD_SAMPLES: Final = 10
 
 
@@ -45,10 +53,10 @@ class Standing(NamedTuple):
 
 
 class Speaker:
-    """The thread that speaks for this node on one link. It starts as soon as the object is made.
+    """The speaker of one link. Its thread starts as soon as the object is created.
 
-    `changed` is called on the event loop when `standing` or `error` has changed, and `alarm` when another
-    holder seems to be out of reach. Raises: OSError.
+    `changed` is called on the event loop when `status` or `error` has changed, and `alarm` when another
+    holder seems unreachable. Raises: OSError.
     """
 
     def __init__(self, link: Link, changed: Callable[[], None], alarm: Callable[[], None]) -> None:
@@ -60,45 +68,52 @@ class Speaker:
         self._alarm = alarm
         self._loop = asyncio.get_running_loop()
         self._ended = asyncio.Event()
+        # The addresses of all Services on this link, and the subset for which this node is a candidate. Only
+        # the event loop uses these two.
         self._known: Blocks = {}
         self._wanted: Blocks = {}
-        # The known and the wanted addresses for the thread, or None to end it. The value is replaced, never
-        # changed in place.
-        self._order: tuple[Blocks, Blocks] | None = ({}, {})
+        # The copies of (known, wanted) that the thread reads, or None to end the thread. The value is
+        # replaced, never changed in place, so it needs no lock.
+        self._committed: tuple[Blocks, Blocks] | None = ({}, {})
         self._sockets = LinkSockets(link)
+        # An eventfd that wakes the thread after `_committed` has changed.
         self._wake = os.eventfd(0, os.EFD_CLOEXEC)
-        # Only the thread uses these.
+        # Only the thread uses the remaining fields.
         self._election = Election(int.from_bytes(os.urandom(8)))
+        # The addresses whose gratuitous ARP or NDP message is due, and is delayed by _BURST.
         self._unannounced: Blocks = {}
+        # The addresses without a holder, at each of the last updates of `status`.
         self._unheld: deque[Blocks] = deque([{}], maxlen=_UNHELD_SAMPLES)
-        self._packets = 0
+        # The interface's count of received packets at the last step.
+        self._packets_received = 0
         threading.Thread(target=self._run, name=f"speaker {link.name}", daemon=True).start()
 
     @property
     def is_idle(self) -> bool:
-        """Whether it has no address."""
+        """Whether no Service has an address on this link."""
         return not self._known
 
     def set(self, address: bytes, *, known: bool, wanted: bool) -> None:
         """Changes the state of one address, which takes effect at the next `commit`.
 
-        `known` says that a Service has the address, and `wanted` that this node may hold it.
+        `known` means that a Service has the address, and `wanted` that this node is a candidate to hold it.
         """
         prefix = address[:-1]
         bit = 1 << address[-1]
-        for blocks, member in ((self._known, known), (self._wanted, wanted)):
-            add(blocks, prefix, blocks.pop(prefix, 0) & ~bit | bit * member)
+        for blocks, is_member in ((self._known, known), (self._wanted, wanted)):
+            bits = blocks.pop(prefix, 0)
+            add(blocks, prefix, bits | bit if is_member else bits & ~bit)
 
     def commit(self) -> None:
         """Puts the changes into effect. Raises: OSError."""
-        if self._order != (self._known, self._wanted):
+        if self._committed != (self._known, self._wanted):
             self._sockets.listen_for(self._known)
-            self._order = (dict(self._known), dict(self._wanted))
+            self._committed = (dict(self._known), dict(self._wanted))
             os.eventfd_write(self._wake, 1)
 
     async def close(self) -> None:
         """Hands the addresses over to other nodes, ends the thread and closes its sockets."""
-        self._order = None
+        self._committed = None
         os.eventfd_write(self._wake, 1)
         await self._ended.wait()
         os.close(self._wake)
@@ -109,6 +124,7 @@ class Speaker:
     def _run(self) -> None:
         try:
             self._speak()
+            # Advertise that this node holds nothing, so that another node takes over at once.
             self._election.want({})
             self._step()
         except Exception as error:  # noqa: BLE001 - the announcer reports it, and starts another speaker
@@ -124,16 +140,18 @@ class Speaker:
         known: Blocks = {}
         before = reported_at = time.monotonic_ns() // NS_PER_MS
         while True:
-            ready = dict(poll.poll(1 if self._unannounced else election.wait_ms()))
+            timeout_ms = 1 if self._unannounced else election.wait_ms()
+            ready = dict(poll.poll(timeout_ms))
             now = time.monotonic_ns() // NS_PER_MS
             election.elapse(now - before)
             before = now
             if self._wake in ready:
                 os.eventfd_read(self._wake)
-                if (order := self._order) is None:
+                committed = self._committed
+                if committed is None:
                     return
-                known = order[0]
-                election.want(order[1])
+                known, wanted = committed
+                election.want(wanted)
             if ready:
                 self._receive()
             if not election.wait_ms():
@@ -147,18 +165,20 @@ class Speaker:
     def _receive(self) -> None:
         for advertisement, is_sibling in self._sockets.advertisements():
             self._election.hear(advertisement, is_sibling=is_sibling)
-        for question in self._sockets.questions():
-            if contains(self._election.held, question.target):
-                self._sockets.send(arp_ndp.reply_frame(question, self._mac))
+        for query in self._sockets.questions():
+            if contains(self._election.held, query.target):
+                self._sockets.send(arp_ndp.reply_frame(query, self._mac))
 
     def _step(self) -> None:
-        before, self._packets = self._packets, self._sockets.packets_received()
-        if self._packets != before:
+        before = self._packets_received
+        self._packets_received = self._sockets.packets_received()
+        if self._packets_received != before:
             self._election.received()
         output = self._election.step()
         for prefix, bits in output.announce.items():
             add(self._unannounced, prefix, bits)
-        # The announcements go first: a rival that answers the advertisement then has the last word.
+        # Announce before advertising. If a holder with a better claim reacts to the advertisement, its
+        # announcement then comes last, and stays in the neighbours' caches.
         if self._unannounced:
             self._announce_some()
         if output.advertisement is not None:
@@ -175,7 +195,7 @@ class Speaker:
 
     def _report(self, known: Blocks) -> None:
         self._unheld.append(self._election.unheld(known))
-        standing = Standing(dict(self._election.held), reduce(common, self._unheld))
-        if standing != self.standing:
-            self.standing = standing
+        status = Standing(dict(self._election.held), reduce(common, self._unheld))
+        if status != self.standing:
+            self.standing = status
             self._loop.call_soon_threadsafe(self._changed)

@@ -1,4 +1,12 @@
-"""The policies and groups that the masters have sent, and the pods that each policy selects. Pure."""
+"""The node's copy of its NetworkPolicies, and the matching of pods against them. It does no I/O.
+
+The leading master resolves each peer selector of a rule into a *group*: an id and the addresses of the
+selected pods. It sends a node the policies that select its pods, and their groups. Each update is a
+`wire.Piece` inside an `agent.Order` (see policies_v1.proto). `enforcer.py` applies them here.
+
+A *target group* is a group whose members have a protocol and a port as well as an address. Egress rules use
+it for named ports, whose numbers differ between the destination pods.
+"""
 
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
@@ -17,70 +25,81 @@ INGRESS = "ingress"
 EGRESS = "egress"
 DIRECTIONS: Final = (INGRESS, EGRESS)
 
-# Each element is a protocol's number, a first port and a last port.
+# A set of port ranges. Each is (IP protocol number, first port, last port), and includes both ends.
 Ports = frozenset[tuple[int, int, int]]
-# Every port, and also the protocols that have none.
+# Stands for every port, and also for the protocols that have no ports.
 EVERYTHING: Final[Ports] = frozenset({(0, 0, 0)})
 
-# Something that an address can belong to: ANY_PEER, a group by its id, or the ranges of a rule as the text
-# "FIRST-LAST,FIRST-LAST". A group of targets is named together with the member's protocol and port.
+# A set of addresses that a rule can name. It is ANY_PEER; a group's id; the ipBlocks of a rule, as the text
+# "FIRST-LAST,FIRST-LAST"; or (id, protocol, port) for the members of a target group that have this port.
 Peer = str | tuple[str, str, int]
 ANY_PEER: Final = ""
 
+# A group's member as (address, protocol, port). Protocol and port are "" and 0 except in a target group.
 _Member = tuple[str, str, int]
+# A policy's (namespace, name).
 _Name = tuple[str, str]
 
 
 class Rule(NamedTuple):
-    """One rule of a policy."""
+    """One ingress or egress rule. It allows its ports to its peers, and also the members of its targets."""
 
+    # See `Peer`.
     peers: tuple[str, ...]
     ports: Ports
+    # Only for ingress: (protocol, name) pairs, which are looked up in the pod that the policy selects.
     named_ports: tuple[PortName, ...]
-    # The ids of groups whose members bring their own ports.
+    # Only for egress: the ids of target groups.
     targets: tuple[str, ...]
-    # The one of `peers` that has its ranges, or "".
+    # The element of `peers` that stands for the rule's ipBlocks, or "" if it has none.
     ranges: str
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Policy:
-    """One version of a policy. Two are equal only if they are the same object."""
+    """One version of a NetworkPolicy. Two instances are equal only if they are the same object."""
 
     namespace: str
     name: str
     selector: Selector
-    # It has a key for each direction in which the policy isolates pods.
+    # The rules by direction. It has a key for each direction in which the policy isolates pods.
     rules: Mapping[str, tuple[Rule, ...]]
-    # The wire.Piece that it came in.
+    # The serialized wire.Piece in which the policy arrived.
     piece: bytes
 
 
 class Subject(NamedTuple):
-    """All that decides what one pod is allowed."""
+    """Everything that determines a pod's allowed traffic. Pods with equal values share their computation."""
 
+    # The policies that select the pod. It is never empty.
     policies: frozenset[Policy]
+    # The pod's named container ports, as ((protocol, name), number).
     named_ports: frozenset[tuple[PortName, int]]
 
-    def names(self, direction: str) -> list[str]:
+    def isolating_names(self, direction: str) -> list[str]:
         """Returns the names of the policies that isolate the pod in a direction."""
         return sorted(each.name for each in self.policies if direction in each.rules)
 
 
 class Catalog:
-    """Takes the masters' orders, and keeps note of the addresses that they change."""
+    """The policies and groups of one node. It also tracks the addresses whose groups have changed."""
 
     def __init__(self) -> None:
         self._policies: dict[_Name, Policy] = {}
-        # Policies often share their selector, which is then matched once.
+        # The policies by (namespace, pod selector). Policies often share a selector, which is then matched
+        # once.
         self._by_selector: dict[tuple[str, Selector], set[Policy]] = {}
+        # An index over the keys of `_by_selector`, which finds the selectors that may match a pod's labels.
         self._index = SelectorIndex[tuple[str, Selector]]()
-        # Pods with the same policies share one set, which compares with itself at no cost.
+        # The cache makes pods with the same policies share one frozenset, which is then cheap to compare.
         self._selected = lru_cache(256)(self._select)
+        # The members of each group, by its id.
         self._groups: dict[str, set[_Member]] = {}
+        # The inverse of `_groups`: the peers that each address belongs to. No set is empty.
         self._peers: dict[str, set[Peer]] = {}
+        # The addresses whose entry in `_peers` may have changed since the last `take_peers`.
         self._changed_addresses: set[str] = set()
-        # Counts the changes of policies.
+        # Incremented at each change of a policy, but not at a change of a group.
         self.version = 0
 
     def __bool__(self) -> bool:
@@ -90,38 +109,44 @@ class Catalog:
         """Returns all policies."""
         return self._policies.values()
 
-    def subject(self, pod: core.Pod) -> Subject | None:
-        """Returns the policies of a pod, or None if none selects it."""
+    def policies_of(self, pod: core.Pod) -> Subject | None:
+        """Returns the policies that select a pod, or None if there are none."""
         labels = dict(pod.metadata.labels)
-        keys = self._index.candidates(pod.metadata.namespace, labels)
-        found = self._selected(frozenset(key for key in keys if key[1].matches(labels)))
-        return Subject(found, frozenset(named_ports(pod).items())) if found else None
+        candidates = self._index.candidates(pod.metadata.namespace, labels)
+        matching = frozenset(
+            (namespace, selector) for namespace, selector in candidates if selector.matches(labels)
+        )
+        policies = self._selected(matching)
+        return Subject(policies, frozenset(named_ports(pod).items())) if policies else None
 
     def _select(self, keys: frozenset[tuple[str, Selector]]) -> frozenset[Policy]:
         return frozenset().union(*(self._by_selector[key] for key in keys))
 
     def take_peers(self, *, everything: bool) -> dict[str, frozenset[Peer]]:
-        """Returns what each address belongs to, for all addresses or only for the changed ones."""
+        """Returns the peers that each address belongs to, and resets the tracking of changes.
+
+        Without `everything`, it returns only the changed addresses, with an empty set for a removed one.
+        """
         changed, self._changed_addresses = self._changed_addresses, set()
         return {
             each: frozenset(self._peers.get(each, ())) for each in (self._peers if everything else changed)
         }
 
-    def apply(self, orders: Iterable[agent.Order], *, is_whole: bool = False) -> None:
-        """Carries out orders about policies. If they are a whole list, what they do not name is removed."""
-        unlisted_policies = set(self._policies) if is_whole else set()
-        unlisted_groups = set(self._groups) if is_whole else set()
+    def apply(self, orders: Iterable[agent.Order], *, is_snapshot: bool = False) -> None:
+        """Applies updates of policies and groups. A snapshot also removes everything that it does not list."""
+        unlisted_policies = set(self._policies) if is_snapshot else set()
+        unlisted_groups = set(self._groups) if is_snapshot else set()
         for order in orders:
             piece = wire.Piece.FromString(order.object.policy)
             match piece.WhichOneof("piece"):
                 case "policy":
                     name = piece.policy.namespace, piece.policy.name
                     unlisted_policies.discard(name)
-                    known = self._policies.get(name)
+                    current = self._policies.get(name)
                     if order.removed:
                         self._set_policy(name, None)
-                    elif known is None or known.piece != order.object.policy:
-                        self._set_policy(name, _policy(piece.policy, order.object.policy))
+                    elif current is None or current.piece != order.object.policy:
+                        self._set_policy(name, _decode_policy(piece.policy, order.object.policy))
                 case "group":
                     unlisted_groups.discard(piece.group.id)
                     self._set_group(piece.group.id, None if order.removed else _members(piece.group))
@@ -133,16 +158,16 @@ class Catalog:
             self._set_group(group, None)
 
     def dump(self) -> bytes:
-        """Encodes everything as an Orders message, which `apply` takes after a restart."""
-        found = agent.Orders()
+        """Encodes everything as an Orders message, whose entries `apply` takes after a restart."""
+        message = agent.Orders()
         for name, members in sorted(self._groups.items()):
             piece = wire.Piece(group=wire.Group(id=name))
             for address, protocol, port in sorted(members):
                 piece.group.members.add(address=address, protocol=protocol, port=port)
-            found.orders.add().object.policy = piece.SerializeToString()
+            message.orders.add().object.policy = piece.SerializeToString()
         for key in sorted(self._policies):
-            found.orders.add().object.policy = self._policies[key].piece
-        return found.SerializeToString()
+            message.orders.add().object.policy = self._policies[key].piece
+        return message.SerializeToString()
 
     def _set_policy(self, name: _Name, new: Policy | None) -> None:
         self.version += 1
@@ -154,7 +179,8 @@ class Catalog:
                 del self._by_selector[key]
                 self._index.remove(key, old.namespace)
         if new is not None:
-            self._policies[name], key = new, (new.namespace, new.selector)
+            self._policies[name] = new
+            key = new.namespace, new.selector
             if key not in self._by_selector:
                 self._index.add(key, *key)
             self._by_selector.setdefault(key, set()).add(new)
@@ -168,10 +194,17 @@ class Catalog:
             del self._groups[group]
 
     def _change_members(self, group: str, members: set[_Member], *, removed: bool) -> None:
-        (self._groups[group].difference_update if removed else self._groups[group].update)(members)
+        if removed:
+            self._groups[group].difference_update(members)
+        else:
+            self._groups[group].update(members)
         for address, protocol, port in members:
             peers = self._peers.setdefault(address, set())
-            (peers.discard if removed else peers.add)((group, protocol, port) if protocol else group)
+            peer: Peer = (group, protocol, port) if protocol else group
+            if removed:
+                peers.discard(peer)
+            else:
+                peers.add(peer)
             if not peers:
                 del self._peers[address]
             self._changed_addresses.add(address)
@@ -181,25 +214,23 @@ def _members(group: wire.Group) -> set[_Member]:
     return {(each.address, each.protocol, each.port) for each in group.members}
 
 
-def _policy(sent: wire.Policy, piece: bytes) -> Policy:
-    rules = {
-        direction: tuple(map(_rule, found.rules))
-        for direction, found, is_set in (
-            (INGRESS, sent.ingress, sent.HasField("ingress")),
-            (EGRESS, sent.egress, sent.HasField("egress")),
-        )
-        if is_set
-    }
-    return Policy(sent.namespace, sent.name, selector_from(sent.pod_selector), rules, piece)
+def _decode_policy(policy: wire.Policy, piece: bytes) -> Policy:
+    rules = {}
+    if policy.HasField("ingress"):
+        rules[INGRESS] = tuple(map(_decode_rule, policy.ingress.rules))
+    if policy.HasField("egress"):
+        rules[EGRESS] = tuple(map(_decode_rule, policy.egress.rules))
+    return Policy(policy.namespace, policy.name, selector_from(policy.pod_selector), rules, piece)
 
 
-def _rule(sent: wire.Rule) -> Rule:
-    ranges = ",".join(f"{each.first}-{each.last}" for each in sent.ranges)
-    ports = frozenset((PROTOCOL_NUMBERS[each.protocol], each.first, each.last) for each in sent.ports)
+def _decode_rule(rule: wire.Rule) -> Rule:
+    ranges = ",".join(f"{each.first}-{each.last}" for each in rule.ranges)
+    ports = frozenset((PROTOCOL_NUMBERS[each.protocol], each.first, each.last) for each in rule.ports)
+    peers = (*rule.groups, ranges) if ranges else tuple(rule.groups)
     return Rule(
-        (ANY_PEER,) if sent.any_peer else (*sent.groups, *[ranges] * bool(ranges)),
-        EVERYTHING if sent.any_port else ports,
-        tuple((each.protocol, each.name) for each in sent.named_ports),
-        tuple(sent.targets),
-        ranges,
+        peers=(ANY_PEER,) if rule.any_peer else peers,
+        ports=EVERYTHING if rule.any_port else ports,
+        named_ports=tuple((each.protocol, each.name) for each in rule.named_ports),
+        targets=tuple(rule.targets),
+        ranges=ranges,
     )

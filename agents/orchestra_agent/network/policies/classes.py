@@ -1,4 +1,13 @@
-"""Sorts addresses into classes, by the groups or the ranges that they belong to. Pure."""
+"""Sorts IP addresses into classes that a node's NetworkPolicies treat alike. It does no I/O.
+
+A *peer* is a set of addresses that a rule names: a *group* of pods that the master has resolved from a
+selector, or the *ranges* of a rule's ipBlocks, written as "FIRST-LAST,FIRST-LAST". A *class* is the set of
+peers that an address belongs to, and has a number. The nftables table maps addresses to these numbers, so
+that a pod needs one entry for each class rather than for each address (see `table.py`).
+
+An address has up to three classes: one for its groups, one for its ranges, and the class of all addresses.
+`model.py` uses this module, and sends the changes that it yields to the kernel.
+"""
 
 from bisect import bisect_right
 from collections import Counter
@@ -12,127 +21,156 @@ from orchestra_agent.network.policies import table
 from orchestra_agent.network.policies.catalog import ANY_PEER, Peer
 from orchestra_agent.network.policies.table import Change
 
-# Ranges cut the addresses into pieces. This limits the sum over all pieces of the rules that cover them.
+# The ranges of all rules are cut into disjoint pieces. This limits the sum, over all pieces, of the number of
+# rules that cover the piece.
 OVERLAPS_MAX: Final = 2_000_000
 
 Class = frozenset[Peer]
-# An IP version, a first address, and the address after the last one.
+# (IP version, first address, the address after the last one), with addresses as integers.
 _Span = tuple[int, int, int]
 
 
 class Classes:
-    """The classes of one table. A class keeps its number for as long as an address has it."""
+    """The classes of one nftables table. A class keeps its number for as long as any address has it."""
 
     def __init__(self) -> None:
         self.numbers: dict[Class, int] = {frozenset({ANY_PEER}): table.ANY_CLASS}
-        # The ranges that are left out, because they overlap too often.
+        # The ranges that have no classes, because they would exceed OVERLAPS_MAX.
         self.refused: frozenset[str] = frozenset()
-        self._uses: Counter[Class] = Counter()
+        # How many entries of `_members` and `_pieces` have each class.
+        self._reference_counts: Counter[Class] = Counter()
+        # The class of each address that belongs to a group.
         self._members: dict[str, Class] = {}
+        # The last argument of `set_ranges`, and the parsed form of each of its keys.
         self._ranges: Mapping[str, str] = {}
         self._parsed: dict[str, list[_Span]] = {}
+        # The disjoint pieces into which the ranges are cut, each with its class, in ascending order.
         self._pieces: dict[_Span, Class] = {}
-        # The pieces in their order, each with the number of its class.
+        # The same as a list for binary search: (IP version, first, end, number of the class).
         self._sorted: list[tuple[int, int, int, int]] = []
-        self._unused = (each for each in count(2) if each != table.ports_number(each >> 16))
-        self._born: dict[Class, int] = {}
-        self._left: set[Class] = set()
+        # Numbers are never reused. Those that could identify a set of ports are skipped, as `table.py`
+        # requires.
+        self._free_numbers = (each for each in count(2) if each != table.ports_number(each >> 16))
+        # Since the last `take_changes`: the classes that were created, and those that have lost a reference.
+        self._created: dict[Class, int] = {}
+        self._released: set[Class] = set()
 
-    def of(self, address: str) -> list[int]:
-        """Returns the numbers of an address's classes, as the kernel finds them."""
-        found = [table.ANY_CLASS]
+    def numbers_of(self, address: str) -> list[int]:
+        """Returns the numbers of an address's classes, as the kernel would find them."""
+        numbers = [table.ANY_CLASS]
         ip = ip_address(address)
+        # Read once, because another thread may replace the list.
         pieces = self._sorted
         if number := self.numbers.get(self._members.get(address, frozenset())):
-            found.append(number)
-        if at := bisect_right(pieces, (ip.version, int(ip), inf)):
-            version, _, end, number = pieces[at - 1]
-            found += [number] * (version == ip.version and int(ip) < end)
-        return found
+            numbers.append(number)
+        if index := bisect_right(pieces, (ip.version, int(ip), inf)):
+            version, _, end, number = pieces[index - 1]
+            if version == ip.version and int(ip) < end:
+                numbers.append(number)
+        return numbers
 
     def set_members(self, peers: Mapping[str, Class]) -> Iterator[Change]:
-        """Takes what these addresses now belong to."""
+        """Sets the groups that these addresses belong to, and yields the changes of the table's maps."""
         for address, new in peers.items():
             if (old := self._members.get(address, frozenset())) == new:
                 continue
             if old:
                 del self._members[address]
-                name, element = table.member_element(address, self._leave(old))
+                name, element = table.member_element(address, self._release(old))
                 yield Change(name, False, [element])
             if new:
                 self._members[address] = new
-                name, element = table.member_element(address, self._enter(new))
+                name, element = table.member_element(address, self._acquire(new))
                 yield Change(name, True, [element])
 
     def set_ranges(self, ranges: Mapping[str, str]) -> Iterator[Change]:
-        """Takes the ranges of all rules, each with a namespace that has it."""
+        """Sets the ranges of all rules, and yields the changes of the table's maps.
+
+        `ranges` maps each rule's ranges to the namespace of a policy that has them.
+        """
         if ranges == self._ranges:
             return
         self._ranges = ranges
         kept = self._parsed = {text: self._parsed.get(text) or _spans(text) for text in ranges}
         while (pieces := _cut(kept)) is None:
-            # Only the namespace that is most likely the cause goes without.
+            # Leave out only the namespace with the most ranges, which is the most likely cause.
             worst = Counter(ranges[text] for text in kept).most_common(1)[0][0]
             kept = {text: spans for text, spans in kept.items() if ranges[text] != worst}
         self.refused = frozenset(ranges.keys() - kept.keys())
         before, self._pieces = self._pieces, pieces
-        for mine, others, is_added in ((before, pieces, False), (pieces, before, True)):
-            for span, found in mine.items():
-                if others.get(span) != found:
-                    number = self._enter(found) if is_added else self._leave(found)
-                    yield Change(f"ranges{span[0]}", is_added, table.range_elements(*span, number))
-        self._sorted = [(*span, self.numbers[found]) for span, found in pieces.items()]
+        for span, peers in before.items():
+            if pieces.get(span) != peers:
+                yield Change(f"ranges{span[0]}", False, table.range_elements(*span, self._release(peers)))
+        for span, peers in pieces.items():
+            if before.get(span) != peers:
+                yield Change(f"ranges{span[0]}", True, table.range_elements(*span, self._acquire(peers)))
+        self._sorted = [(*span, self.numbers[peers]) for span, peers in pieces.items()]
 
-    def take_news(self) -> tuple[dict[Class, int], set[int]]:
-        """Returns the classes that are new since the last call, and the numbers of the removed ones."""
-        gone = set()
-        for each in self._left:
-            if not self._uses[each]:
-                del self._uses[each]
-                gone.add(self.numbers.pop(each))
-        born, self._born, self._left = self._born, {}, set()
-        return born, gone
+    def take_changes(self) -> tuple[dict[Class, int], set[int]]:
+        """Removes unused classes. Returns those created since the last call, and the removed numbers."""
+        removed = set()
+        for each in self._released:
+            if not self._reference_counts[each]:
+                del self._reference_counts[each]
+                removed.add(self.numbers.pop(each))
+        created = self._created
+        self._created = {}
+        self._released = set()
+        return created, removed
 
-    def _enter(self, found: Class) -> int:
-        if found not in self.numbers:
-            self.numbers[found] = self._born[found] = next(self._unused)
-        self._uses[found] += 1
-        return self.numbers[found]
+    def _acquire(self, peers: Class) -> int:
+        """Adds a reference to a class, which is created if necessary. Returns its number."""
+        if peers not in self.numbers:
+            self.numbers[peers] = self._created[peers] = next(self._free_numbers)
+        self._reference_counts[peers] += 1
+        return self.numbers[peers]
 
-    def _leave(self, found: Class) -> int:
-        self._uses[found] -= 1
-        self._left.add(found)
-        return self.numbers[found]
+    def _release(self, peers: Class) -> int:
+        """Removes a reference to a class, and returns its number."""
+        self._reference_counts[peers] -= 1
+        self._released.add(peers)
+        return self.numbers[peers]
 
 
 def _spans(text: str) -> list[_Span]:
-    """Parses the ranges of a rule. They lose the highest address, which is no host's and has no successor."""
-    found: list[_Span] = []
+    """Parses the ranges of a rule.
+
+    The highest address of a family is left out. No host has it, and a span could not name the address after
+    it.
+    """
+    spans: list[_Span] = []
     for each in text.split(","):
         first, last = map(ip_address, each.split("-"))
         end = min(int(last) + 1, (1 << last.max_prefixlen) - 1)
-        found += [(first.version, int(first), end)] * (int(first) < end)
-    return found
+        if int(first) < end:
+            spans.append((first.version, int(first), end))
+    return spans
 
 
 def _cut(ranges: Mapping[str, list[_Span]]) -> dict[_Span, Class] | None:
-    """Cuts ranges into pieces that do not overlap, in their order. Returns None beyond OVERLAPS_MAX."""
+    """Cuts ranges into disjoint pieces, in ascending order. Returns None if they exceed OVERLAPS_MAX."""
+    # For each (IP version, address), the ranges that have a span which begins or ends there.
     edges: dict[tuple[int, int], list[str]] = {}
     for text, spans in ranges.items():
         for version, first, end in spans:
             edges.setdefault((version, first), []).append(text)
             edges.setdefault((version, end), []).append(text)
     pieces: dict[_Span, Class] = {}
-    shared: dict[Class, Class] = {}
-    inside: set[Peer] = set()
-    first = overlaps = 0
-    for version, at in sorted(edges):
-        if inside:
-            if (overlaps := overlaps + len(inside)) > OVERLAPS_MAX:
+    # Equal classes share one object, to save memory.
+    interned: dict[Class, Class] = {}
+    # Sweep over the edges. `covering` has the ranges that cover the addresses from `first` to the next edge.
+    covering: set[Peer] = set()
+    first = 0
+    overlaps = 0
+    for version, address in sorted(edges):
+        if covering:
+            overlaps += len(covering)
+            if overlaps > OVERLAPS_MAX:
                 return None
-            found = frozenset(inside)
-            pieces[version, first, at] = shared.setdefault(found, found)
-        # The ranges of one rule neither overlap nor touch, so each edge either enters or leaves them.
-        inside.symmetric_difference_update(edges[version, at])
-        first = at
+            peers = frozenset(covering)
+            pieces[version, first, address] = interned.setdefault(peers, peers)
+        # The spans of one rule neither overlap nor touch, so each edge either enters or leaves the rule's
+        # ranges.
+        covering.symmetric_difference_update(edges[version, address])
+        first = address
     return pieces

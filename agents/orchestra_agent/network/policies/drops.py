@@ -1,6 +1,8 @@
-"""Turns the kernel's counts of dropped packets into few reports. Pure.
+"""Aggregates and rate-limits the reports of packets that NetworkPolicies have dropped. It does no I/O.
 
-A flood costs a bounded amount of memory, and of writes to the masters' store.
+The kernel counts dropped packets in nftables sets. `enforcer.py` passes those counts in, and records each
+report as an Event on the pod. Even a flood or a port scan costs a bounded amount of memory, and of writes to
+the store.
 """
 
 from collections import Counter
@@ -12,44 +14,50 @@ from typing import Final, NamedTuple
 from orchestra.base.records import dataclass
 from orchestra_agent.network.netfilter.base_rules import PROTOCOL_NAMES
 
-# A pod's reports name so many peers at a time, and so many ports of one peer. More than that is a scan.
+# A pod's pending reports list at most this many peer addresses, and this many ports for one peer. Beyond
+# that, they are merged into "other addresses" or "many ports".
 _PEERS_MAX = 8
 _PORTS_MAX = 4
 # The same drop is reported again after this time, with all packets since.
 _REPEAT_S: Final = 30.0
-# The reports that a pod and the node may make at once, and the seconds after which they may make one more.
+# The rate limits on reports, for each pod and for the node: (burst size, seconds for each further report).
 _POD_RATE = (12, 15.0)
 _NODE_RATE = (100, 2.0)
 
 
 class Drop(NamedTuple):
-    """A kind of dropped packets of one pod."""
+    """Identifies the dropped packets of one pod that are reported together."""
 
+    # "ingress" or "egress".
     direction: str
-    # The address of the other end, or "" for many.
+    # The remote IP address, or "" for addresses beyond _PEERS_MAX.
     peer: str
-    # The protocol's number, or 0 for many ports.
+    # The IP protocol number. Both it and the port are 0 if many ports were merged.
     protocol: int
-    # It is 0 if the protocol has no ports.
+    # The destination port. It is 0 if the protocol has no ports.
     port: int
 
 
 def decode(direction: str, key: bytes) -> tuple[str, Drop]:
-    """Returns the pod's device and the drop that a key of the table's sets stands for."""
+    """Decodes a key of the table's sets of drops into the name of the pod's network device and the drop.
+
+    The key has the device's name in 16 bytes, the peer's address, and the protocol and the port in 4 bytes
+    each.
+    """
+    device = key[:16].rstrip(b"\0").decode()
+    peer = str(ip_address(key[16:-8]))
     protocol = key[-8]
     port = int.from_bytes(key[-4:-2], "big") if protocol in PROTOCOL_NAMES else 0
-    return key[:16].rstrip(b"\0").decode(), Drop(direction, str(ip_address(key[16:-8])), protocol, port)
+    return device, Drop(direction, peer, protocol, port)
 
 
-class _Allowance:
-    """A token bucket."""
-
+class _TokenBucket:
     def __init__(self, rate: tuple[int, float]) -> None:
         self._burst, self._refill_s = rate
         # The time at which the bucket is full again.
         self._full_at = 0.0
 
-    def has_one(self, now: float) -> bool:
+    def has_token(self, now: float) -> bool:
         return self._full_at - now <= (self._burst - 1) * self._refill_s
 
     def spend(self, now: float) -> None:
@@ -57,43 +65,45 @@ class _Allowance:
 
 
 @dataclass(slots=True)
-class _Account:
-    waiting: Counter[Drop] = field(default_factory=Counter)
-    # When each drop was last reported, if that is recent.
+class _PodDrops:
+    # The number of packets of each drop that have not been reported yet, in the order of reporting.
+    pending: Counter[Drop] = field(default_factory=Counter)
+    # When each drop was last reported, if that was less than _REPEAT_S ago.
     reported: dict[Drop, float] = field(default_factory=dict)
-    allowance: _Allowance = field(default_factory=lambda: _Allowance(_POD_RATE))
+    bucket: _TokenBucket = field(default_factory=lambda: _TokenBucket(_POD_RATE))
 
 
 class Tally:
-    """Collects the drops of a node's pods, by their uids."""
+    """Collects the drops of a node's pods, and decides when to report them."""
 
     def __init__(self) -> None:
-        self._accounts: dict[str, _Account] = {}
-        self._allowance = _Allowance(_NODE_RATE)
+        # By the pod's uid. The pod that has gone longest without a report comes first.
+        self._pods: dict[str, _PodDrops] = {}
+        self._node_bucket = _TokenBucket(_NODE_RATE)
 
     def add(self, uid: str, drop: Drop, packets: int) -> None:
-        """Counts packets."""
-        waiting = self._accounts.setdefault(uid, _Account()).waiting
-        peers = {each.peer for each in waiting}
+        """Counts dropped packets of a pod."""
+        pending = self._pods.setdefault(uid, _PodDrops()).pending
+        peers = {each.peer for each in pending}
         if drop.peer not in peers and len(peers) >= _PEERS_MAX:
             drop = drop._replace(peer="")
-        scan = drop._replace(protocol=0, port=0)
-        ports = [each for each in waiting if each[:2] == drop[:2]]
-        if scan in waiting or (drop not in waiting and len(ports) >= _PORTS_MAX):
-            drop = scan
-            packets = packets + sum(map(waiting.pop, ports))
-        waiting[drop] += packets
+        many_ports = drop._replace(protocol=0, port=0)
+        same_peer = [each for each in pending if each.direction == drop.direction and each.peer == drop.peer]
+        if many_ports in pending or (drop not in pending and len(same_peer) >= _PORTS_MAX):
+            drop = many_ports
+            packets += sum(pending.pop(each) for each in same_peer)
+        pending[drop] += packets
 
     def due(self, uids: Collection[str], now: float) -> Iterator[tuple[str, Drop, int]]:
-        """Yields the reports to make now, each with its packets, and forgets all pods but these."""
-        self._accounts = {uid: each for uid, each in self._accounts.items() if uid in uids}
-        for uid, account in list(self._accounts.items()):
-            account.reported = {drop: at for drop, at in account.reported.items() if now - at < _REPEAT_S}
-            # A drop that has been reported goes to the end of its pod's queue, and the pod to the node's.
-            for drop in [each for each in account.waiting if each not in account.reported]:
-                if account.allowance.has_one(now) and self._allowance.has_one(now):
-                    account.allowance.spend(now)
-                    self._allowance.spend(now)
-                    account.reported[drop] = now
-                    self._accounts[uid] = self._accounts.pop(uid)
-                    yield uid, drop, account.waiting.pop(drop)
+        """Yields the reports that are due, as (uid, drop, packets), and forgets the pods not in `uids`."""
+        self._pods = {uid: each for uid, each in self._pods.items() if uid in uids}
+        for uid, pod in list(self._pods.items()):
+            pod.reported = {drop: at for drop, at in pod.reported.items() if now - at < _REPEAT_S}
+            for drop in [each for each in pod.pending if each not in pod.reported]:
+                if pod.bucket.has_token(now) and self._node_bucket.has_token(now):
+                    pod.bucket.spend(now)
+                    self._node_bucket.spend(now)
+                    pod.reported[drop] = now
+                    # For fairness, the pod moves to the end of the order.
+                    self._pods[uid] = self._pods.pop(uid)
+                    yield uid, drop, pod.pending.pop(drop)

@@ -1,4 +1,13 @@
-"""Keeps the kernel's table equal to the node's policies and pods, and reports what it drops."""
+"""Enforces NetworkPolicies on a node: keeps an nftables table in line with the node's policies and pods.
+
+`loader.py` creates the enforcer, and passes it the pods and the master's updates. The enforcer also repairs
+the table after another program has changed it, ends the connections that a change forbids, and reports
+dropped packets in Events. `table.py` explains the table.
+
+A *group* is the addresses of the pods that a rule's selector matches, as resolved by the master. A pod's
+*number* is the offset of its address in the node's pod CIDR. The *layout* describes the node's pod network,
+and is None if there is none. A change *narrows* the table if it may forbid something that was allowed.
+"""
 
 import asyncio
 import contextlib
@@ -28,25 +37,30 @@ from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
 log = get_logger("agent.policies")
 
+# The shortest and the longest pause before a failed transaction is retried.
 _RETRY_MS: Final = (200, 30_000)
-# The table outlasts the node's last policy by this time, because making it again would delay a pod's start.
+# The table outlasts the node's last policy by this time, because creating it again would delay a pod's start.
 _UNUSED_S: Final = 60.0
-# Groups change with every pod of the cluster, which must not wear out an SD card.
+# Groups are saved at most this often. They can change with every pod of the cluster, and saving each change
+# would wear out an SD card.
 _SAVE_GROUPS_S: Final = 30.0
 _READ_DROPS_S: Final = 2.0
-# The search for forbidden connections waits this long for further changes. Afterwards it rests ten times as
-# long as it took, and at least a second.
+# The search for forbidden connections first waits this long for further changes. Afterwards it pauses for ten
+# times as long as it took, and for at least a second.
 _SEARCH_WAIT_S = 0.2
 _SEARCH_REST_S = 1.0
 _SEARCH_REST_FACTOR = 10
+# The pause after repairing the table, so that a program that undoes each write cannot keep the agent busy.
+_REPAIR_PAUSE_S = 0.02
 
 
 class Enforcer:
-    """The policies of one node. One transaction runs at a time, and carries all changes since the last.
+    """The policies of one node. One transaction runs at a time, with all changes since the previous one.
 
-    `inherited` are the tables of the previous agent. They are newer than its files, so they stay in force
-    until a master has sent the current policies. `save` stores the policies, `record` sends an event about a
-    pod, and `changed` is called when `error` has changed.
+    `inherited` names the tables from before the agent's restart. They may be newer than the policies on disk,
+    so they stay in force until a master has sent the current policies. `save` takes a function that encodes
+    the policies to persist, `record` records an Event about a pod, and `changed` is called when `error` has
+    changed.
     """
 
     def __init__(
@@ -65,65 +79,84 @@ class Enforcer:
         # Why the last transaction failed; "" if it succeeded.
         self.error = ""
         self._layout: NetworkLayout | None = None
+        # The netlink connection to nftables, opened at first use.
         self._sets: Sets | None = None
-        # None while no table is known to be as its model says.
+        # The current table. It is None if none is needed, or if the kernel's content may differ from the
+        # agent's model of it, in which case the next `sync` builds a new table.
         self._installer: Installer | None = None
-        # Whether the inherited tables alone are enough for now.
-        self._is_waiting = bool(inherited)
-        # Whether the policies have come from a master, and not from the disk.
+        # Whether the inherited tables suffice for now, so that `sync` writes nothing. That ends when a master
+        # has sent the policies, a selected pod starts, or the tables are damaged.
+        self._relies_on_inherited = bool(inherited)
+        # False from `restore` until a master has sent a snapshot of the policies.
         self._is_current = True
-        self._has_changes = self._may_narrow = True
+        # Whether policies, groups or pods have changed since the last transaction, and whether those changes
+        # could forbid an open connection.
+        self._has_changes = True
+        self._may_narrow = True
+        # Whether the kernel may have replaced or unneeded tables of this node, which `sync` then deletes.
         self._has_old_tables = False
-        # Whether another program has changed the table, and whether it may have without a notification.
-        self._is_touched = self._is_doubted = False
+        # Whether another program has changed the table.
+        self._was_modified = False
+        # Whether notifications may have been missed, so that the table must be checked.
+        self._needs_check = False
+        # Processes the nftables notifications that have arrived, without waiting for the event loop to do so.
         self._read_notifications: Callable[[], None] = lambda: None
+        # Held during each use of `_sets`, and each change of the model, both of which happen in threads.
         self._working = asyncio.Lock()
-        self._wake, self._is_narrowed, self._is_unsaved, self._isolates = (asyncio.Event() for _ in range(4))
+        # Each of these events gives work to one of the tasks in `run`: `_sync_loop`,
+        # `_end_forbidden_connections`, `_save_groups` and `_report_drops`.
+        self._wake = asyncio.Event()
+        self._is_narrowed = asyncio.Event()
+        self._has_unsaved_groups = asyncio.Event()
+        self._isolates = asyncio.Event()
         self._wake.set()
 
     def restore(self, stored: bytes) -> None:
-        """Takes what the previous agent has saved."""
+        """Loads the policies that were saved before the agent's restart."""
         self._catalog.apply(wire.Orders.FromString(stored).orders)
         self._is_current = False
 
-    def apply(self, orders: Sequence[wire.Order], *, is_whole: bool) -> None:
-        """Carries out orders about policies. With `is_whole` they are the initial list of a session."""
+    def apply(self, orders: Sequence[wire.Order], *, is_snapshot: bool) -> None:
+        """Applies the master's updates of policies and groups. A snapshot lists all of them."""
         version = self._catalog.version
-        self._catalog.apply(orders, is_whole=is_whole)
-        if is_whole and not self._is_current:
+        self._catalog.apply(orders, is_snapshot=is_snapshot)
+        if is_snapshot and not self._is_current:
             self._inherited = ()
-            self._is_waiting = False
-            self._is_current = self._has_old_tables = True
-        # A pod must not be on the disk before its policies are.
-        if is_whole or version != self._catalog.version:
+            self._relies_on_inherited = False
+            self._is_current = True
+            self._has_old_tables = True
+        # Policies are saved at once. If a pod were on disk without them, it would start unprotected after a
+        # reboot.
+        if is_snapshot or version != self._catalog.version:
             self._save(self._catalog.dump)
         else:
-            self._is_unsaved.set()
-        self._mark()
+            self._has_unsaved_groups.set()
+        self._schedule_update()
 
     def set_pod(self, pod: core.Pod, number: int | None) -> None:
-        """Adds or replaces a pod. See `Entry` for its number."""
-        was_placed = self.roster.is_placed(pod.metadata.uid)
-        if self.roster.set_pod(pod, number) and (was_placed or number is not None):
-            self._mark(may_narrow=was_placed)
+        """Adds or replaces a pod. Its number is 0 in the node's network, and None while it has no address."""
+        had_number = self.roster.has_number(pod.metadata.uid)
+        affects_table = self.roster.set_pod(pod, number)
+        if affects_table and (had_number or number is not None):
+            self._schedule_update(may_narrow=had_number)
 
     def remove_pod(self, uid: str) -> None:
         """Forgets a pod whose processes have ended."""
         if self.roster.remove_pod(uid):
-            self._mark(may_narrow=False)
+            self._schedule_update(may_narrow=False)
 
-    def _mark(self, *, may_narrow: bool = True) -> None:
-        """Has the table updated soon. A pod that begins or has ended has no connections to search."""
+    def _schedule_update(self, *, may_narrow: bool = True) -> None:
+        """Schedules a `sync`. A pod that starts or has ended has no connections, so `may_narrow` is False."""
         self._has_changes = True
         self._may_narrow |= may_narrow
         self._wake.set()
 
     async def use(self, layout: NetworkLayout | None) -> None:
-        """Sets the node's layout. While it is None, this object leaves the kernel alone."""
+        """Sets the node's layout. While it is None, the enforcer does not touch the kernel."""
         async with self._working:
             if layout is None or self._layout is None or layout.families != self._layout.families:
                 self._installer = None
-                self._mark()
+                self._schedule_update()
             self._layout = layout
             if layout is None and self._sets is not None:
                 self._sets.close()
@@ -132,15 +165,16 @@ class Enforcer:
 
     async def enforce(self, uid: str) -> None:
         """Returns once the policies of a pod are in force. Raises: OSError, with the reason."""
-        if (entry := self.roster.selected(uid)) is not None:
-            self._is_waiting = False
-            await self.sync()
-            if (
-                why := self.error
-                or self._refusal(entry)
-                or "the node has no pod network" * (not self._layout)
-            ):
-                raise OSError(f"the pod's network policies cannot be installed: {why}")
+        entry = self.roster.selected(uid)
+        if entry is None:
+            return
+        self._relies_on_inherited = False
+        await self.sync()
+        why = self.error or self._refusal(entry)
+        if not why and self._layout is None:
+            why = "the node has no pod network"
+        if why:
+            raise OSError(f"the pod's network policies cannot be installed: {why}")
 
     # -- the table ---------------------------------------------------------------------------------
 
@@ -148,27 +182,28 @@ class Enforcer:
         """Puts all changes into effect. A failure sets `error`, and `run` tries again."""
         async with self._working:
             before = self.error
-            if self._layout is not None and not self._is_waiting:
-                self.error = await self._try(self._layout)
-            self._warn()
+            if self._layout is not None and not self._relies_on_inherited:
+                self.error = await self._write_table(self._layout)
+            self._warn_of_unenforced_pods()
         if self.error:
             self._wake.set()
         if self.error != before:
             self._changed()
 
-    async def _try(self, layout: NetworkLayout) -> str:
+    async def _write_table(self, layout: NetworkLayout) -> str:
+        """Updates or rebuilds the table, and then deletes old tables. Returns the error message, or ""."""
         self._read_notifications()
-        if self._installer is not None and self._has_changes and not self._is_touched:
+        if self._installer is not None and self._has_changes and not self._was_modified:
             try:
                 await self._update(self._installer, everything=False)
             except OSError as error:
                 log.warning("cannot change the network policies' table: making a new one", why=error)
         try:
             sets = self._sets = self._sets or installer.connect()
-            if self._installer is None or self._is_touched:
+            if self._installer is None or self._was_modified:
                 await self._rebuild(layout, sets)
             if self._has_old_tables:
-                kept = [*self._inherited, *self._watched()]
+                kept = [*self._inherited, *self._active_tables()]
                 await in_thread(installer.delete_tables, sets, layout, kept)
                 self._has_old_tables = False
                 self._is_narrowed.set()
@@ -178,7 +213,9 @@ class Enforcer:
         return ""
 
     async def _update(self, current: Installer, *, everything: bool) -> None:
-        may_narrow, self._has_changes, self._may_narrow = self._may_narrow, False, False
+        may_narrow = self._may_narrow
+        self._has_changes = False
+        self._may_narrow = False
         try:
             is_narrowed = await in_thread(current.update, self.roster.take_wanted(everything=everything))
         except BaseException:
@@ -190,34 +227,37 @@ class Enforcer:
             self._isolates.set()
 
     async def _rebuild(self, layout: NetworkLayout, sets: Sets) -> None:
+        """Builds a new table beside the old ones, unless the node has no policies."""
         self._installer = None
         self._has_old_tables = True
         if not self._is_needed():
             return
-        made = Installer(layout, sets)
-        await in_thread(made.create)
-        # What nft has just done is no other program's change.
+        new = Installer(layout, sets)
+        await in_thread(new.create)
+        # Consume the notifications from the nft program that has just created the table. They would look like
+        # another program's change.
         self._read_notifications()
-        self._installer = made
-        self._is_touched = False
+        self._installer = new
+        self._was_modified = False
         try:
-            await self._update(made, everything=True)
+            await self._update(new, everything=True)
         except OSError:
             with contextlib.suppress(OSError):
-                await in_thread(sets.delete_tables, [made.name])
+                await in_thread(sets.delete_tables, [new.name])
             raise
 
     def _is_needed(self) -> bool:
-        return bool(self._catalog) or any(self.roster.subjects())
+        return bool(self._catalog) or any(self.roster.all_selected())
 
     def _refusal(self, entry: Entry) -> str:
+        """Returns which limit a pod's policies exceed, or "" if they are installed."""
         return self._installer.model.refusals.get(entry.number or 0, "") if self._installer else ""
 
-    def _warn(self) -> None:
-        """Records an event for each pod whose policies have ceased to work as they are written."""
-        for entry, _ in self.roster.subjects():
+    def _warn_of_unenforced_pods(self) -> None:
+        """Records an Event for each pod whose policies have ceased to work as they are written."""
+        for entry, _ in self.roster.all_selected():
             warning = ""
-            # The leader warns of the pods on a node without a pod network.
+            # On a node without any pod network, the leading master records this warning instead.
             if entry.number == 0 and self._layout is not None:
                 warning = (
                     "a NetworkPolicy selects the pod, but cannot isolate it: "
@@ -232,10 +272,13 @@ class Enforcer:
     # -- tasks -------------------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Does all work that no pod waits for, until it is cancelled."""
-        await first_of(self._follow(), self._end_forbidden(), self._report_drops(), self._save_groups())
+        """Does the background work, until it is cancelled."""
+        await first_of(
+            self._sync_loop(), self._end_forbidden_connections(), self._report_drops(), self._save_groups()
+        )
 
-    async def _follow(self) -> None:
+    async def _sync_loop(self) -> None:
+        """Calls `sync` after each change or failure, and after another program has changed the table."""
         with contextlib.ExitStack() as stack:
             backoff = Backoff(*_RETRY_MS)
             is_listening = False
@@ -251,18 +294,18 @@ class Enforcer:
                         )
                     )
                     stack.callback(setattr, self, "_read_notifications", lambda: None)
-                    is_listening = self._is_doubted = True
+                    is_listening = True
+                    self._needs_check = True
                 if is_damaged := self._is_damaged():
                     log.warning("the network policies' table is gone or changed: making a new one")
-                    self._is_touched = True
-                    self._is_waiting = False
+                    self._was_modified = True
+                    self._relies_on_inherited = False
                 await self.sync()
                 if self.error:
                     await asyncio.sleep(backoff.next_ms() / 1000)
                 else:
                     backoff.reset()
-                    # A program that undoes each write must not keep the agent busy.
-                    await asyncio.sleep(0.02 * is_damaged)
+                    await asyncio.sleep(_REPAIR_PAUSE_S if is_damaged else 0)
 
     async def _wait_for_work(self) -> None:
         is_unused = self._installer is not None and not self._is_needed()
@@ -270,44 +313,51 @@ class Enforcer:
             async with asyncio.timeout(_UNUSED_S if is_unused else None):
                 await self._wake.wait()
         except TimeoutError:
+            # The table has been unused for long enough. The next `sync` deletes it.
             async with self._working:
                 self._installer = None
         self._wake.clear()
 
-    def _watched(self) -> Collection[str]:
+    def _active_tables(self) -> Collection[str]:
+        """Returns the names of the tables that enforcement currently depends on."""
         if self._installer is not None:
             return [self._installer.name]
-        return self._inherited if self._is_waiting else ()
+        return self._inherited if self._relies_on_inherited else ()
 
     def _notified(self, notification: bytes) -> None:
+        """Handles a notification of a change in nftables. An empty one means that some were lost."""
         if not notification:
-            self._is_doubted = True
+            self._needs_check = True
         elif self._sets is not None and netlink.sender_port_id(notification) == self._sets.port_id:
+            # The change is this enforcer's own.
             return
-        elif any(name.encode() in notification for name in self._watched()):
-            self._is_touched = True
+        elif any(name.encode() in notification for name in self._active_tables()):
+            self._was_modified = True
         else:
             return
         self._wake.set()
 
     def _is_damaged(self) -> bool:
-        names, is_doubted, self._is_doubted = self._watched(), self._is_doubted, False
+        names = self._active_tables()
+        needs_check = self._needs_check
+        self._needs_check = False
         if self._layout is None or not names:
             return False
-        return self._is_touched or (
-            is_doubted and not all(nftables.has_rules(0, name, MAIN_CHAIN) for name in names)
-        )
+        if self._was_modified:
+            return True
+        return needs_check and not all(nftables.has_rules(0, name, MAIN_CHAIN) for name in names)
 
-    async def _end_forbidden(self) -> None:
+    async def _end_forbidden_connections(self) -> None:
         while await self._is_narrowed.wait():
             await asyncio.sleep(_SEARCH_WAIT_S)
             self._is_narrowed.clear()
             current = self._installer
             began = time.monotonic()
-            # Stored groups may be out of date, and a connection that has been ended does not come back.
+            # Groups from the disk may be outdated, and ending a connection cannot be undone.
             if current is None or not self._is_current:
                 continue
             try:
+                # The long search runs without the lock, so its results are checked again under the lock.
                 if suspects := await asyncio.to_thread(flows.suspects, current.layout, current.model):
                     async with self._working:
                         if current is self._installer:
@@ -324,33 +374,32 @@ class Enforcer:
                 current = self._installer
                 if current is None or not current.model.isolates:
                     self._isolates.clear()
-                    # Drops that are still waiting must not be blamed on a later policy.
+                    # Discard the pending drops, which would otherwise be attributed to a later policy.
                     tally = Tally()
                     continue
                 try:
-                    found = await in_thread(current.take_drops)
+                    drops = await in_thread(current.take_drops)
                 except OSError as error:
-                    # As a rule the table has just been flushed.
+                    # Usually another program has just flushed the table.
                     log.debug("cannot read what network policies have dropped", why=error)
                     continue
-            pods = {entry.pod.metadata.uid: (entry, subject) for entry, subject in self.roster.subjects()}
-            names = current.layout.names
-            uids = (
-                {names.pod_device(entry.number or 0): uid for uid, (entry, _) in pods.items()}
-                if found
-                else {}
-            )
-            for device, drop, packets in found:
-                if device in uids:
-                    tally.add(uids[device], drop, packets)
+            pods = {
+                entry.pod.metadata.uid: (entry, policies) for entry, policies in self.roster.all_selected()
+            }
+            if drops:
+                names = current.layout.names
+                uid_by_device = {names.pod_device(entry.number or 0): uid for uid, (entry, _) in pods.items()}
+                for device, drop, packets in drops:
+                    if device in uid_by_device:
+                        tally.add(uid_by_device[device], drop, packets)
             for uid, drop, packets in tally.due(pods, time.monotonic()):
-                entry, subject = pods[uid]
-                if policies := subject.names(drop.direction):
+                entry, pod_policies = pods[uid]
+                if policies := pod_policies.isolating_names(drop.direction):
                     message = drop_message(*drop, policies)
                     self._record(entry.pod, RecordEvent("Warning", DROPPED, message, "", packets))
 
     async def _save_groups(self) -> None:
-        while await self._is_unsaved.wait():
-            self._is_unsaved.clear()
+        while await self._has_unsaved_groups.wait():
+            self._has_unsaved_groups.clear()
             self._save(self._catalog.dump)
             await asyncio.sleep(_SAVE_GROUPS_S)

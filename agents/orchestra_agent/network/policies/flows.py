@@ -1,7 +1,12 @@
-"""Finds and ends the connections that policies have come to forbid. All functions block, and raise OSError.
+"""Finds and ends the open connections that a change of NetworkPolicies has forbidden.
 
-The rules judge only a connection's first packet. Once the kernel has forgotten a connection, its next packet
-is a first one again.
+The nftables rules check only a connection's first packet. So `enforcer.py` uses this module to search the
+kernel's conntrack entries (*flows*), and to delete those that are now forbidden. Their next packets are then
+checked again.
+
+The *model* is the agent's copy of the table's content, and the *layout* describes the node's pod network. A
+pod's
+*number* is the offset of its address in the node's pod CIDR. All functions block, and raise OSError.
 """
 
 import socket
@@ -24,85 +29,93 @@ from orchestra_agent.network.policies.sets import Sets
 from orchestra_agent.network.policies.table import NOTHING, Change, port_key
 from orchestra_agent.node.address import is_assigned
 
-# The attributes that say that a TCP connection has ended. A busy node has far more of those than of others.
+# The bytes that mark a conntrack entry in TCP's TIME_WAIT: the type of the nested attribute
+# CTA_PROTOINFO_TCP, and then the length, type and value of its state. A busy node has mostly such entries, so
+# they are skipped undecoded.
 _TIME_WAIT: Final = struct.pack("=HHHB", NESTED | 1, 5, 1, 7)
 
 
 class Judge:
-    """Gives the verdict that the table's rules would give on the first packet of a flow."""
+    """Computes the verdict that the table's rules would give on the first packet of a flow."""
 
     def __init__(self, layout: NetworkLayout, model: Model) -> None:
         self._layout = layout
         self._model = model
-        self._pods = {
+        self._pod_numbers = {
             str(family.node_cidr[number]): number
             for family in layout.families
             for number in layout.pod_numbers
         }
-        self._dns = str(layout.families[0].gateway)
+        self._dns_address = str(layout.families[0].gateway)
         self._allows = lru_cache(4096)(self._decide)
 
     def forbids(self, flow: ConntrackEntry) -> bool:
-        """Whether a policy forbids a flow."""
-        is_dns = flow.reply_source.host == self._dns and flow.original_destination.port == DNS_PORT
+        """Returns whether a policy forbids a flow."""
+        # The server is the source of the replies, which is the destination after DNAT. But the node's DNS
+        # server is reached by DNAT to some other port, and policies still treat that as port 53.
+        is_dns = flow.reply_source.host == self._dns_address and flow.original_destination.port == DNS_PORT
         port = DNS_PORT if is_dns else flow.reply_source.port
         return not self._allows(flow.client.host, flow.reply_source.host, flow.protocol, port)
 
     def _decide(self, client: str, server: str, protocol: int, port: int) -> bool:
         if client == server:
             return True
-        return self._model.allows(self._pods.get(client, 0), EGRESS, server, protocol, port) and (
-            self._model.allows(self._pods.get(server, 0), INGRESS, client, protocol, port)
-            or self._is_node(client)
-        )
+        # An address that is no pod of this node gets the number 0, which is never isolated.
+        if not self._model.allows(self._pod_numbers.get(client, 0), EGRESS, server, protocol, port):
+            return False
+        if self._model.allows(self._pod_numbers.get(server, 0), INGRESS, client, protocol, port):
+            return True
+        return self._is_node(client)
 
     def _is_node(self, address: str) -> bool:
+        """Returns whether an address is this node's own, from which every pod accepts connections."""
         ip = ip_address(address)
         family = self._layout.family(ip.version)
-        if (
-            family is not None
-            and ip in family.cluster_cidr
-            and ~int(ip) & int(family.node_cidr.hostmask) == 0
-        ):
-            return False
+        if family is not None and ip in family.cluster_cidr:
+            # The last address of a node's pod CIDR is its ingress proxy's. Policies treat that as a pod.
+            host_mask = int(family.node_cidr.hostmask)
+            if int(ip) & host_mask == host_mask:
+                return False
         return is_assigned(address)
 
 
 @netns.in_pod_network
 def suspects(layout: NetworkLayout, model: Model) -> list[ConntrackEntry]:
     """Returns the flows that seem forbidden. Another thread may change the model meanwhile."""
-    judge = Judge(layout, model)
-    found = []
+    checker = Judge(layout, model)
+    forbidden = []
     with Netlink(NETFILTER) as kernel:
         for family in layout.families:
             for body in conntrack.dump_entries(kernel, family_of(family.gateway)):
-                # The search begins after the two directions, whose addresses may have any bytes.
-                if body.find(_TIME_WAIT, 2 * int.from_bytes(body[4:6], sys.byteorder)) < 0:
+                # An entry begins with the tuples of its two directions, which have the same length. Search
+                # after them, because their addresses could contain any bytes.
+                tuple_bytes = int.from_bytes(body[4:6], sys.byteorder)
+                if body.find(_TIME_WAIT, 2 * tuple_bytes) < 0:
                     flow = conntrack.decode_entry(body)
-                    found += [flow] * judge.forbids(flow)
-    return found
+                    if checker.forbids(flow):
+                        forbidden.append(flow)
+    return forbidden
 
 
 @netns.in_pod_network
 def end(layout: NetworkLayout, model: Model, sets: Sets, table: str, flows: Iterable[ConntrackEntry]) -> None:
-    """Ends those of these flows that are forbidden. The model must be that of the table, and hold still."""
+    """Ends the flows that are forbidden. The model must match the table, and not change meanwhile."""
     forbidden = list(filter(Judge(layout, model).forbids, flows))
-    ways_back: dict[int, set[bytes]] = {}
+    # Without its conntrack entry, a UDP or SCTP reply would open the connection again in the opposite
+    # direction. So the reply directions are first added to a set that blocks them for some seconds. These are
+    # its keys, by IP version.
+    reply_keys: dict[int, set[bytes]] = {}
     for flow in forbidden:
         if flow.protocol != socket.IPPROTO_TCP and flow.reply_source.port:
-            ips = [ip_address(each.host) for each in (flow.reply_source, flow.reply_destination)]
-            key = (
-                ips[0].packed
-                + ips[1].packed
-                + port_key(flow.reply_source.port)
-                + port_key(flow.reply_destination.port)
-            )
-            ways_back.setdefault(ips[0].version, set()).add(key)
+            source = ip_address(flow.reply_source.host)
+            destination = ip_address(flow.reply_destination.host)
+            ports = port_key(flow.reply_source.port) + port_key(flow.reply_destination.port)
+            reply_keys.setdefault(source.version, set()).add(source.packed + destination.packed + ports)
     sets.commit(
         table,
         [
-            Change(f"ended{each}", True, [(key, NOTHING, b"") for key in keys])
-            for each, keys in ways_back.items()
+            Change(f"ended{version}", True, [(key, NOTHING, b"") for key in keys])
+            for version, keys in reply_keys.items()
         ],
     )
     for flow in forbidden:

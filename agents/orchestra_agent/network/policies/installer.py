@@ -1,7 +1,11 @@
-"""Puts what is wanted into the kernel, so that no pod is ever less isolated than it was or is to be.
+"""Writes one nftables table for NetworkPolicies to the kernel, and keeps the agent's model of its content.
 
-A table is never rebuilt in place. A new one is filled beside it, and a packet has to pass both until the old
-one is deleted. All methods block, and raise OSError. Only one may run at a time.
+`enforcer.py` calls this in threads. During a change, no pod is ever allowed something that neither the old
+nor the new state allows. So a table is never rebuilt in place: a new one is filled beside it, and a packet
+has to pass both until the old one is deleted.
+
+The *layout* describes the node's pod network. All methods block, and raise OSError. Only one may run at a
+time.
 """
 
 import os
@@ -18,7 +22,7 @@ from orchestra_agent.network.policies.sets import Sets
 
 
 class Installer:
-    """One table and its model. Its name is new, so that a late change by a dead agent fails."""
+    """One table and its model. The name is random, so a late write by an earlier agent process fails."""
 
     def __init__(self, layout: NetworkLayout, sets: Sets) -> None:
         self.layout = layout
@@ -27,22 +31,21 @@ class Installer:
         self._sets = sets
 
     def create(self) -> None:
-        """Makes the table, which lets everything pass so far."""
+        """Creates the table, which does not isolate any pod yet."""
         nftables.commit([table.empty_table(self.name, self.layout)])
 
     def update(self, wanted: Wanted) -> bool:
-        """Brings the table to `wanted`. Returns whether it may now forbid a connection that exists."""
+        """Brings the table to the state `wanted`. Returns whether it may now forbid an open connection."""
         changes = self.model.update(wanted)
         self._sets.commit(self.name, changes)
-        narrowing = (each for each in changes if each.is_added == each.name.endswith("isolated"))
-        return self.model.isolates and any(narrowing)
+        return self.model.isolates and any(map(_may_forbid, changes))
 
     def end_flows(self, suspects: Iterable[ConntrackEntry]) -> None:
-        """Ends those of these flows that the table forbids."""
+        """Ends those of these tracked connections that the table forbids."""
         flows.end(self.layout, self.model, self._sets, self.name, suspects)
 
     def take_drops(self) -> list[tuple[str, drops.Drop, int]]:
-        """Returns what was dropped since the last call, each with the pod's device and the packets."""
+        """Returns the drops since the last call, as (the pod's network device, drop, number of packets)."""
         return list(self._drops())
 
     def _drops(self) -> Iterator[tuple[str, drops.Drop, int]]:
@@ -52,9 +55,17 @@ class Installer:
                     yield *drops.decode(direction, key), packets
 
 
-def delete_tables(sets: Sets, layout: NetworkLayout, but: Collection[str]) -> None:
-    """Deletes the node's tables for policies, except those with these names."""
-    sets.delete_tables(name for name in nftables.policy_tables(layout.names) if name not in but)
+def _may_forbid(change: table.Change) -> bool:
+    """Returns whether a change isolates a pod, or deletes from one of the sets that allow traffic."""
+    if change.name.endswith("isolated"):
+        return change.is_added
+    return not change.is_added
 
 
+def delete_tables(sets: Sets, layout: NetworkLayout, keep: Collection[str]) -> None:
+    """Deletes the node's tables for policies, except those named in `keep`."""
+    sets.delete_tables(name for name in nftables.policy_tables(layout.names) if name not in keep)
+
+
+# Opens the netlink connection to nftables, in the network namespace of the node's pod network.
 connect = netns.in_pod_network(Sets)

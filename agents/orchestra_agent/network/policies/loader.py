@@ -1,4 +1,9 @@
-"""Stands for the enforcement of NetworkPolicies, whose code is loaded only on a node that gets a policy."""
+"""The agent's interface to NetworkPolicy enforcement. It loads the enforcer when the node gets a policy.
+
+The rest of the agent reports pods and the master's updates (`wire.Orders`) here, and calls `enforce` before a
+pod's first process starts. Until there is a policy, this only tracks the pods. The *layout* describes the
+node's pod network, and is None if there is none.
+"""
 
 import asyncio
 from collections.abc import Callable, Collection
@@ -16,21 +21,27 @@ if TYPE_CHECKING:
 
 
 class PolicyGate:
-    """Knows the node's pods, and passes them and the masters' orders on to an Enforcer once there is one."""
+    """Tracks the node's pods, and passes them and the master's updates to the Enforcer once there is one."""
 
     def __init__(self) -> None:
-        # See Enforcer for these three.
+        # The owner sets these callbacks before `open`. `save` takes a function that encodes the policies to
+        # persist, `record` records an Event about a pod, and `changed` is called when `error` has changed.
         self.save: Callable[[Callable[[], bytes]], None] = lambda _: None
         self.record: Callable[[core.Pod, RecordEvent], None] = lambda _pod, _event: None
         self.changed: Callable[[], None] = lambda: None
-        # Each pod with its primary address, which is "" in the node's network, and None until it is known.
+        # Each pod by uid, with its primary IP address. The address is None until it is known, and "" for a
+        # pod that has ended up in the node's network. Pods with `hostNetwork` are not tracked.
         self._pods: dict[str, tuple[core.Pod, str | None]] = {}
         self._layout: NetworkLayout | None = None
         self._enforcer: Enforcer | None = None
         self._is_loaded = asyncio.Event()
-        # The orders of an initial list that is not complete yet.
-        self._listed: list[wire.Order] | None = None
-        self._is_synced = self._is_lost = False
+        # A session with a master begins with a *snapshot* of all objects, which may span several messages.
+        # This collects its updates until it is complete, and is None otherwise.
+        self._snapshot: list[wire.Order] | None = None
+        # Whether a complete snapshot has been applied since the agent started.
+        self._is_synced = False
+        # Whether the policies that were saved on disk could not be read.
+        self._is_lost = False
 
     @property
     def error(self) -> str:
@@ -38,7 +49,11 @@ class PolicyGate:
         return self._enforcer.error if self._enforcer is not None else ""
 
     async def open(self, stored: bytes | None, inherited: Collection[str]) -> None:
-        """Takes the policies that the previous agent has saved, or None if they are lost, and its tables."""
+        """Restores the state from before the agent's restart.
+
+        `stored` is the saved policies, or None if they could not be read. `inherited` names the nftables
+        tables that are still in the kernel.
+        """
         self._is_lost = stored is None
         if stored or inherited:
             (await self._load(inherited)).restore(stored or b"")
@@ -57,42 +72,49 @@ class PolicyGate:
             await self._enforcer.use(layout)
 
     def start_list(self) -> None:
-        """Expects the initial list of a new session."""
-        self._listed = []
+        """Prepares for the snapshot with which a new session begins."""
+        self._snapshot = []
 
     async def handle(self, orders: wire.Orders) -> None:
-        """Carries out the orders about policies, and takes pods' new labels in the same step."""
+        """Applies the master's updates of policies, and of pods' labels, in one step."""
         kinds = ("policy", "pod", "keeps_pods")
-        found = [each for each in orders.orders if each.object.WhichOneof("object") in kinds]
-        is_whole = self._listed is not None
-        if self._listed is not None:
-            self._listed += found
+        updates = [each for each in orders.orders if each.object.WhichOneof("object") in kinds]
+        is_snapshot = self._snapshot is not None
+        if self._snapshot is not None:
+            self._snapshot += updates
             if not orders.synced:
                 return
-            found, self._listed = self._listed, None
-        pieces = [each for each in found if each.object.HasField("policy")]
-        enforcer = self._enforcer or (await self._load(()) if pieces else None)
-        pods = {each.object.pod.metadata.uid: each for each in found if each.object.HasField("pod")}
+            updates = self._snapshot
+            self._snapshot = None
+        policy_updates = [each for each in updates if each.object.HasField("policy")]
+        enforcer = self._enforcer
+        if enforcer is None and policy_updates:
+            enforcer = await self._load(())
+        pods = {each.object.pod.metadata.uid: each for each in updates if each.object.HasField("pod")}
         if enforcer is not None:
-            unknown = {uid for uid, order in pods.items() if order.removed and uid in self._pods}
-            if is_whole and not any(each.object.keeps_pods for each in found):
-                unknown |= self._pods.keys() - pods.keys()
-            enforcer.roster.pin(uid for uid in unknown if not is_static(self._pods[uid][0]))
-            if pieces or is_whole:
-                enforcer.apply(pieces, is_whole=is_whole)
+            # The master stops sending the policies of a pod that it has deleted. That pod may still be
+            # running, so it is pinned to the policies that it has now.
+            deleted = {uid for uid, order in pods.items() if order.removed and uid in self._pods}
+            # In a snapshot, `keeps_pods` stands for all pods that the agent has. Without it, unlisted pods
+            # are deleted.
+            if is_snapshot and not any(each.object.keeps_pods for each in updates):
+                deleted |= self._pods.keys() - pods.keys()
+            enforcer.roster.pin(uid for uid in deleted if not is_static(self._pods[uid][0]))
+            if policy_updates or is_snapshot:
+                enforcer.apply(policy_updates, is_snapshot=is_snapshot)
         for uid, order in pods.items():
-            known = self._pods.get(uid)
-            if known is not None and not order.removed:
-                self._set(order.object.pod, known[1])
-        self._is_synced |= is_whole
+            if uid in self._pods and not order.removed:
+                _, address = self._pods[uid]
+                self._set(order.object.pod, address)
+        self._is_synced |= is_snapshot
 
     def add_pod(self, pod: core.Pod) -> None:
-        """Takes note of a pod that has not ended."""
+        """Starts tracking a pod that has not ended."""
         if not pod.spec.hostNetwork:
             self._set(pod, None)
 
     def place(self, uid: str, address: str) -> None:
-        """Takes a pod's primary address, or "" for the node's, and begins to put its policies in force."""
+        """Sets a pod's primary IP address, or "" for the node's, and begins to install its policies."""
         if uid in self._pods:
             self._set(self._pods[uid][0], address)
 
@@ -109,7 +131,8 @@ class PolicyGate:
     async def enforce(self, uid: str, *, was_selected: bool) -> None:
         """Returns once a pod's policies are in force. Raises: OSError, with the reason.
 
-        `was_selected` says that the previous agent has known policies for it, which it may not have saved.
+        `was_selected` means that policies selected the pod before the agent's restart. They may not have been
+        saved.
         """
         if not self._is_synced and (self._is_lost or (was_selected and not self.selects(uid))):
             raise OSError("the pod waits for a master, because the node has lost its network policies")
@@ -132,8 +155,13 @@ class PolicyGate:
     def _set(self, pod: core.Pod, address: str | None) -> None:
         self._pods[pod.metadata.uid] = pod, address
         if self._enforcer is not None:
-            number = None if address is None else 0
-            if address:
-                # A pod whose address is in none of the node's ranges is about to fail.
-                number = (pod_number_of(self._layout, address) if self._layout else 0) or None
-            self._enforcer.set_pod(pod, number)
+            self._enforcer.set_pod(pod, self._number_of(address))
+
+    def _number_of(self, address: str | None) -> int | None:
+        """Returns an address's offset in the pod CIDR, 0 for the node's network, or None if unknown."""
+        if address == "":
+            return 0
+        if address is None or self._layout is None:
+            return None
+        # A pod whose address is outside the node's CIDRs is about to fail.
+        return pod_number_of(self._layout, address) or None

@@ -1,6 +1,13 @@
-"""Turns changes of pods, groups and policies into the elements that the table gains and loses. Pure.
+"""The agent's model of its nftables table for NetworkPolicies. It computes the elements to write.
 
-table.py explains the sets.
+`installer.py` passes in the desired state, and sends the resulting changes to the kernel. This module does no
+I/O. `table.py` explains the sets. The terms are:
+
+- A pod's *number* is the offset of its address in the node's pod CIDR, and determines its network device.
+- A *class* is a numbered set of remote addresses that all rules treat alike (`classes.py`).
+- A *row* has the ports that a pod allows to each class in one direction. A *cell* is one entry of a row.
+- A *profile* computes a row, and is shared by pods with the same policies and named ports (`profiles.py`).
+- Each distinct set of ports also has a number, to which the kernel maps a class and a pod's device.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -14,42 +21,47 @@ from orchestra_agent.network.policies.classes import Class, Classes
 from orchestra_agent.network.policies.profiles import Profile, Row
 from orchestra_agent.network.policies.table import NOTHING, VALUE, Change, Element
 
+# There are only 65,534 numbers for sets of ports.
 _PORT_SETS_MAX: Final = 60_000
-# So many profiles stay after their last pod, because the next pod often has the same.
+# This many profiles are kept after their last pod has gone, because the next pod often needs the same one.
 _SPARE_PROFILES: Final = 8
 
-# The number of a pod, and a direction.
-_Side = tuple[int, str]
-# The number of a class, with its ports before and after a change. Each may be None.
+# The number of a pod, and "ingress" or "egress".
+_PodDirection = tuple[int, str]
+# A changed cell: the number of a class, with its allowed ports before and after. None means no ports.
 _Cell = tuple[int, Ports | None, Ports | None]
 
 
 class Wanted(NamedTuple):
-    """What a table is to enforce. None of it is changed afterwards, so that another thread can read it."""
+    """The state that a table is to enforce. It is never modified, so that another thread can read it."""
 
     # All pods that a policy selects, by their numbers.
     pods: Mapping[int, Subject]
-    # What each address belongs to. It needs only the changed addresses.
+    # For each changed address, the groups of pods that it now belongs to. A new table needs all addresses.
     peers: Mapping[str, Class]
-    # The ranges of all rules, each with a namespace that has it.
+    # The ipBlocks of each rule as text, mapped to the namespace of a policy that has them.
     ranges: Mapping[str, str]
-    # It differs whenever a policy has changed.
+    # Differs from the previous state's version whenever a policy has changed.
     version: int
 
 
 class Model:
-    """What one table holds. After a failed transaction the model is wrong, so make both again."""
+    """The content of one table. After a failed transaction it is wrong, so replace both model and table."""
 
     def __init__(self, names: KernelNames) -> None:
         self._names = names
         self._classes = Classes()
+        # The version of the last desired state.
         self._version = -1
-        # The one that was used last is last.
+        # By (policies and named ports, direction). Spare profiles come before those in use.
         self._profiles: dict[tuple[Subject, str], Profile] = {}
-        self._rows: dict[_Side, Row] = {}
+        # The rows in the kernel. A pod has an entry exactly for the directions in which it is isolated.
+        self._rows: dict[_PodDirection, Row] = {}
+        # The number of each set of ports that some profile has. These are the sets in the kernel.
         self._numbers: dict[Ports, int] = {EVERYTHING: table.ALL_PORTS}
         self._next_numbers = map(table.ports_number, cycle(range(1, 0xFFFF)))
-        # Why a pod's policies cannot be installed, by its number. It is allowed nothing in that direction.
+        # By pod number, the limit that a pod's policies exceed. Such a pod is allowed nothing in that
+        # direction.
         self.refusals: dict[int, str] = {}
 
     @property
@@ -61,15 +73,19 @@ class Model:
         """Returns the verdict that the kernel gives on a new connection of a pod, in one direction."""
         if (row := self._rows.get((pod, direction))) is None:
             return True
-        found = [row[number] for number in self._classes.of(address) if number in row]
-        return EVERYTHING in found or any(
-            protocol == span[0] and span[1] <= port <= span[2] for ports in found for span in ports
+        port_sets = [row[number] for number in self._classes.numbers_of(address) if number in row]
+        return EVERYTHING in port_sets or any(
+            protocol == allowed_protocol and first <= port <= last
+            for ports in port_sets
+            for allowed_protocol, first, last in ports
         )
 
     def update(self, wanted: Wanted) -> list[Change]:
         """Returns the changes that bring the table to `wanted`.
 
-        They come in an order in which no part of them allows what neither the old nor the new state does.
+        They may be applied in several transactions. So they are ordered such that no intermediate state
+        allows anything that neither the old nor the new state allows: deletions, then additions, then the
+        changes of which pods are isolated.
         """
         changes = list(self._classes.set_members(wanted.peers))
         if wanted.version != self._version:
@@ -77,43 +93,55 @@ class Model:
         profiles = self._update_profiles(wanted)
         self.refusals = {pod: each.refusal for (pod, _), each in profiles.items() if each.refusal}
         before = self._rows
-        rows = {side: each.row for side, each in profiles.items() if each.is_isolated}
+        rows = {key: each.row for key, each in profiles.items() if each.is_isolated}
         cells = _changed_cells(before, rows)
-        numbers = self._numbers
-        changes += self._number_ports(cell for found in cells.values() for cell in found)
-        for (pod, direction), found in cells.items():
-            changes += self._cell_changes(pod, direction, found, numbers)
+        numbers_before = self._numbers
+        changes += self._number_ports(cell for of_row in cells.values() for cell in of_row)
+        for (pod, direction), of_row in cells.items():
+            changes += self._cell_changes(pod, direction, of_row, numbers_before)
         self._rows = rows
-        return _gathered(sorted(changes, key=lambda each: each.is_added)) + _gathered(self._isolation(before))
+        deletions_first = sorted(changes, key=lambda each: each.is_added)
+        return _merged(deletions_first) + _merged(self._isolation_changes(before))
 
-    def _update_profiles(self, wanted: Wanted) -> dict[_Side, Profile]:
-        keys = {(pod, each): (subject, each) for pod, subject in wanted.pods.items() for each in DIRECTIONS}
+    def _update_profiles(self, wanted: Wanted) -> dict[_PodDirection, Profile]:
+        """Creates, updates and drops profiles, and returns the profile of each pod and direction."""
+        keys = {
+            (pod, direction): (policies, direction)
+            for pod, policies in wanted.pods.items()
+            for direction in DIRECTIONS
+        }
         used = dict.fromkeys(keys.values())
         has_changed = wanted.version != self._version
         self._version = wanted.version
         refused = self._classes.refused
         spare = [] if has_changed else [key for key in self._profiles if key not in used][-_SPARE_PROFILES:]
-        born, gone = self._classes.take_news()
-        known, self._profiles = self._profiles, {}
+        created_classes, removed_classes = self._classes.take_changes()
+        existing = self._profiles
+        self._profiles = {}
         port_sets: set[Ports] = set()
-        # Profiles that exist come first, so that a limit of the node refuses a new one.
-        for key in sorted((*spare, *used), key=lambda each: each not in known):
-            profile = known.get(key)
+        # Existing profiles come first, so that it is a new profile that is refused at the node's limit.
+        for key in sorted((*spare, *used), key=lambda each: each not in existing):
+            profile = existing.get(key)
+            # A change of policies may lift or cause a refusal, which only a new profile finds out.
             if profile is None or (has_changed and (profile.refusal or refused)):
                 profile = Profile(*key, refused)
                 profile.update(self._classes.numbers, ())
-            elif born or gone:
-                profile.update(born, gone)
+            elif created_classes or removed_classes:
+                profile.update(created_classes, removed_classes)
             if len(port_sets) + len(profile.port_sets - port_sets) > _PORT_SETS_MAX:
                 profile.refuse(
                     f"the node's policies have more than {_PORT_SETS_MAX:,} different sets of ports"
                 )
             port_sets |= profile.port_sets
             self._profiles[key] = profile
-        return {side: self._profiles[key] for side, key in keys.items()}
+        return {pod_direction: self._profiles[key] for pod_direction, key in keys.items()}
 
     def _number_ports(self, cells: Iterable[_Cell]) -> list[Change]:
-        """Gives each set of ports a number. One that replaces another inherits its number and elements."""
+        """Numbers the sets of ports that profiles now have, and returns the changes of their elements.
+
+        A set that replaces another in a cell inherits its number, so that only the difference must be
+        written.
+        """
         live = {EVERYTHING}.union(*(each.port_sets for each in self._profiles.values()))
         if live == self._numbers.keys():
             return []
@@ -136,46 +164,54 @@ class Model:
     def _cell_changes(
         self, pod: int, direction: str, cells: list[_Cell], before: Mapping[Ports, int]
     ) -> Iterator[Change]:
+        """Yields the changes of the map from (class, pod's device) to the number of a set of ports."""
         device = table.device_key(self._names.pod_device(pod))
         deleted: list[Element] = []
         added: list[Element] = []
         for number, old, new in cells:
-            was = before[old] if old else 0
-            now = self._numbers[new] if new else 0
-            if was != now:
+            # No set of ports has the number 0.
+            old_ports_number = before[old] if old else 0
+            new_ports_number = self._numbers[new] if new else 0
+            if old_ports_number != new_ports_number:
                 key = table.number_key(number) + device
-                if was:
+                if old_ports_number:
                     deleted.append((key, NOTHING, b""))
-                if now:
-                    added.append((key, VALUE, table.number_key(now)))
+                if new_ports_number:
+                    added.append((key, VALUE, table.number_key(new_ports_number)))
         yield Change(direction, False, deleted)
         yield Change(direction, True, added)
 
-    def _isolation(self, before: Mapping[_Side, Row]) -> Iterator[Change]:
-        for mine, others, is_added in ((self._rows, before, True), (before, self._rows, False)):
-            sides = mine.keys() - others.keys()
-            keys = {pod: table.device_key(self._names.pod_device(pod)) for pod, _ in sides}
-            for pod, key in keys.items():
-                if not any((pod, direction) in others for direction in DIRECTIONS):
-                    yield Change("hairpins", is_added, [(key + key, NOTHING, b"")])
-            for pod, direction in sides:
-                yield Change(f"{direction}_isolated", is_added, [(keys[pod], NOTHING, b"")])
+    def _isolation_changes(self, before: Mapping[_PodDirection, Row]) -> Iterator[Change]:
+        """Yields the changes of the sets of isolated pods: first the additions, then the deletions."""
+        for present, absent, is_added in ((self._rows, before, True), (before, self._rows, False)):
+            changed = present.keys() - absent.keys()
+            devices = {pod: table.device_key(self._names.pod_device(pod)) for pod, _ in changed}
+            for pod, device in devices.items():
+                # A pod that is isolated in any direction may still reach itself through a Service.
+                if not any((pod, direction) in absent for direction in DIRECTIONS):
+                    yield Change("hairpins", is_added, [(device + device, NOTHING, b"")])
+            for pod, direction in changed:
+                yield Change(f"{direction}_isolated", is_added, [(devices[pod], NOTHING, b"")])
 
 
-def _changed_cells(before: Mapping[_Side, Row], after: Mapping[_Side, Row]) -> dict[_Side, list[_Cell]]:
-    found: dict[_Side, list[_Cell]] = {}
-    nothing: Row = {}
-    # The pods of a profile share their rows, and so the difference.
-    known: dict[tuple[int, int], list[_Cell]] = {}
-    for side in before.keys() | after.keys():
-        old = before.get(side, nothing)
-        new = after.get(side, nothing)
+def _changed_cells(
+    before: Mapping[_PodDirection, Row], after: Mapping[_PodDirection, Row]
+) -> dict[_PodDirection, list[_Cell]]:
+    """Returns the cells that may differ, for each row that has been replaced."""
+    changed: dict[_PodDirection, list[_Cell]] = {}
+    empty_row: Row = {}
+    # The pods of a profile share their row objects, so each difference is computed once, keyed by their ids.
+    differences: dict[tuple[int, int], list[_Cell]] = {}
+    for key in before.keys() | after.keys():
+        old = before.get(key, empty_row)
+        new = after.get(key, empty_row)
         if old is not new:
-            if (pair := (id(old), id(new))) not in known:
+            pair = (id(old), id(new))
+            if pair not in differences:
                 cells = ((number, old.get(number), new.get(number)) for number in old.keys() | new.keys())
-                known[pair] = [cell for cell in cells if cell[1] is not cell[2]]
-            found[side] = known[pair]
-    return found
+                differences[pair] = [(number, was, now) for number, was, now in cells if was is not now]
+            changed[key] = differences[pair]
+    return changed
 
 
 def _port_changes(
@@ -187,9 +223,9 @@ def _port_changes(
                 yield Change(name, is_added, [element])
 
 
-def _gathered(changes: Iterable[Change]) -> list[Change]:
-    """Joins the changes of each set, and leaves out the empty ones."""
-    found: dict[tuple[str, bool], list[Element]] = {}
+def _merged(changes: Iterable[Change]) -> list[Change]:
+    """Merges the additions to each set, and the deletions from it. Empty changes are left out."""
+    merged: dict[tuple[str, bool], list[Element]] = {}
     for change in changes:
-        found.setdefault((change.name, change.is_added), []).extend(change.elements)
-    return [Change(*key, elements) for key, elements in found.items() if elements]
+        merged.setdefault((change.name, change.is_added), []).extend(change.elements)
+    return [Change(*key, elements) for key, elements in merged.items() if elements]

@@ -1,4 +1,12 @@
-"""Works out which ports a pod's policies allow to each class of addresses, in one direction. Pure."""
+"""Computes which ports a pod's NetworkPolicies allow to each class of remote addresses, in one direction.
+
+A *peer* is a set of addresses that a rule names: a group of pods, or the *ranges* of its ipBlocks. A *class*
+is the set of peers that an address belongs to, and has a number (`classes.py`). In a *target group*, which
+egress rules use for named ports, each member has its own port, and the peer is (group id, protocol, port).
+`Ports` is a set of (protocol number, first port, last port).
+
+`model.py` writes the result, a *row*, into the node's nftables table. This module does no I/O.
+"""
 
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final
@@ -8,66 +16,82 @@ from orchestra_agent.network.policies.classes import OVERLAPS_MAX, Class
 from orchestra_agent.network.policies.table import is_range
 from orchestra_agent.network.services.frontends import PROTOCOL_NUMBERS
 
-# The limits of one profile: its classes, the elements for its ports, and the steps of merging them.
+# The limits of one profile: the classes in its row, the nftables elements for its ports, and the work of one
+# update, counted in sets and ranges of ports that are merged.
 CLASSES_MAX: Final = 20_000
 ELEMENTS_MAX: Final = 200_000
 _STEPS_MAX: Final = 4_000_000
-# A range counts as so many elements, because the kernel's work grows with the square of their number.
+# A port range counts as this many elements, because the kernel's work grows with the square of the number of
+# ranges.
 _RANGE_WEIGHT: Final = 40
+# This message, like the others here, follows "the pod's network policies cannot be installed: ".
 _TOO_MANY: Final = "they combine too many different peers with different ports"
 
-# The ports that are allowed, by the number of a class. A row never changes.
+# The allowed ports by the number of a class. A class without any has no entry. A row is replaced, never
+# modified.
 Row = Mapping[int, Ports]
 
 
 class _TooLarge(Exception):
-    """Its argument says what is."""
+    """A profile exceeds a limit. The message says which."""
 
 
 class Profile:
-    """What the pods with the same policies and named ports are allowed in one direction.
+    """The traffic in one direction that is allowed to all pods with the same policies and named ports.
 
-    `refused_ranges` are the ranges that have got no classes.
+    `refused_ranges` are the ipBlocks for which there are no classes, because they exceed a limit of the node.
     """
 
-    def __init__(self, subject: Subject, direction: str, refused_ranges: Collection[str]) -> None:
+    def __init__(self, pod: Subject, direction: str, refused_ranges: Collection[str]) -> None:
         self.row: Row = {}
+        # The distinct values of `row`.
         self.port_sets: frozenset[Ports] = frozenset()
         # Why the policies cannot be installed, or "". The row is empty then, so the pods are allowed nothing.
         self.refusal = ""
+        # Whether any policy applies in this direction. If not, the row is empty and everything is allowed.
         self.is_isolated = False
+        # For each peer, the ports of each rule that names it.
         self._by_peer: dict[Peer, set[Ports]] = {}
+        # The ids of the rules' target groups.
         self._targets: set[str] = set()
+        # The work of the current `update`; see _STEPS_MAX.
         self._steps = 0
-        numbers = dict(subject.named_ports)
-        for policy in subject.policies:
+        numbers = dict(pod.named_ports)
+        for policy in pod.policies:
             self.is_isolated |= direction in policy.rules
             for rule in policy.rules.get(direction, ()):
-                named = [_one_port(name[0], numbers[name]) for name in rule.named_ports if name in numbers]
+                named = [
+                    _one_port(protocol, numbers[protocol, name])
+                    for protocol, name in rule.named_ports
+                    if (protocol, name) in numbers
+                ]
                 ports = rule.ports.union(*named) if named else rule.ports
-                for peer in rule.peers if ports else ():
-                    self._by_peer.setdefault(peer, set()).add(ports)
+                if ports:
+                    for peer in rule.peers:
+                        self._by_peer.setdefault(peer, set()).add(ports)
                 self._targets.update(rule.targets)
                 if rule.ranges in refused_ranges:
                     self.refusal = f"the ipBlocks of the node's policies overlap over {OVERLAPS_MAX:,} times"
 
-    def update(self, born: Mapping[Class, int], gone: Collection[int]) -> None:
-        """Takes the classes that are new, and the numbers of the removed ones."""
+    def update(self, created: Mapping[Class, int], removed: Collection[int]) -> None:
+        """Updates the row for the classes that were created, and the numbers of those that were removed."""
         if self.refusal or not self.is_isolated:
             return
         self._steps = 0
         merged: dict[frozenset[Ports], Ports] = {}
         try:
-            more = {number: ports for each, number in born.items() if (ports := self._ports(each, merged))}
-            if more or any(number in self.row for number in gone):
-                self._set_row(
-                    {number: ports for number, ports in self.row.items() if number not in gone} | more
-                )
+            added = {}
+            for peers, number in created.items():
+                if ports := self._allowed_ports(peers, merged):
+                    added[number] = ports
+            if added or any(number in self.row for number in removed):
+                remaining = {number: ports for number, ports in self.row.items() if number not in removed}
+                self._set_row(remaining | added)
         except _TooLarge as error:
             self.refuse(str(error))
 
     def refuse(self, why: str) -> None:
-        """Allows nothing from now on."""
+        """Marks the policies as too large to install. The profile allows nothing from now on."""
         self.refusal = why
         self.row = {}
         self.port_sets = frozenset()
@@ -81,15 +105,16 @@ class Profile:
         self.row = row
         self.port_sets = port_sets
 
-    def _ports(self, peers: Class, merged: dict[frozenset[Ports], Ports]) -> Ports:
-        """Returns the ports of a class. `merged` has the results for the classes before it."""
-        fewer, more = sorted((peers, self._by_peer.keys()), key=len)
-        found = [ports for peer in fewer if peer in more for ports in self._by_peer[peer]]
+    def _allowed_ports(self, peers: Class, merged: dict[frozenset[Ports], Ports]) -> Ports:
+        """Returns the ports that are allowed to a class. `merged` caches the results of `_union`."""
+        # Intersect the class with the rules' peers, by iterating over the smaller of the two.
+        smaller, larger = sorted((peers, self._by_peer.keys()), key=len)
+        port_sets = [ports for peer in smaller if peer in larger for ports in self._by_peer[peer]]
         if self._targets:
             targets = (peer for peer in peers if isinstance(peer, tuple) and peer[0] in self._targets)
-            found += [_one_port(protocol, port) for _, protocol, port in targets]
-        parts = frozenset(found)
-        self._steps += len(found) + (0 if parts in merged else sum(map(len, parts)))
+            port_sets += [_one_port(protocol, port) for _, protocol, port in targets]
+        parts = frozenset(port_sets)
+        self._steps += len(port_sets) + (0 if parts in merged else sum(map(len, parts)))
         if self._steps > _STEPS_MAX:
             raise _TooLarge(_TOO_MANY)
         if parts not in merged:
@@ -106,14 +131,17 @@ def _union(parts: Iterable[Ports]) -> Ports:
     spans = frozenset().union(*parts)
     if spans >= EVERYTHING:
         return EVERYTHING
-    found: list[tuple[int, int, int]] = []
+    merged: list[tuple[int, int, int]] = []
     for protocol, first, last in sorted(spans):
-        if found and found[-1][0] == protocol and first <= found[-1][2] + 1:
-            found[-1] = protocol, found[-1][1], max(last, found[-1][2])
-        else:
-            found.append((protocol, first, last))
-    return frozenset(found)
+        if merged:
+            previous_protocol, previous_first, previous_last = merged[-1]
+            if protocol == previous_protocol and first <= previous_last + 1:
+                merged[-1] = protocol, previous_first, max(last, previous_last)
+                continue
+        merged.append((protocol, first, last))
+    return frozenset(merged)
 
 
 def _weight(ports: Ports) -> int:
+    """Returns how much a set of ports counts towards ELEMENTS_MAX."""
     return sum(_RANGE_WEIGHT if is_range(first, last) else last - first + 1 for _, first, last in ports)

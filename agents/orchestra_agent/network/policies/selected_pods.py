@@ -1,4 +1,7 @@
-"""The node's pods, each with the policies that select it. Pure."""
+"""Tracks which NetworkPolicies select each pod of the node, and builds the nftables table's desired state.
+
+`enforcer.py` uses it. The catalog has the policies that the master has sent. This module does no I/O.
+"""
 
 from collections.abc import Iterable, Iterator
 from itertools import chain
@@ -11,16 +14,18 @@ from orchestra_agent.network.policies.model import Wanted
 
 @dataclass(slots=True)
 class Entry:
-    """One pod that does not ask for its node's network."""
+    """The policy state of one pod without `hostNetwork`."""
 
     pod: core.Pod
-    # Its number in the node's ranges: 0 if it shares the node's network, and None until that is decided.
+    # The offset of its address in the node's pod CIDR. It is None until the pod has an address, and 0 if the
+    # pod has ended up in the node's network anyway.
     number: int | None
-    # None if no policy selects it.
-    subject: Subject | None
-    # Whether it keeps its policies. The masters do not know the pod any more, and so do not send them.
+    # None if no policy selects the pod.
+    policies: Subject | None
+    # Whether `policies` is frozen. A pod is pinned once the master has deleted it: it may still be running,
+    # but the master no longer sends its policies.
     is_pinned: bool = False
-    # The last thing that an event has said about its policies.
+    # The message of the last Event which said that its policies are not enforced; "" while they are.
     warning: str = ""
 
 
@@ -29,32 +34,36 @@ class Roster:
 
     def __init__(self, catalog: Catalog) -> None:
         self._catalog = catalog
+        # By the pod's uid.
         self._entries: dict[str, Entry] = {}
+        # The version of the catalog against which the entries were last matched.
         self._version = catalog.version
+        # The cached value for the desired state's `ranges`; None after a change of policies.
         self._ranges: dict[str, str] | None = None
 
     def set_pod(self, pod: core.Pod, number: int | None) -> bool:
         """Adds or replaces a pod. Returns whether that makes a difference to what is enforced."""
-        subject = self._catalog.subject(pod)
+        policies = self._catalog.policies_of(pod)
         entry = self._entries.setdefault(pod.metadata.uid, Entry(pod, None, None))
-        before = entry.number, entry.subject
+        has_changed = entry.number != number or entry.policies != policies
+        is_or_was_selected = policies is not None or entry.policies is not None
         entry.pod = pod
         entry.number = number
-        entry.subject = subject
+        entry.policies = policies
         entry.is_pinned = False
-        return before != (number, subject) and any((before[1], subject))
+        return has_changed and is_or_was_selected
 
-    def is_placed(self, uid: str) -> bool:
-        """Whether a pod has its number."""
+    def has_number(self, uid: str) -> bool:
+        """Returns whether a pod has been given its address, or the node's network."""
         return uid in self._entries and self._entries[uid].number is not None
 
     def remove_pod(self, uid: str) -> bool:
         """Removes a pod. Returns whether that makes a difference to what is enforced."""
         entry = self._entries.pop(uid, None)
-        return entry is not None and entry.subject is not None
+        return entry is not None and entry.policies is not None
 
     def pin(self, uids: Iterable[str]) -> None:
-        """Lets these pods keep the policies that they have."""
+        """Makes these pods keep their current policies, whatever happens to those in the catalog."""
         self._match()
         for uid in uids:
             self._entries[uid].is_pinned = True
@@ -63,18 +72,21 @@ class Roster:
         """Returns the entry of a pod, if a policy selects it."""
         self._match()
         entry = self._entries.get(uid)
-        return entry if entry is not None and entry.subject is not None else None
+        return entry if entry is not None and entry.policies is not None else None
 
-    def subjects(self) -> Iterator[tuple[Entry, Subject]]:
-        """Yields the pods that a policy selects."""
+    def all_selected(self) -> Iterator[tuple[Entry, Subject]]:
+        """Yields the pods that a policy selects, each with its policies."""
         self._match()
-        return ((each, each.subject) for each in self._entries.values() if each.subject is not None)
+        return ((each, each.policies) for each in self._entries.values() if each.policies is not None)
 
     def take_wanted(self, *, everything: bool) -> Wanted:
-        """Returns what the table is to enforce. Without `everything` it has only the changed addresses."""
-        pods = {entry.number: subject for entry, subject in self.subjects() if entry.number}
+        """Returns the desired state of the table.
+
+        It has the peer addresses that have changed since the last call, or with `everything` all of them.
+        """
+        pods = {entry.number: policies for entry, policies in self.all_selected() if entry.number}
         if self._ranges is None:
-            pinned = (subject.policies for entry, subject in self.subjects() if entry.is_pinned)
+            pinned = (selecting.policies for entry, selecting in self.all_selected() if entry.is_pinned)
             self._ranges = {
                 rule.ranges: policy.namespace
                 for policy in chain(self._catalog.policies(), *pinned)
@@ -85,9 +97,10 @@ class Roster:
         return Wanted(pods, self._catalog.take_peers(everything=everything), self._ranges, self._version)
 
     def _match(self) -> None:
+        """Matches the pods that are not pinned again, if the policies have changed."""
         if self._version != self._catalog.version:
             self._version = self._catalog.version
             self._ranges = None
             for entry in self._entries.values():
                 if not entry.is_pinned:
-                    entry.subject = self._catalog.subject(entry.pod)
+                    entry.policies = self._catalog.policies_of(entry.pod)

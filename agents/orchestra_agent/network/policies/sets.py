@@ -1,4 +1,7 @@
-"""Changes and reads the sets of a table over netlink, which takes a hundredth of the time of a run of nft.
+"""Changes and reads the sets of the NetworkPolicy table in nftables, directly over netlink.
+
+That takes a hundredth of the time of running the nft program. `installer.py` uses it. `table.py` describes
+the sets, and defines an `Element` as (key, type of its second attribute, bytes of that attribute).
 
 All methods block, and raise OSError. Source: linux/netfilter/nf_tables.h.
 """
@@ -12,32 +15,49 @@ from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.network.netfilter.nftables import INET
 from orchestra_agent.network.policies.table import LAST_KEY, NOTHING, VALUE, Change, Element
 
-_NFTABLES: Final = 10
-_DELTABLE, _NEWSETELEM, _DELSETELEM = (_NFTABLES << 8 | each for each in (2, 12, 14))
-_CREATE: Final = 0x400
-_TABLE = 1
-_SET = 2
-_ELEMENTS = 3
-_ELEMENT = _KEY = _DATA = 1
-_EXPRESSION = 7
-_EXPRESSION_DATA = 2
-_PACKETS = 2
-_HEAD: Final = bytes((INET, 0, 0, 0))
-# An attribute holds 64 KiB. The number is even, so that the two ends of a range stay together.
+# Netlink message types have the subsystem in their high byte.
+_NFNL_SUBSYS_NFTABLES: Final = 10
+_NFT_MSG_DELTABLE: Final = _NFNL_SUBSYS_NFTABLES << 8 | 2
+_NFT_MSG_NEWSETELEM: Final = _NFNL_SUBSYS_NFTABLES << 8 | 12
+_NFT_MSG_DELSETELEM: Final = _NFNL_SUBSYS_NFTABLES << 8 | 14
+_NLM_F_CREATE: Final = 0x400
+_NFTA_TABLE_NAME = 1
+_NFTA_SET_ELEM_LIST_TABLE = 1
+_NFTA_SET_ELEM_LIST_SET = 2
+_NFTA_SET_ELEM_LIST_ELEMENTS = 3
+_NFTA_LIST_ELEM = 1
+_NFTA_SET_ELEM_KEY = 1
+_NFTA_SET_ELEM_EXPR = 7
+_NFTA_DATA_VALUE = 1
+_NFTA_EXPR_DATA = 2
+_NFTA_COUNTER_PACKETS = 2
+# The struct nfgenmsg with which each message begins.
+_HEADER: Final = bytes((INET, 0, 0, 0))
+# The size of an attribute's header, of a netlink message's header, and an allowance for the two messages that
+# begin and end a transaction.
+_ATTRIBUTE_HEADER_BYTES: Final = 4
+_MESSAGE_HEADER_BYTES: Final = 16
+_BATCH_OVERHEAD_BYTES: Final = 64
+# The elements of one message must fit an attribute, which holds 64 KiB. The number is even, so that the two
+# elements for the ends of an address range stay together.
 _PER_MESSAGE: Final = 400
 
 
 class Sets(Netlink):
-    """A connection to nftables, in the network namespace of the thread that made it.
+    """A netlink connection to nftables, in the network namespace of the thread that created it.
 
-    It stays open, because the kernel makes a socket that closes wait for the end of its transactions.
+    It stays open, because closing such a socket blocks until the kernel has cleaned up after its
+    transactions.
     """
 
     def __init__(self) -> None:
         super().__init__(NETFILTER)
 
     def commit(self, table: str, changes: Iterable[Change]) -> None:
-        """Makes the changes in one transaction, or in several if an ordinary user's socket is too small."""
+        """Applies the changes in one transaction, or in several if they do not fit the socket's send buffer.
+
+        That happens only to an agent without root, which cannot enlarge the buffer beyond the system's limit.
+        """
         self._transact(
             [
                 _request(table, name, is_added, elements[at : at + _PER_MESSAGE])
@@ -48,60 +68,83 @@ class Sets(Netlink):
 
     def delete_tables(self, tables: Iterable[str]) -> None:
         """Deletes tables."""
-        self._transact([(_DELTABLE, 0, _HEAD + encode_attribute(_TABLE, table)) for table in tables])
+        self._transact(
+            [(_NFT_MSG_DELTABLE, 0, _HEADER + encode_attribute(_NFTA_TABLE_NAME, table)) for table in tables]
+        )
 
     def take_counts(self, table: str, name: str) -> list[tuple[bytes, int]]:
         """Empties a set whose elements have counters, and returns each key with its number of packets."""
-        found = []
+        counts = []
         for element in nftables.dump_set_elements(self, INET, table, name):
-            counter = decode_attributes(decode_attributes(element[_EXPRESSION])[_EXPRESSION_DATA])
-            found.append((decode_attributes(element[_KEY])[_DATA], int.from_bytes(counter[_PACKETS], "big")))
-        if found:
-            self._transact([(_DELSETELEM, 0, _set(table, name))])
-        return found
+            key = decode_attributes(element[_NFTA_SET_ELEM_KEY])[_NFTA_DATA_VALUE]
+            counter = decode_attributes(decode_attributes(element[_NFTA_SET_ELEM_EXPR])[_NFTA_EXPR_DATA])
+            counts.append((key, int.from_bytes(counter[_NFTA_COUNTER_PACKETS], "big")))
+        if counts:
+            # A deletion without any elements flushes the set.
+            self._transact([(_NFT_MSG_DELSETELEM, 0, _encode_set_name(table, name))])
+        return counts
 
     def _transact(self, requests: Sequence[Request]) -> None:
         if requests:
-            room = self.grow_send_buffer(sum(len(body) + 16 for _, _, body in requests) + 64)
-            for batch in _batches(requests, room):
+            needed = _BATCH_OVERHEAD_BYTES + sum(_MESSAGE_HEADER_BYTES + len(body) for _, _, body in requests)
+            for batch in _batches(requests, self.grow_send_buffer(needed)):
                 nftables.commit_requests(self, batch)
 
 
-def _batches(requests: Sequence[Request], room: int) -> Iterator[Sequence[Request]]:
+def _batches(requests: Sequence[Request], max_bytes: int) -> Iterator[Sequence[Request]]:
+    """Splits requests into consecutive batches of at most `max_bytes`, each with at least one request."""
     first = 0
-    size = 64
-    for at, (_, _, body) in enumerate(requests):
-        size = size + len(body) + 16
-        if size > room and at > first:
-            yield requests[first:at]
-            first = at
-            size = len(body) + 80
+    size = _BATCH_OVERHEAD_BYTES
+    for index, (_, _, body) in enumerate(requests):
+        request_size = _MESSAGE_HEADER_BYTES + len(body)
+        size += request_size
+        if size > max_bytes and index > first:
+            yield requests[first:index]
+            first = index
+            size = _BATCH_OVERHEAD_BYTES + request_size
     yield requests[first:]
 
 
-def _set(table: str, name: str) -> bytes:
-    return _HEAD + encode_attribute(_TABLE, table) + encode_attribute(_SET, name)
+def _encode_set_name(table: str, name: str) -> bytes:
+    return (
+        _HEADER
+        + encode_attribute(_NFTA_SET_ELEM_LIST_TABLE, table)
+        + encode_attribute(_NFTA_SET_ELEM_LIST_SET, name)
+    )
 
 
 def _request(table: str, name: str, is_added: bool, elements: Sequence[Element]) -> Request:
+    """Returns the request that adds elements to a set, or deletes them."""
     parts: list[bytes] = []
-    for key, kind, rest in elements:
-        sent = rest if is_added or kind != VALUE else b""
-        before, between = _frame(len(key), kind if sent else NOTHING, len(sent))
-        parts += (before, key, between, sent)
-    body = _set(table, name) + encode_attribute(_ELEMENTS | NESTED, b"".join(parts))
-    return (_NEWSETELEM, _CREATE, body) if is_added else (_DELSETELEM, 0, body)
+    for key, second_type, second in elements:
+        # A deletion identifies an element of a map by its key alone.
+        payload = second if is_added or second_type != VALUE else b""
+        before_key, before_payload = _element_headers(
+            len(key), second_type if payload else NOTHING, len(payload)
+        )
+        parts += (before_key, key, before_payload, payload)
+    body = _encode_set_name(table, name) + encode_attribute(
+        _NFTA_SET_ELEM_LIST_ELEMENTS | NESTED, b"".join(parts)
+    )
+    return (_NFT_MSG_NEWSETELEM, _NLM_F_CREATE, body) if is_added else (_NFT_MSG_DELSETELEM, 0, body)
 
 
 @cache
-def _frame(key_size: int, kind: int, size: int) -> tuple[bytes, bytes]:
-    """Returns the bytes before an element's key and before its second part. Both sizes are multiples of 4."""
+def _element_headers(key_size: int, second_type: int, second_size: int) -> tuple[bytes, bytes]:
+    """Returns the attribute headers that precede an element's key, and those that precede its second part.
+
+    They depend only on the sizes, so they are cut out of an element full of zeros, once. Both sizes must be
+    multiples of 4, so that there is no padding.
+    """
     second = b""
-    if kind in (VALUE, LAST_KEY):
-        second = encode_attribute(kind | NESTED, encode_attribute(_DATA, bytes(size)))
-    elif kind != NOTHING:
-        second = encode_attribute(kind, bytes(size))
-    key = encode_attribute(_KEY | NESTED, encode_attribute(_DATA, bytes(key_size)))
-    return encode_attribute(_ELEMENT | NESTED, key + second)[: 4 + len(key) - key_size], second[
-        : len(second) - size
-    ]
+    if second_type in (VALUE, LAST_KEY):
+        second = encode_attribute(
+            second_type | NESTED, encode_attribute(_NFTA_DATA_VALUE, bytes(second_size))
+        )
+    elif second_type != NOTHING:
+        second = encode_attribute(second_type, bytes(second_size))
+    key = encode_attribute(_NFTA_SET_ELEM_KEY | NESTED, encode_attribute(_NFTA_DATA_VALUE, bytes(key_size)))
+    element = encode_attribute(_NFTA_LIST_ELEM | NESTED, key + second)
+    before_key = element[: _ATTRIBUTE_HEADER_BYTES + len(key) - key_size]
+    before_second = second[: len(second) - second_size]
+    return before_key, before_second

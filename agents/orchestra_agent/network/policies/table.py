@@ -1,19 +1,24 @@
-"""Writes the nftables table that enforces policies, and the elements of its sets. Pure.
+"""Generates the nftables table that enforces NetworkPolicies, and encodes the elements of its sets.
 
-No policy and no pod changes a rule, and the first packet of a connection takes the same look-ups however
-many policies there are:
+`installer.py` creates the table, and `model.py` computes its elements. The *layout* describes the node's pod
+network. This module does no I/O.
 
-1. Maps give the other end's address a class. Addresses have the same class if they belong to the same groups,
-   or to the same ranges. All addresses also have the class ANY_CLASS.
-2. The map `ingress` or `egress` leads from the class and the pod's device to the number of a set of ports.
-3. The set `ports`, and those such as `tcp_ranges`, say whether the packet's port is one of them.
+The rules are fixed: policies and pods change only the elements. The first packet of a connection takes the
+same look-ups however many policies there are:
 
-The packet's priority carries each number to the next look-up, as in network/netfilter/base_rules.py. A
-look-up that finds nothing leaves it as it is, which is harmless because no class has the number of a set of
-ports.
+1. The maps `members` and `ranges` give the remote address a *class*. Addresses have the same class if the
+   same pod selectors match them (`members`), or the same ipBlocks (`ranges`). All addresses also have
+   ANY_CLASS. Steps 2 and 3 are tried for each of these classes.
+2. The map `ingress` or `egress` leads from the class and the pod's network device to the number of a set of
+   ports.
+3. The set `ports`, and those such as `tcp_ranges`, tell whether that set of ports has the packet's port.
 
-A pod is known by its device, so no address that it may give itself gets round its egress rules. The rules run
-after a Service's address has been translated, and before the source is.
+nftables has no variables, so the packet's priority field (of the type `classid`) carries each number to the
+next look-up. A look-up that finds nothing leaves the field unchanged. That is harmless, because no class has
+the same number as a set of ports.
+
+A pod is identified by its device, so it cannot evade its egress rules by giving itself another address. The
+rules run after a Service's address has been translated (DNAT), and before the source address is (SNAT).
 
 Source: nft(8).
 """
@@ -29,25 +34,28 @@ from orchestra_agent.network.policies.catalog import DIRECTIONS, EGRESS, INGRESS
 ANY_CLASS: Final = 1
 # The number of the set of ports that stands for every packet.
 ALL_PORTS: Final = 0xFFFFFFFF
-# The chain that no table lacks unless something has flushed it.
+# This chain always has rules, unless another program has flushed the table.
 MAIN_CHAIN: Final = "routed"
 VERSIONS: Final = (4, 6)
-# What the second part of an element is. Source: linux/netfilter/nf_tables.h, NFTA_SET_ELEM_*.
+# The types of the attribute that may follow an element's key: none, a map's value, flags, or the last key of
+# a range. Source: linux/netfilter/nf_tables.h, NFTA_SET_ELEM_DATA, _FLAGS and _KEY_END.
 NOTHING = 0
 VALUE = 2
 FLAGS = 3
 LAST_KEY = 10
+# The flag of an element that marks the end of an interval.
 _INTERVAL_END: Final = (1).to_bytes(4, "big")
-# Shorter ranges of ports are entered one by one, because a hash table is faster to search and to change.
+# A range with fewer ports is entered port by port, because a hash table is faster to search and to change.
 _RANGE_MIN: Final = 9
 
-# A key, what follows it, and the bytes of that.
+# An element of a set or map: (key, one of the four types above, the bytes of that attribute).
 Element = tuple[bytes, int, bytes]
 
 
 class Change(NamedTuple):
     """Elements to add to a set or a map, or to delete from it."""
 
+    # The name of the set or map.
     name: str
     is_added: bool
     elements: list[Element]
@@ -59,10 +67,10 @@ def number_key(number: int) -> bytes:
 
 
 def ports_number(count: int) -> int:
-    """Returns one of 65,536 numbers for sets of ports.
+    """Returns the number for a set of ports that has the index `count`, from 0 to 65,535.
 
-    Each reads the same in both byte orders, because versions of nft differ in the one that they use to look
-    a priority up in a set of ranges.
+    The number reads the same in both byte orders, because versions of nft differ in the byte order with which
+    they look a priority up in a set of ranges.
     """
     half = count.to_bytes(2, "big")
     return int.from_bytes(half + half[::-1], "big")
@@ -79,12 +87,12 @@ def port_key(port: int) -> bytes:
 
 
 def is_range(first: int, last: int) -> bool:
-    """Whether these ports go into a set of ranges, and not one by one into `ports`."""
+    """Returns whether a span of ports is stored as one range, rather than port by port in `ports`."""
     return last - first + 1 >= _RANGE_MIN
 
 
 def port_elements(number: int, protocol: int, first: int, last: int) -> list[tuple[str, Element]]:
-    """Returns the elements that put ports into the set of ports with this number, and their sets' names."""
+    """Returns the (nftables set, element) pairs that add a span to the set of ports with this number."""
     head = number_key(number)
     if is_range(first, last):
         return [
@@ -113,10 +121,13 @@ def empty_table(name: str, layout: NetworkLayout) -> str:
     """Returns the nft text of a table that isolates no pod yet."""
     parts = (
         _sets(),
-        _entries(layout),
-        _judging(INGRESS, INGRESS, "th dport", "passed"),
-        _judging(EGRESS, EGRESS, "th dport", "arriving"),
-        _judging("dns", EGRESS, "ct original proto-dst", "passed"),
+        _entry_chains(layout),
+        _policy_chains(INGRESS, INGRESS, "th dport", "passed"),
+        # A packet that its source may send must still pass the ingress check of a destination on this node.
+        _policy_chains(EGRESS, EGRESS, "th dport", "arriving"),
+        # The node's DNS server is reached by DNAT to another port, so egress is checked against the original
+        # port.
+        _policy_chains("dns", EGRESS, "ct original proto-dst", "passed"),
     )
     return f"table inet {name} {{{''.join(parts)}}}"
 
@@ -126,49 +137,57 @@ def _lines(*lines: str) -> str:
 
 
 def _sets() -> str:
-    found = """
+    """Returns the nft text that declares all sets and maps."""
+    text = """
     set ports { type classid . inet_proto . inet_service; }
+    # Each isolated pod's device, paired with itself: a pod may always reach itself through a Service.
     set hairpins { type ifname . ifname; }
-    # The pods that have had drops lately.
+    # The rate limit on new elements of the sets of drops, for each pod's device.
     set pace { type ifname; flags dynamic, timeout; timeout 1m; }
     """
-    # Each protocol has its own, because nft 1.0.6 cannot look a protocol up in a set of ranges.
+    # Each protocol has its own set of ranges, because nft 1.0.6 cannot look a protocol up in such a set.
     for protocol in PROTOCOL_NAMES.values():
-        found += f"set {protocol}_ranges {{ type classid . inet_service; flags interval; }}\n"
+        text += f"set {protocol}_ranges {{ type classid . inet_service; flags interval; }}\n"
     for direction in DIRECTIONS:
-        found += f"""
+        text += f"""
         set {direction}_isolated {{ type ifname; }}
         map {direction} {{ type classid . ifname : classid; }}
         """
     for version in VERSIONS:
         address = f"ipv{version}_addr"
+        # These sets count the dropped packets by pod, remote address, protocol and port, for Events.
         dropped = f"{{ type ifname . {address} . inet_proto . inet_service; flags dynamic; size 4096; }}"
-        found += f"""
+        text += f"""
         map members{version} {{ type {address} : classid; }}
         map ranges{version} {{ type {address} : classid; flags interval; }}
         set {INGRESS}_dropped{version} {dropped}
         set {EGRESS}_dropped{version} {dropped}
-        # The way back of flows that the agent has just ended.
+        # The reply direction of UDP and SCTP connections that the agent has just ended as forbidden.
         set ended{version} {{ type {address} . {address} . inet_service . inet_service; timeout 5s; }}
         """
-    return found
+    return text
 
 
 def _from_proxy(family: FamilyRanges) -> str:
-    """Matches the proxy's address of every node, because several nodes may share this kernel."""
+    """Returns the rule that subjects connections from the node's ingress proxy to the ingress check.
+
+    Other traffic from the node itself (`meta iif 0`) always passes. The proxy connects from the last address
+    of the node's pod CIDR. The rule matches that address of every node, because several nodes may share this
+    kernel.
+    """
     ip = family_keyword(family.version)
     last = family.node_cidr.hostmask
     return f"meta iif 0 {ip} saddr {family.cluster_cidr} {ip} saddr & {last} == {last} goto arriving"
 
 
-def _entries(layout: NetworkLayout) -> str:
+def _entry_chains(layout: NetworkLayout) -> str:
+    """Returns the chains that decide which checks a packet needs, starting at the netfilter hooks."""
     primary = layout.families[0]
     dns = f"{family_keyword(primary.version)} daddr {primary.gateway} meta l4proto {{ 6, 17 }} ct status dnat"
-    ended = (
-        f"{ip} saddr . {ip} daddr . th sport . th dport @ended{version} drop"
-        for version in VERSIONS
-        for ip in [family_keyword(version)]
-    )
+    ended = []
+    for version in VERSIONS:
+        ip = family_keyword(version)
+        ended.append(f"{ip} saddr . {ip} daddr . th sport . th dport @ended{version} drop")
     isolated = (f"{device} @{each}_isolated drop" for device in ("iifname", "oifname") for each in DIRECTIONS)
     return f"""
     chain {MAIN_CHAIN} {{
@@ -189,16 +208,19 @@ def _entries(layout: NetworkLayout) -> str:
         iifname @{EGRESS}_isolated {dns} ct original proto-dst {DNS_PORT} goto dns
         iifname @{EGRESS}_isolated goto {EGRESS}
     }}
-    # A connection that has been ended must not come back as one that its server has begun.
+    # After the agent has deleted a forbidden connection from conntrack, the server's next packet would look
+    # like a new connection in the opposite direction, which may be allowed. This chain drops such packets.
     chain screen {{
         tcp flags & (syn | ack) == syn return
         meta l4proto 6 goto midstream
         icmpv6 type {{ nd-neighbor-solicit, nd-neighbor-advert }} ip6 hoplimit 255 accept
         {_lines(*ended)}
     }}
+    # TCP packets other than a SYN that belong to no tracked connection.
     chain midstream {{
         {_lines(*isolated)}
     }}
+    # The packet may leave its source. Check the destination's ingress.
     chain arriving {{
         oifname @{INGRESS}_isolated goto {INGRESS}
         goto passed
@@ -209,9 +231,13 @@ def _entries(layout: NetworkLayout) -> str:
     """
 
 
-def _judging(chain: str, direction: str, port: str, onward: str) -> str:
-    """Returns the chains that send an allowed packet to the chain `onward`, and count and drop any other."""
-    device, other = ("oifname", "saddr") if direction == INGRESS else ("iifname", "daddr")
+def _policy_chains(chain: str, direction: str, port: str, onward: str) -> str:
+    """Returns the chains that send an allowed packet to the chain `onward`, and count and drop any other.
+
+    `port` is the nft expression for the destination port.
+    """
+    device = "oifname" if direction == INGRESS else "iifname"
+    remote = "saddr" if direction == INGRESS else "daddr"
     # nft knows the type of a connection's port only after a match on the protocol.
     typed = "meta l4proto { 6, 17 }" if port.startswith("ct ") else ""
     ranges = (
@@ -221,14 +247,15 @@ def _judging(chain: str, direction: str, port: str, onward: str) -> str:
     classes = []
     counts = []
     for version in VERSIONS:
-        address = f"{family_keyword(version)} {other}"
+        address = f"{family_keyword(version)} {remote}"
         key = f"{device} . {address} . meta l4proto . {port}"
         dropped = f"@{direction}_dropped{version}"
         classes += [
             f"meta priority set {address} map @{name}{version} jump {chain}_ports"
             for name in ("members", "ranges")
         ]
-        # A port scan must leave room for the drops of other pods.
+        # Limit each pod's new elements, so that a port scan leaves room in the set for the drops of other
+        # pods.
         pace = f"update @pace {{ {device} limit rate 10/second burst 40 packets }}"
         counts += [
             # A look-up that finds its element counts the packet.
