@@ -160,7 +160,7 @@ class NodeNetwork:
     async def open(self, stored: bytes, policies: bytes | None, *, has_pods: bool) -> None:
         """Sets up the network from what the previous agent knew.
 
-        `stored` is that agent's `Topology.dump`, `policies` is for `PolicyGate.open`, and `has_pods` says
+        `stored` is that agent's `Topology.dump`, `policies` is for `PolicyLoader.open`, and `has_pods` says
         whether some of its pods still run.
         """
         self._takes_over = has_pods

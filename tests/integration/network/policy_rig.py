@@ -19,8 +19,8 @@ from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.network.netfilter.ruleset import Ruleset
 from orchestra_agent.network.policies import flows, installer
-from orchestra_agent.network.policies.catalog import Catalog
-from orchestra_agent.network.policies.selected_pods import Roster
+from orchestra_agent.network.policies.catalog import PolicyCatalog
+from orchestra_agent.network.policies.selected_pods import SelectedPods
 from orchestra_agent.network.routing.device_repair import KernelSnapshot
 from orchestra_agent.network.routing.peers import PeerRoutes
 from orchestra_agent.network.services.endpoints import Address
@@ -61,8 +61,8 @@ class Node:
     """Takes orders as an agent does."""
 
     def __init__(self, stack, number, namespace):
-        self.layout, self.namespace, self.catalog = _layout(number), namespace, Catalog()
-        self.roster = Roster(self.catalog)
+        self.layout, self.namespace, self.catalog = _layout(number), namespace, PolicyCatalog()
+        self.pods = SelectedPods(self.catalog)
         with netns.entered(namespace):
             self.sets = stack.enter_context(installer.connect())
         self.installer = None
@@ -73,15 +73,15 @@ class Node:
     def sync(self, *, rebuild=False):
         with netns.entered(self.namespace):
             if rebuild := rebuild or self.installer is None:
-                self.installer = installer.Installer(self.layout, self.sets)
+                self.installer = installer.TableInstaller(self.layout, self.sets)
                 self.installer.create()
-            self.installer.update(self.roster.take_wanted(everything=rebuild))
+            self.installer.update(self.pods.take_desired_state(everything=rebuild))
             if rebuild:
                 installer.delete_tables(self.sets, self.layout, [self.installer.name])
 
     def end_forbidden(self):
         with netns.entered(self.namespace):
-            self.installer.end_flows(flows.suspects(self.layout, self.installer.model))
+            self.installer.end_flows(flows.find_forbidden(self.layout, self.installer.model))
 
     def nft(self, *words):
         with netns.entered(self.namespace):

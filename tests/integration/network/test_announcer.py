@@ -133,7 +133,7 @@ async def test_one_agent_of_a_machine_holds_while_the_loop_stands_still_and_says
         lambda found: found == 2,
     )
     with netns.entered(host.client):
-        wire = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(advertisements.ADVERTISEMENT))
+        wire = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(advertisements.ETHER_TYPE))
     with wire:
         wire.settimeout(30)
         heard = (advertisements.decode_advertisement(frame) for frame in iter(lambda: wire.recv(1500), b""))

@@ -73,7 +73,7 @@ class Trial:
 
     def set_pod(self, place, name="", labels="", **ports):
         """Replaces the pod at a place, or only removes it if there is no name."""
-        roster = self.rig.nodes[place[0]].roster
+        roster = self.rig.nodes[place[0]].pods
         if old := self._pods.pop(place, None):
             self.cluster.set(old, removed=True)
             roster.remove_pod(old.metadata.uid)
@@ -160,7 +160,9 @@ def probes(trial, rng, count):
 def disagreements(trial, rng, count, tally):
     """Returns the probes that pass although they should not. It fails if one is lost that should pass."""
     world, sent, verdicts = World(*trial.cluster.objects), {}, {}
-    judges = [(each, flows.Judge(each.layout, each.installer.model)) for each in trial.rig.nodes.values()]
+    judges = [
+        (each, flows.FlowChecker(each.layout, each.installer.model)) for each in trial.rig.nodes.values()
+    ]
     for probe in probes(trial, rng, count):
         source, destination, protocol, port, service = probe
         each = trial.rig.send(source, destination, protocol, SERVICE_PORT if service else port, to=service)

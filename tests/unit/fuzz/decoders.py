@@ -193,7 +193,7 @@ def loopback_files(data: bytes) -> None:
 
 def link_frames(data: bytes) -> None:
     if advertisement := advertisements.decode_advertisement(data):
-        Election(1).hear(advertisement)
+        Election(1).handle_advertisement(advertisement)
         assert all(len(prefix) in (3, 15) for prefix in advertisement.blocks)
     for ether_type, size in ((arp_ndp.ARP, 28), (arp_ndp.IPV6, 72)):
         if question := arp_ndp.decode_query(ether_type, data, bytes(6)):

@@ -12,7 +12,7 @@ from orchestra_agent.network.load_balancer.blocks import Blocks
 from orchestra_agent.network.load_balancer.election import Advertisement
 
 # The EtherType of advertisements: IEEE 802's "local experimental 1".
-ADVERTISEMENT = 0x88B5
+ETHER_TYPE = 0x88B5
 
 # The header has the magic number (which includes the version), the fields `sender` and `silence`, and the
 # number of blocks. Each block that follows has the length of its prefix in bytes, the prefix, and the bitmap.

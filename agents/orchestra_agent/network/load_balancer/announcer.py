@@ -24,11 +24,11 @@ from orchestra.linux.rtnetlink import (
     is_about_virtual_ip,
 )
 from orchestra.pb import core
-from orchestra_agent.network.load_balancer.blocks import addresses_in, without
+from orchestra_agent.network.load_balancer.blocks import addresses_in, difference
 from orchestra_agent.network.load_balancer.candidates import announced_addresses, is_candidate
 from orchestra_agent.network.load_balancer.interfaces import Interfaces
 from orchestra_agent.network.load_balancer.service_health import HealthChecks
-from orchestra_agent.network.load_balancer.speaker import Speaker, Standing
+from orchestra_agent.network.load_balancer.speaker import Speaker, SpeakerStatus
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
@@ -83,7 +83,7 @@ class Announcer:
         self._links: dict[bytes, Link | str] = {}
         self._speakers: dict[Link, Speaker] = {}
         # Each speaker's status as of the last Events.
-        self._reported: dict[Link, Standing] = {}
+        self._reported: dict[Link, SpeakerStatus] = {}
         # The links whose sockets have failed, each with the message. It is cleared when interfaces are next
         # read.
         self._failed: dict[Link, str] = {}
@@ -247,7 +247,7 @@ class Announcer:
             if speaker.is_idle:
                 await self._close(link)
             else:
-                self._report(link, speaker.standing)
+                self._report(link, speaker.status)
 
     async def _close(self, link: Link) -> None:
         self._reported.pop(link, None)
@@ -255,16 +255,16 @@ class Announcer:
 
     # -- events ----------------------------------------------------------------------------------
 
-    def _report(self, link: Link, status: Standing) -> None:
-        before = self._reported.get(link, Standing({}, {}))
+    def _report(self, link: Link, status: SpeakerStatus) -> None:
+        before = self._reported.get(link, SpeakerStatus({}, {}))
         self._reported[link] = status
-        for address in addresses_in(without(status.held, before.held)):
+        for address in addresses_in(difference(status.held, before.held)):
             message = f"node {self._node} announces {ip_address(address)} on {link.name}"
             self._record_for_address(address, "Normal", "Announcing", message)
-        for address in addresses_in(without(before.held, status.held)):
+        for address in addresses_in(difference(before.held, status.held)):
             message = f"node {self._node} no longer announces {ip_address(address)}"
             self._record_for_address(address, "Normal", "StoppedAnnouncing", message)
-        for address in addresses_in(without(status.unheld, before.unheld)):
+        for address in addresses_in(difference(status.unheld, before.unheld)):
             message = f"no node announces {ip_address(address)}: {_NO_ENDPOINT}"
             self._record_for_address(address, "Warning", "NotAnnounced", message)
 

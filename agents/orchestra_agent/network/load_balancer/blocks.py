@@ -41,11 +41,11 @@ def add(blocks: Blocks, prefix: bytes, bits: int) -> None:
         blocks[prefix] = blocks.get(prefix, 0) | bits
 
 
-def without(blocks: Blocks, others: Blocks) -> Blocks:
+def difference(blocks: Blocks, others: Blocks) -> Blocks:
     """Returns the addresses of `blocks` that are not in `others`."""
     return {prefix: left for prefix, bits in blocks.items() if (left := bits & ~others.get(prefix, 0))}
 
 
-def common(blocks: Blocks, others: Blocks) -> Blocks:
+def intersection(blocks: Blocks, others: Blocks) -> Blocks:
     """Returns the addresses that are in both sets."""
     return {prefix: both for prefix, bits in blocks.items() if (both := bits & others.get(prefix, 0))}

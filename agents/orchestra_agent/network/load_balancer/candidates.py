@@ -33,7 +33,7 @@ def announced_addresses(service: core.Service, pool: str | None) -> list[bytes]:
     return addresses
 
 
-def local_endpoints(slices: Collection[discovery.EndpointSlice], node: str) -> int:
+def count_local_endpoints(slices: Collection[discovery.EndpointSlice], node: str) -> int:
     """Counts a Service's ready endpoints on a node. One with several ports or IP families counts once.
 
     Terminating endpoints do not count, so that a load balancer moves its clients away.
@@ -54,7 +54,7 @@ def weight(slices: Collection[discovery.EndpointSlice], node: str) -> int:
     While the Service is scaled to zero, every node has the weight 1, since any node can hold a connection
     until a pod has started.
     """
-    count = local_endpoints(slices, node)
+    count = count_local_endpoints(slices, node)
     if not count and is_asleep(slices):
         return 1
     return count

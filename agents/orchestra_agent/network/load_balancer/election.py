@@ -2,8 +2,8 @@
 
 This is a state machine without I/O, which `speaker.py` drives. As in VRRP without preemption (RFC 9568), the
 *holder* of an address broadcasts an *advertisement* at every interval, which the other agents remember as its
-*claim*. A *candidate* takes an address that has no claim. No majority and no list of members is needed, so each
-side of a partition gets a holder. To *announce* an address is to send a gratuitous ARP or NDP message for it.
+*claim*. A *candidate* takes an address that has no claim. No majority and no list of members is needed, so
+each side of a partition gets a holder. To *announce* an address is to send a gratuitous ARP or NDP message.
 
 A holder is *deaf* if it can send but not receive. It cannot distinguish that from a quiet link, so it
 advertises its *silence*: the number of intervals since its interface last received any packet. A candidate
@@ -19,7 +19,7 @@ from hashlib import blake2b
 from typing import Final
 
 from orchestra.base.records import dataclass
-from orchestra_agent.network.load_balancer.blocks import Blocks, add, common, without
+from orchestra_agent.network.load_balancer.blocks import Blocks, add, difference, intersection
 
 INTERVAL_MS: Final = 200
 # A holder is dead when three advertisements in a row are missing.
@@ -41,7 +41,7 @@ _DEAF_MISSES = 2
 # The limit on remembered claims, and separately on remembered silent holders.
 CLAIMS_MAX: Final = 16_384
 # The content of a ping from an agent that holds nothing: one empty block, since a frame needs at least one.
-CALL: Final[Blocks] = {bytes(3): 0}
+PING_BLOCKS: Final[Blocks] = {bytes(3): 0}
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +60,7 @@ class Advertisement:
 
 
 @dataclass(slots=True)
-class Output:
+class ElectionOutput:
     """What the caller of `Election.step` must send."""
 
     # The message for the other agents.
@@ -140,17 +140,17 @@ class Election:
         due = self._step_at if self._ping_at is None else min(self._step_at, self._ping_at)
         return max(due - self._now, 0)
 
-    def want(self, wanted: Blocks) -> None:
+    def set_wanted(self, wanted: Blocks) -> None:
         """Sets the addresses that this agent is a candidate for. It gives up all others."""
         self._wanted = wanted
-        self.held = common(self.held, wanted)
+        self.held = intersection(self.held, wanted)
         self._step_at = self._now
 
-    def received(self) -> None:
+    def record_received_packet(self) -> None:
         """Records that the interface has received a packet of any kind, and so is not cut off."""
         self._received_at = self._now
 
-    def hear(self, advertisement: Advertisement, *, is_sibling: bool = False) -> None:
+    def handle_advertisement(self, advertisement: Advertisement, *, is_sibling: bool = False) -> None:
         """Processes another agent's advertisement.
 
         A *sibling* is another agent on this machine. Its advertisements arrive over loopback, and so are no
@@ -161,7 +161,7 @@ class Election:
         is_deaf = False if is_sibling else self._track_silence(advertisement)
         sender_wins = (advertisement.silence, advertisement.sender) < (self._silence, self._identity)
         if sender_wins:
-            self.held = without(self.held, advertisement.blocks)
+            self.held = difference(self.held, advertisement.blocks)
         for prefix, bits in advertisement.blocks.items():
             before, _ = self._claims.pop((advertisement.sender, prefix), (0, 0))
             if bits and not is_deaf and len(self._claims) < CLAIMS_MAX:
@@ -178,7 +178,7 @@ class Election:
     def _track_silence(self, advertisement: Advertisement) -> bool:
         """Records an advertisement from another machine, and returns whether its sender is deaf."""
         # The caller detects packets by the interface's counter, which some drivers update only once a second.
-        self.received()
+        self.record_received_packet()
         frame_count_before = self._frame_count
         self._frame_count += 1
         self._ping_at = None
@@ -200,7 +200,7 @@ class Election:
         holder.frame_count = self._frame_count
         holder.expires_at = self._now + DEAD_MS
         self._silent_holders[advertisement.sender] = holder
-        if common(self._wanted, advertisement.blocks):
+        if intersection(self._wanted, advertisement.blocks):
             self._ping_at = self._now + self._identity % SKEW_MS
         return holder.silence >= _DEAF_SILENCE and holder.misses >= _DEAF_MISSES
 
@@ -209,9 +209,9 @@ class Election:
         held = dict(self.held)
         for (_, prefix), (bits, _) in self._claims.items():
             add(held, prefix, bits)
-        return without(addresses, held)
+        return difference(addresses, held)
 
-    def step(self) -> Output:
+    def step(self) -> ElectionOutput:
         """Expires claims, takes free addresses, and returns what is due to be sent."""
         now = self._now
         claim_count_before = len(self._claims)
@@ -226,13 +226,13 @@ class Election:
         if now >= DEAD_MS:
             self._take_free_addresses()
         has_expired_claim = len(self._claims) < claim_count_before
-        output = Output(alarm=self._alarm or has_expired_claim)
+        output = ElectionOutput(alarm=self._alarm or has_expired_claim)
         self._alarm = False
         if now >= self._refresh_at:
             output.announce = dict(self.held)
             self._refresh_at = now + _REFRESH_MS
         for at in [at for at in self._announce_at if at <= now]:
-            for prefix, bits in common(self._announce_at.pop(at), self.held).items():
+            for prefix, bits in intersection(self._announce_at.pop(at), self.held).items():
                 add(output.announce, prefix, bits)
         is_ping_due = self._ping_at is not None and now >= self._ping_at
         # An announcement comes with an advertisement, so that a holder with a better claim corrects it at
@@ -287,7 +287,7 @@ class Election:
         # A block that was given up since the last advertisement is sent once with an empty bitmap.
         blocks = dict.fromkeys(self._advertised, 0) | self.held
         if not blocks:
-            blocks = CALL
+            blocks = PING_BLOCKS
         self._frame_count += 1
         self._ping_at = None
         self._advertised = dict(self.held)

@@ -17,7 +17,7 @@ from orchestra_agent.network.load_balancer.health_state import ServiceHealth
 from orchestra_agent.network.pod_network.host_ports import HostPortKey
 
 if TYPE_CHECKING:
-    from orchestra_agent.network.load_balancer.health_responder import Reply, Responder
+    from orchestra_agent.network.load_balancer.health_responder import HealthResponder, HealthResponse
 
 log = get_logger("agent.network")
 
@@ -43,7 +43,7 @@ class HealthPorts:
         self._servers: dict[tuple[str, int], asyncio.Server] = {}
         # The (host, port) pairs whose failure has been logged.
         self._reported: set[tuple[str, int]] = set()
-        self._responder: Responder | None = None
+        self._responder: HealthResponder | None = None
 
     def move(self, address: str) -> None:
         """Sets the node's address."""
@@ -78,7 +78,7 @@ class HealthPorts:
             if self._responder is not None:
                 self._responder.close()
 
-    def _wanted(self) -> dict[tuple[str, int], Callable[[str], "Reply"]]:
+    def _wanted(self) -> dict[tuple[str, int], Callable[[str], "HealthResponse"]]:
         """Returns the (host, port) pairs to listen at, each with the function that answers a path.
 
         Several agents on one machine share the wildcard and localhost sockets through SO_REUSEPORT. The
@@ -106,23 +106,23 @@ class HealthPorts:
                     report("cannot answer health checks yet", address=host, port=port, why=error)
         return len(self._servers) == len(wanted)
 
-    async def _open(self, host: str, port: int, page: Callable[[str], "Reply"]) -> asyncio.Server:
+    async def _open(self, host: str, port: int, page: Callable[[str], "HealthResponse"]) -> asyncio.Server:
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
         bound = socket.create_server((host, port), family=family, reuse_port=True)
         return await asyncio.get_running_loop().create_server(lambda: self._accept(page), sock=bound)
 
-    def _accept(self, page: Callable[[str], "Reply"]) -> asyncio.Protocol:
-        from orchestra_agent.network.load_balancer.health_responder import Responder
+    def _accept(self, page: Callable[[str], "HealthResponse"]) -> asyncio.Protocol:
+        from orchestra_agent.network.load_balancer.health_responder import HealthResponder
 
-        self._responder = self._responder or Responder()
+        self._responder = self._responder or HealthResponder()
         return self._responder.accept(page)
 
-    def _health_page(self, path: str) -> "Reply":
+    def _health_page(self, path: str) -> "HealthResponse":
         from orchestra_agent.network.load_balancer.node_health import health_page
 
         return health_page(path, self._health(), time.time())
 
-    def _status_page(self, path: str) -> "Reply":
+    def _status_page(self, path: str) -> "HealthResponse":
         from orchestra_agent.network.load_balancer.node_health import status_page
 
         return status_page(path, self._health())

@@ -16,7 +16,7 @@ _CLIENTS_MAX: Final = 64
 _CLIENT_ERRORS: Final = (OSError, TimeoutError, asyncio.IncompleteReadError, asyncio.LimitOverrunError)
 
 
-class Reply(NamedTuple):
+class HealthResponse(NamedTuple):
     """The response to a health check."""
 
     status: HTTPStatus
@@ -25,14 +25,14 @@ class Reply(NamedTuple):
     headers: tuple[tuple[str, str], ...] = ()
 
 
-class Responder:
+class HealthResponder:
     """Serves the connections of any number of health check ports: at most 64, each for five seconds."""
 
     def __init__(self) -> None:
         # An ordered set, with the oldest connection first.
         self._clients: dict[asyncio.StreamWriter, None] = {}
 
-    def accept(self, reply: Callable[[str], Reply]) -> asyncio.Protocol:
+    def accept(self, reply: Callable[[str], HealthResponse]) -> asyncio.Protocol:
         """Returns the protocol for a new connection. `reply` is called with the path of its request."""
         reader = asyncio.StreamReader(_REQUEST_BYTES_MAX)
         return asyncio.StreamReaderProtocol(reader, partial(self._serve, reply))
@@ -43,7 +43,10 @@ class Responder:
             client.close()
 
     async def _serve(
-        self, reply: Callable[[str], Reply], reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+        self,
+        reply: Callable[[str], HealthResponse],
+        reader: asyncio.StreamReader,
+        writer: asyncio.StreamWriter,
     ) -> None:
         if len(self._clients) >= _CLIENTS_MAX:
             # Evict the oldest, so that clients that send nothing cannot lock the load balancer out.
@@ -69,7 +72,7 @@ class Responder:
             writer.close()
 
 
-def _encoded(reply: Reply, *, with_body: bool) -> bytes:
+def _encoded(reply: HealthResponse, *, with_body: bool) -> bytes:
     # Imported lazily, so that an agent that gets no health checks does not load it.
     import h11
 

@@ -19,8 +19,8 @@ from orchestra.linux.netlink import Netlink, decode_attributes
 from orchestra.linux.rtnetlink import Link
 from orchestra.linux.socket_filter import JUMP_IF_EQUAL, LOAD_BYTE, RETURN, attach_filter
 from orchestra_agent.network.load_balancer import advertisements
-from orchestra_agent.network.load_balancer.blocks import Blocks, addresses_in, without
-from orchestra_agent.network.load_balancer.election import CALL, Advertisement
+from orchestra_agent.network.load_balancer.blocks import Blocks, addresses_in, difference
+from orchestra_agent.network.load_balancer.election import PING_BLOCKS, Advertisement
 
 # One call reads at most this many frames from a socket, so that a flood does not delay the next
 # advertisement.
@@ -50,9 +50,9 @@ class LinkSockets:
     def __init__(self, link: Link) -> None:
         self._link = link
         with ExitStack() as stack:
-            self._peers = _open(stack, link.name, advertisements.ADVERTISEMENT)
+            self._peers = _open(stack, link.name, advertisements.ETHER_TYPE)
             # A machine does not receive its own frames, so siblings get a copy over loopback.
-            self._siblings = _open(stack, "lo", advertisements.ADVERTISEMENT)
+            self._siblings = _open(stack, "lo", advertisements.ETHER_TYPE)
             # The sockets for ARP requests and neighbour solicitations, by EtherType.
             self._query_sockets = {
                 ether_type: _open(stack, link.name, ether_type) for ether_type in (arp_ndp.ARP, arp_ndp.IPV6)
@@ -72,11 +72,11 @@ class LinkSockets:
     def advertise(self, advertisement: Advertisement) -> None:
         """Sends an advertisement to every agent on the link."""
         for payload in advertisements.encode_advertisement(advertisement):
-            self.send(arp_ndp.Frame(advertisements.ADVERTISEMENT, arp_ndp.BROADCAST, payload))
+            self.send(arp_ndp.Frame(advertisements.ETHER_TYPE, arp_ndp.BROADCAST, payload))
             # A ping only tests whether a holder's interface receives, so siblings need no copy.
-            if advertisement.blocks != CALL:
+            if advertisement.blocks != PING_BLOCKS:
                 self.send(
-                    arp_ndp.Frame(advertisements.ADVERTISEMENT, arp_ndp.BROADCAST, self._link_tag + payload),
+                    arp_ndp.Frame(advertisements.ETHER_TYPE, arp_ndp.BROADCAST, self._link_tag + payload),
                     "lo",
                 )
 
@@ -102,7 +102,7 @@ class LinkSockets:
                 if advertisement := advertisements.decode_advertisement(payload[len(tag) :]):
                     yield advertisement, reader is self._siblings
 
-    def questions(self) -> Iterator[arp_ndp.AddressQuery]:
+    def address_queries(self) -> Iterator[arp_ndp.AddressQuery]:
         """Yields a bounded number of the ARP requests and neighbour solicitations that have arrived."""
         for ether_type, reader in self._query_sockets.items():
             for payload, mac in _read(reader, self._link.name):
@@ -126,8 +126,8 @@ class LinkSockets:
         for prefix in wanted.keys() - self._members.keys():
             self._members[prefix] = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)
         for option, changed in (
-            (socket.IPV6_LEAVE_GROUP, without(self._joined, wanted)),
-            (socket.IPV6_JOIN_GROUP, without(wanted, self._joined)),
+            (socket.IPV6_LEAVE_GROUP, difference(self._joined, wanted)),
+            (socket.IPV6_JOIN_GROUP, difference(wanted, self._joined)),
         ):
             for address in addresses_in(changed):
                 request = arp_ndp.solicited_node_group(address) + struct.pack("=I", self._link.ifindex)

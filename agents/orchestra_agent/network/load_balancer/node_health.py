@@ -11,14 +11,14 @@ from datetime import UTC, datetime
 from http import HTTPStatus
 from typing import Final
 
-from orchestra_agent.network.load_balancer.health_responder import Reply
+from orchestra_agent.network.load_balancer.health_responder import HealthResponse
 from orchestra_agent.network.load_balancer.health_state import ServiceHealth
 
 _TEXT: Final = "text/plain; charset=utf-8"
-_NOT_FOUND: Final = Reply(HTTPStatus.NOT_FOUND, "404 page not found\n", _TEXT)
+_NOT_FOUND: Final = HealthResponse(HTTPStatus.NOT_FOUND, "404 page not found\n", _TEXT)
 
 
-def health_page(path: str, health: ServiceHealth, now: float) -> Reply:
+def health_page(path: str, health: ServiceHealth, now: float) -> HealthResponse:
     """Answers on the health port. `/healthz` also fails on a node that is about to be deleted."""
     if path not in ("/healthz", "/livez"):
         return _NOT_FOUND
@@ -32,14 +32,14 @@ def health_page(path: str, health: ServiceHealth, now: float) -> Reply:
     if path == "/healthz":
         body["nodeEligible"] = not health.is_leaving
         passes = passes and not health.is_leaving
-    return Reply(HTTPStatus.OK if passes else HTTPStatus.SERVICE_UNAVAILABLE, json.dumps(body))
+    return HealthResponse(HTTPStatus.OK if passes else HTTPStatus.SERVICE_UNAVAILABLE, json.dumps(body))
 
 
-def status_page(path: str, health: ServiceHealth) -> Reply:
+def status_page(path: str, health: ServiceHealth) -> HealthResponse:
     """Answers on the status port, where `/healthz` shows only that the process is running."""
     if path == "/proxyMode":
-        return Reply(HTTPStatus.OK, health.mode, _TEXT)
-    return Reply(HTTPStatus.OK, "ok", _TEXT) if path == "/healthz" else _NOT_FOUND
+        return HealthResponse(HTTPStatus.OK, health.mode, _TEXT)
+    return HealthResponse(HTTPStatus.OK, "ok", _TEXT) if path == "/healthz" else _NOT_FOUND
 
 
 def _time(seconds: float) -> str:

@@ -14,8 +14,8 @@ from functools import partial
 from http import HTTPStatus
 
 from orchestra.pb import core
-from orchestra_agent.network.load_balancer.candidates import local_endpoints, weight
-from orchestra_agent.network.load_balancer.health_responder import Reply, Responder
+from orchestra_agent.network.load_balancer.candidates import count_local_endpoints, weight
+from orchestra_agent.network.load_balancer.health_responder import HealthResponder, HealthResponse
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.network.services.endpoints import ProxyPort
 from orchestra_agent.network.userspace_proxy.listeners import NodePortListeners
@@ -45,7 +45,7 @@ class HealthChecks:
         # The inverse of `ports` as of the last `sync`, and whether `ports` has changed since.
         self._keys: dict[ProxyPort, ServiceKey] = {}
         self._changed = False
-        self._responder = Responder()
+        self._responder = HealthResponder()
         self._listeners = NodePortListeners("", self._accept, self._report, random.Random())
 
     def set(self, key: ServiceKey, service: core.Service | None) -> None:
@@ -76,7 +76,7 @@ class HealthChecks:
         # If the port was just removed, the empty key matches no Service, and the answer is 503.
         return self._responder.accept(partial(self._reply, self._keys.get(port, ("", ""))))
 
-    def _reply(self, key: ServiceKey, path: str) -> Reply:
+    def _reply(self, key: ServiceKey, path: str) -> HealthResponse:
         """Returns the response for a Service. It is the same for every path."""
         exists = self._catalog.service(key) is not None
         slices = self._catalog.slices(key) if exists else ()
@@ -84,8 +84,10 @@ class HealthChecks:
         is_healthy = self._is_healthy()
         body = {
             "service": {"namespace": key[0], "name": key[1]},
-            "localEndpoints": local_endpoints(slices, self._node),
+            "localEndpoints": count_local_endpoints(slices, self._node),
             "serviceProxyHealthy": is_healthy,
         }
         status = HTTPStatus.OK if share and is_healthy else HTTPStatus.SERVICE_UNAVAILABLE
-        return Reply(status, json.dumps(body), headers=(("X-Load-Balancing-Endpoint-Weight", str(share)),))
+        return HealthResponse(
+            status, json.dumps(body), headers=(("X-Load-Balancing-Endpoint-Weight", str(share)),)
+        )

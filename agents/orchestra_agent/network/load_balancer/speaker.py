@@ -28,9 +28,9 @@ from orchestra_agent.network.load_balancer.blocks import (
     add,
     addresses_in,
     blocks_of,
-    common,
     contains,
-    without,
+    difference,
+    intersection,
 )
 from orchestra_agent.network.load_balancer.election import Election
 from orchestra_agent.network.load_balancer.link_sockets import LinkSockets
@@ -45,7 +45,7 @@ _REPORT_MS: Final = 400
 _UNHELD_SAMPLES: Final = 10
 
 
-class Standing(NamedTuple):
+class SpeakerStatus(NamedTuple):
     """The addresses that this node holds, and those that no node does."""
 
     held: Blocks
@@ -60,7 +60,7 @@ class Speaker:
     """
 
     def __init__(self, link: Link, changed: Callable[[], None], alarm: Callable[[], None]) -> None:
-        self.standing = Standing({}, {})
+        self.status = SpeakerStatus({}, {})
         # The exception that has ended the thread, if one has.
         self.error: Exception | None = None
         self._mac = link.mac
@@ -123,16 +123,16 @@ class Speaker:
 
     def _run(self) -> None:
         try:
-            self._speak()
+            self._run_election()
             # Advertise that this node holds nothing, so that another node takes over at once.
-            self._election.want({})
+            self._election.set_wanted({})
             self._step()
         except Exception as error:  # noqa: BLE001 - the announcer reports it, and starts another speaker
             self.error = error
             self._loop.call_soon_threadsafe(self._changed)
         self._loop.call_soon_threadsafe(self._ended.set)
 
-    def _speak(self) -> None:
+    def _run_election(self) -> None:
         election = self._election
         poll = select.poll()
         for reader in (self._wake, *(each.fileno() for each in self._sockets.readers)):
@@ -151,7 +151,7 @@ class Speaker:
                 if committed is None:
                     return
                 known, wanted = committed
-                election.want(wanted)
+                election.set_wanted(wanted)
             if ready:
                 self._receive()
             if not election.wait_ms():
@@ -164,8 +164,8 @@ class Speaker:
 
     def _receive(self) -> None:
         for advertisement, is_sibling in self._sockets.advertisements():
-            self._election.hear(advertisement, is_sibling=is_sibling)
-        for query in self._sockets.questions():
+            self._election.handle_advertisement(advertisement, is_sibling=is_sibling)
+        for query in self._sockets.address_queries():
             if contains(self._election.held, query.target):
                 self._sockets.send(arp_ndp.reply_frame(query, self._mac))
 
@@ -173,7 +173,7 @@ class Speaker:
         before = self._packets_received
         self._packets_received = self._sockets.packets_received()
         if self._packets_received != before:
-            self._election.received()
+            self._election.record_received_packet()
         output = self._election.step()
         for prefix, bits in output.announce.items():
             add(self._unannounced, prefix, bits)
@@ -187,15 +187,15 @@ class Speaker:
             self._loop.call_soon_threadsafe(self._alarm)
 
     def _announce_some(self) -> None:
-        waiting = common(self._unannounced, self._election.held)
+        waiting = intersection(self._unannounced, self._election.held)
         burst = list(itertools.islice(addresses_in(waiting), _BURST))
-        self._unannounced = without(waiting, blocks_of(burst))
+        self._unannounced = difference(waiting, blocks_of(burst))
         for address in burst:
             self._sockets.send(arp_ndp.announcement_frame(address, self._mac))
 
     def _report(self, known: Blocks) -> None:
         self._unheld.append(self._election.unheld(known))
-        status = Standing(dict(self._election.held), reduce(common, self._unheld))
-        if status != self.standing:
-            self.standing = status
+        status = SpeakerStatus(dict(self._election.held), reduce(intersection, self._unheld))
+        if status != self.status:
+            self.status = status
             self._loop.call_soon_threadsafe(self._changed)

@@ -24,7 +24,7 @@ from orchestra_agent.network.addressing.layout import NetworkLayout
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter.kernel_services import KernelServices
 from orchestra_agent.network.pod_network.loopback_programs import LoopbackExemptions
-from orchestra_agent.network.policies.loader import PolicyGate
+from orchestra_agent.network.policies.loader import PolicyLoader
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from orchestra_agent.network.services.endpoints import Address, ProxyPort
 from orchestra_agent.network.services.frontends import (
@@ -64,7 +64,7 @@ class PodLinks:
         self.rules = KernelServices(self._catalog)
         self.pool = AddressPool()
         # Enforces NetworkPolicies.
-        self.policies = PolicyGate()
+        self.policies = PolicyLoader()
         self.loopback = LoopbackExemptions(self.rules)
         # The node's address ranges and device names. None while it has no pod network, so that new pods share
         # the node's network.

@@ -28,7 +28,7 @@ DIRECTIONS: Final = (INGRESS, EGRESS)
 # A set of port ranges. Each is (IP protocol number, first port, last port), and includes both ends.
 Ports = frozenset[tuple[int, int, int]]
 # Stands for every port, and also for the protocols that have no ports.
-EVERYTHING: Final[Ports] = frozenset({(0, 0, 0)})
+ALL_TRAFFIC: Final[Ports] = frozenset({(0, 0, 0)})
 
 # A set of addresses that a rule can name. It is ANY_PEER; a group's id; the ipBlocks of a rule, as the text
 # "FIRST-LAST,FIRST-LAST"; or (id, protocol, port) for the members of a target group that have this port.
@@ -41,7 +41,7 @@ _Member = tuple[str, str, int]
 _Name = tuple[str, str]
 
 
-class Rule(NamedTuple):
+class CompiledRule(NamedTuple):
     """One ingress or egress rule. It allows its ports to its peers, and also the members of its targets."""
 
     # See `Peer`.
@@ -56,23 +56,23 @@ class Rule(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Policy:
+class CompiledPolicy:
     """One version of a NetworkPolicy. Two instances are equal only if they are the same object."""
 
     namespace: str
     name: str
     selector: Selector
     # The rules by direction. It has a key for each direction in which the policy isolates pods.
-    rules: Mapping[str, tuple[Rule, ...]]
+    rules: Mapping[str, tuple[CompiledRule, ...]]
     # The serialized wire.Piece in which the policy arrived.
     piece: bytes
 
 
-class Subject(NamedTuple):
+class PodPolicies(NamedTuple):
     """Everything that determines a pod's allowed traffic. Pods with equal values share their computation."""
 
     # The policies that select the pod. It is never empty.
-    policies: frozenset[Policy]
+    policies: frozenset[CompiledPolicy]
     # The pod's named container ports, as ((protocol, name), number).
     named_ports: frozenset[tuple[PortName, int]]
 
@@ -81,14 +81,14 @@ class Subject(NamedTuple):
         return sorted(each.name for each in self.policies if direction in each.rules)
 
 
-class Catalog:
+class PolicyCatalog:
     """The policies and groups of one node. It also tracks the addresses whose groups have changed."""
 
     def __init__(self) -> None:
-        self._policies: dict[_Name, Policy] = {}
+        self._policies: dict[_Name, CompiledPolicy] = {}
         # The policies by (namespace, pod selector). Policies often share a selector, which is then matched
         # once.
-        self._by_selector: dict[tuple[str, Selector], set[Policy]] = {}
+        self._by_selector: dict[tuple[str, Selector], set[CompiledPolicy]] = {}
         # An index over the keys of `_by_selector`, which finds the selectors that may match a pod's labels.
         self._index = SelectorIndex[tuple[str, Selector]]()
         # The cache makes pods with the same policies share one frozenset, which is then cheap to compare.
@@ -105,11 +105,11 @@ class Catalog:
     def __bool__(self) -> bool:
         return bool(self._policies)
 
-    def policies(self) -> Iterable[Policy]:
+    def policies(self) -> Iterable[CompiledPolicy]:
         """Returns all policies."""
         return self._policies.values()
 
-    def policies_of(self, pod: core.Pod) -> Subject | None:
+    def policies_of(self, pod: core.Pod) -> PodPolicies | None:
         """Returns the policies that select a pod, or None if there are none."""
         labels = dict(pod.metadata.labels)
         candidates = self._index.candidates(pod.metadata.namespace, labels)
@@ -117,9 +117,9 @@ class Catalog:
             (namespace, selector) for namespace, selector in candidates if selector.matches(labels)
         )
         policies = self._selected(matching)
-        return Subject(policies, frozenset(named_ports(pod).items())) if policies else None
+        return PodPolicies(policies, frozenset(named_ports(pod).items())) if policies else None
 
-    def _select(self, keys: frozenset[tuple[str, Selector]]) -> frozenset[Policy]:
+    def _select(self, keys: frozenset[tuple[str, Selector]]) -> frozenset[CompiledPolicy]:
         return frozenset().union(*(self._by_selector[key] for key in keys))
 
     def take_peers(self, *, everything: bool) -> dict[str, frozenset[Peer]]:
@@ -133,7 +133,7 @@ class Catalog:
         }
 
     def apply(self, orders: Iterable[agent.Order], *, is_snapshot: bool = False) -> None:
-        """Applies updates of policies and groups. A snapshot also removes everything that it does not list."""
+        """Applies updates of policies and groups. A snapshot also removes all that it does not list."""
         unlisted_policies = set(self._policies) if is_snapshot else set()
         unlisted_groups = set(self._groups) if is_snapshot else set()
         for order in orders:
@@ -169,7 +169,7 @@ class Catalog:
             message.orders.add().object.policy = self._policies[key].piece
         return message.SerializeToString()
 
-    def _set_policy(self, name: _Name, new: Policy | None) -> None:
+    def _set_policy(self, name: _Name, new: CompiledPolicy | None) -> None:
         self.version += 1
         self._selected.cache_clear()
         if (old := self._policies.pop(name, None)) is not None:
@@ -214,22 +214,22 @@ def _members(group: wire.Group) -> set[_Member]:
     return {(each.address, each.protocol, each.port) for each in group.members}
 
 
-def _decode_policy(policy: wire.Policy, piece: bytes) -> Policy:
+def _decode_policy(policy: wire.Policy, piece: bytes) -> CompiledPolicy:
     rules = {}
     if policy.HasField("ingress"):
         rules[INGRESS] = tuple(map(_decode_rule, policy.ingress.rules))
     if policy.HasField("egress"):
         rules[EGRESS] = tuple(map(_decode_rule, policy.egress.rules))
-    return Policy(policy.namespace, policy.name, selector_from(policy.pod_selector), rules, piece)
+    return CompiledPolicy(policy.namespace, policy.name, selector_from(policy.pod_selector), rules, piece)
 
 
-def _decode_rule(rule: wire.Rule) -> Rule:
+def _decode_rule(rule: wire.Rule) -> CompiledRule:
     ranges = ",".join(f"{each.first}-{each.last}" for each in rule.ranges)
     ports = frozenset((PROTOCOL_NUMBERS[each.protocol], each.first, each.last) for each in rule.ports)
     peers = (*rule.groups, ranges) if ranges else tuple(rule.groups)
-    return Rule(
+    return CompiledRule(
         peers=(ANY_PEER,) if rule.any_peer else peers,
-        ports=EVERYTHING if rule.any_port else ports,
+        ports=ALL_TRAFFIC if rule.any_port else ports,
         named_ports=tuple((each.protocol, each.name) for each in rule.named_ports),
         targets=tuple(rule.targets),
         ranges=ranges,

@@ -19,41 +19,41 @@ from typing import Final
 
 from orchestra_agent.network.policies import table
 from orchestra_agent.network.policies.catalog import ANY_PEER, Peer
-from orchestra_agent.network.policies.table import Change
+from orchestra_agent.network.policies.table import SetChange
 
 # The ranges of all rules are cut into disjoint pieces. This limits the sum, over all pieces, of the number of
 # rules that cover the piece.
 OVERLAPS_MAX: Final = 2_000_000
 
-Class = frozenset[Peer]
+AddressClass = frozenset[Peer]
 # (IP version, first address, the address after the last one), with addresses as integers.
 _Span = tuple[int, int, int]
 
 
-class Classes:
+class AddressClasses:
     """The classes of one nftables table. A class keeps its number for as long as any address has it."""
 
     def __init__(self) -> None:
-        self.numbers: dict[Class, int] = {frozenset({ANY_PEER}): table.ANY_CLASS}
+        self.numbers: dict[AddressClass, int] = {frozenset({ANY_PEER}): table.ANY_CLASS}
         # The ranges that have no classes, because they would exceed OVERLAPS_MAX.
         self.refused: frozenset[str] = frozenset()
         # How many entries of `_members` and `_pieces` have each class.
-        self._reference_counts: Counter[Class] = Counter()
+        self._reference_counts: Counter[AddressClass] = Counter()
         # The class of each address that belongs to a group.
-        self._members: dict[str, Class] = {}
+        self._members: dict[str, AddressClass] = {}
         # The last argument of `set_ranges`, and the parsed form of each of its keys.
         self._ranges: Mapping[str, str] = {}
         self._parsed: dict[str, list[_Span]] = {}
         # The disjoint pieces into which the ranges are cut, each with its class, in ascending order.
-        self._pieces: dict[_Span, Class] = {}
+        self._pieces: dict[_Span, AddressClass] = {}
         # The same as a list for binary search: (IP version, first, end, number of the class).
         self._sorted: list[tuple[int, int, int, int]] = []
         # Numbers are never reused. Those that could identify a set of ports are skipped, as `table.py`
         # requires.
         self._free_numbers = (each for each in count(2) if each != table.ports_number(each >> 16))
         # Since the last `take_changes`: the classes that were created, and those that have lost a reference.
-        self._created: dict[Class, int] = {}
-        self._released: set[Class] = set()
+        self._created: dict[AddressClass, int] = {}
+        self._released: set[AddressClass] = set()
 
     def numbers_of(self, address: str) -> list[int]:
         """Returns the numbers of an address's classes, as the kernel would find them."""
@@ -69,7 +69,7 @@ class Classes:
                 numbers.append(number)
         return numbers
 
-    def set_members(self, peers: Mapping[str, Class]) -> Iterator[Change]:
+    def set_members(self, peers: Mapping[str, AddressClass]) -> Iterator[SetChange]:
         """Sets the groups that these addresses belong to, and yields the changes of the table's maps."""
         for address, new in peers.items():
             if (old := self._members.get(address, frozenset())) == new:
@@ -77,13 +77,13 @@ class Classes:
             if old:
                 del self._members[address]
                 name, element = table.member_element(address, self._release(old))
-                yield Change(name, False, [element])
+                yield SetChange(name, False, [element])
             if new:
                 self._members[address] = new
                 name, element = table.member_element(address, self._acquire(new))
-                yield Change(name, True, [element])
+                yield SetChange(name, True, [element])
 
-    def set_ranges(self, ranges: Mapping[str, str]) -> Iterator[Change]:
+    def set_ranges(self, ranges: Mapping[str, str]) -> Iterator[SetChange]:
         """Sets the ranges of all rules, and yields the changes of the table's maps.
 
         `ranges` maps each rule's ranges to the namespace of a policy that has them.
@@ -92,7 +92,7 @@ class Classes:
             return
         self._ranges = ranges
         kept = self._parsed = {text: self._parsed.get(text) or _spans(text) for text in ranges}
-        while (pieces := _cut(kept)) is None:
+        while (pieces := _cut_into_pieces(kept)) is None:
             # Leave out only the namespace with the most ranges, which is the most likely cause.
             worst = Counter(ranges[text] for text in kept).most_common(1)[0][0]
             kept = {text: spans for text, spans in kept.items() if ranges[text] != worst}
@@ -100,13 +100,13 @@ class Classes:
         before, self._pieces = self._pieces, pieces
         for span, peers in before.items():
             if pieces.get(span) != peers:
-                yield Change(f"ranges{span[0]}", False, table.range_elements(*span, self._release(peers)))
+                yield SetChange(f"ranges{span[0]}", False, table.range_elements(*span, self._release(peers)))
         for span, peers in pieces.items():
             if before.get(span) != peers:
-                yield Change(f"ranges{span[0]}", True, table.range_elements(*span, self._acquire(peers)))
+                yield SetChange(f"ranges{span[0]}", True, table.range_elements(*span, self._acquire(peers)))
         self._sorted = [(*span, self.numbers[peers]) for span, peers in pieces.items()]
 
-    def take_changes(self) -> tuple[dict[Class, int], set[int]]:
+    def take_changes(self) -> tuple[dict[AddressClass, int], set[int]]:
         """Removes unused classes. Returns those created since the last call, and the removed numbers."""
         removed = set()
         for each in self._released:
@@ -118,14 +118,14 @@ class Classes:
         self._released = set()
         return created, removed
 
-    def _acquire(self, peers: Class) -> int:
+    def _acquire(self, peers: AddressClass) -> int:
         """Adds a reference to a class, which is created if necessary. Returns its number."""
         if peers not in self.numbers:
             self.numbers[peers] = self._created[peers] = next(self._free_numbers)
         self._reference_counts[peers] += 1
         return self.numbers[peers]
 
-    def _release(self, peers: Class) -> int:
+    def _release(self, peers: AddressClass) -> int:
         """Removes a reference to a class, and returns its number."""
         self._reference_counts[peers] -= 1
         self._released.add(peers)
@@ -147,7 +147,7 @@ def _spans(text: str) -> list[_Span]:
     return spans
 
 
-def _cut(ranges: Mapping[str, list[_Span]]) -> dict[_Span, Class] | None:
+def _cut_into_pieces(ranges: Mapping[str, list[_Span]]) -> dict[_Span, AddressClass] | None:
     """Cuts ranges into disjoint pieces, in ascending order. Returns None if they exceed OVERLAPS_MAX."""
     # For each (IP version, address), the ranges that have a span which begins or ends there.
     edges: dict[tuple[int, int], list[str]] = {}
@@ -155,9 +155,9 @@ def _cut(ranges: Mapping[str, list[_Span]]) -> dict[_Span, Class] | None:
         for version, first, end in spans:
             edges.setdefault((version, first), []).append(text)
             edges.setdefault((version, end), []).append(text)
-    pieces: dict[_Span, Class] = {}
+    pieces: dict[_Span, AddressClass] = {}
     # Equal classes share one object, to save memory.
-    interned: dict[Class, Class] = {}
+    interned: dict[AddressClass, AddressClass] = {}
     # Sweep over the edges. `covering` has the ranges that cover the addresses from `first` to the next edge.
     covering: set[Peer] = set()
     first = 0

@@ -73,7 +73,7 @@ class _PodDrops:
     bucket: _TokenBucket = field(default_factory=lambda: _TokenBucket(_POD_RATE))
 
 
-class Tally:
+class DropAggregator:
     """Collects the drops of a node's pods, and decides when to report them."""
 
     def __init__(self) -> None:

@@ -27,11 +27,11 @@ from orchestra_agent.network.addressing.layout import NetworkLayout
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.network.policies import flows, installer
-from orchestra_agent.network.policies.catalog import Catalog
-from orchestra_agent.network.policies.drops import Tally
-from orchestra_agent.network.policies.installer import Installer
-from orchestra_agent.network.policies.selected_pods import Entry, Roster
-from orchestra_agent.network.policies.sets import Sets
+from orchestra_agent.network.policies.catalog import PolicyCatalog
+from orchestra_agent.network.policies.drops import DropAggregator
+from orchestra_agent.network.policies.installer import TableInstaller
+from orchestra_agent.network.policies.selected_pods import PodPolicyEntry, SelectedPods
+from orchestra_agent.network.policies.sets import SetsConnection
 from orchestra_agent.network.policies.table import MAIN_CHAIN
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
@@ -74,16 +74,16 @@ class Enforcer:
         self._save = save
         self._record = record
         self._changed = changed
-        self._catalog = Catalog()
-        self.roster = Roster(self._catalog)
+        self._catalog = PolicyCatalog()
+        self.pods = SelectedPods(self._catalog)
         # Why the last transaction failed; "" if it succeeded.
         self.error = ""
         self._layout: NetworkLayout | None = None
         # The netlink connection to nftables, opened at first use.
-        self._sets: Sets | None = None
+        self._sets: SetsConnection | None = None
         # The current table. It is None if none is needed, or if the kernel's content may differ from the
         # agent's model of it, in which case the next `sync` builds a new table.
-        self._installer: Installer | None = None
+        self._installer: TableInstaller | None = None
         # Whether the inherited tables suffice for now, so that `sync` writes nothing. That ends when a master
         # has sent the policies, a selected pod starts, or the tables are damaged.
         self._relies_on_inherited = bool(inherited)
@@ -135,14 +135,14 @@ class Enforcer:
 
     def set_pod(self, pod: core.Pod, number: int | None) -> None:
         """Adds or replaces a pod. Its number is 0 in the node's network, and None while it has no address."""
-        had_number = self.roster.has_number(pod.metadata.uid)
-        affects_table = self.roster.set_pod(pod, number)
+        had_number = self.pods.has_number(pod.metadata.uid)
+        affects_table = self.pods.set_pod(pod, number)
         if affects_table and (had_number or number is not None):
             self._schedule_update(may_narrow=had_number)
 
     def remove_pod(self, uid: str) -> None:
         """Forgets a pod whose processes have ended."""
-        if self.roster.remove_pod(uid):
+        if self.pods.remove_pod(uid):
             self._schedule_update(may_narrow=False)
 
     def _schedule_update(self, *, may_narrow: bool = True) -> None:
@@ -165,7 +165,7 @@ class Enforcer:
 
     async def enforce(self, uid: str) -> None:
         """Returns once the policies of a pod are in force. Raises: OSError, with the reason."""
-        entry = self.roster.selected(uid)
+        entry = self.pods.selected(uid)
         if entry is None:
             return
         self._relies_on_inherited = False
@@ -212,12 +212,12 @@ class Enforcer:
             return str(error)
         return ""
 
-    async def _update(self, current: Installer, *, everything: bool) -> None:
+    async def _update(self, current: TableInstaller, *, everything: bool) -> None:
         may_narrow = self._may_narrow
         self._has_changes = False
         self._may_narrow = False
         try:
-            is_narrowed = await in_thread(current.update, self.roster.take_wanted(everything=everything))
+            is_narrowed = await in_thread(current.update, self.pods.take_desired_state(everything=everything))
         except BaseException:
             self._installer = None
             raise
@@ -226,13 +226,13 @@ class Enforcer:
         if current.model.isolates:
             self._isolates.set()
 
-    async def _rebuild(self, layout: NetworkLayout, sets: Sets) -> None:
+    async def _rebuild(self, layout: NetworkLayout, sets: SetsConnection) -> None:
         """Builds a new table beside the old ones, unless the node has no policies."""
         self._installer = None
         self._has_old_tables = True
         if not self._is_needed():
             return
-        new = Installer(layout, sets)
+        new = TableInstaller(layout, sets)
         await in_thread(new.create)
         # Consume the notifications from the nft program that has just created the table. They would look like
         # another program's change.
@@ -247,15 +247,15 @@ class Enforcer:
             raise
 
     def _is_needed(self) -> bool:
-        return bool(self._catalog) or any(self.roster.all_selected())
+        return bool(self._catalog) or any(self.pods.all_selected())
 
-    def _refusal(self, entry: Entry) -> str:
+    def _refusal(self, entry: PodPolicyEntry) -> str:
         """Returns which limit a pod's policies exceed, or "" if they are installed."""
         return self._installer.model.refusals.get(entry.number or 0, "") if self._installer else ""
 
     def _warn_of_unenforced_pods(self) -> None:
         """Records an Event for each pod whose policies have ceased to work as they are written."""
-        for entry, _ in self.roster.all_selected():
+        for entry, _ in self.pods.all_selected():
             warning = ""
             # On a node without any pod network, the leading master records this warning instead.
             if entry.number == 0 and self._layout is not None:
@@ -358,7 +358,7 @@ class Enforcer:
                 continue
             try:
                 # The long search runs without the lock, so its results are checked again under the lock.
-                if suspects := await asyncio.to_thread(flows.suspects, current.layout, current.model):
+                if suspects := await asyncio.to_thread(flows.find_forbidden, current.layout, current.model):
                     async with self._working:
                         if current is self._installer:
                             await in_thread(current.end_flows, suspects)
@@ -367,7 +367,7 @@ class Enforcer:
             await asyncio.sleep(max(_SEARCH_REST_S, (time.monotonic() - began) * _SEARCH_REST_FACTOR))
 
     async def _report_drops(self) -> None:
-        tally = Tally()
+        aggregator = DropAggregator()
         while await self._isolates.wait():
             await asyncio.sleep(_READ_DROPS_S)
             async with self._working:
@@ -375,7 +375,7 @@ class Enforcer:
                 if current is None or not current.model.isolates:
                     self._isolates.clear()
                     # Discard the pending drops, which would otherwise be attributed to a later policy.
-                    tally = Tally()
+                    aggregator = DropAggregator()
                     continue
                 try:
                     drops = await in_thread(current.take_drops)
@@ -383,16 +383,14 @@ class Enforcer:
                     # Usually another program has just flushed the table.
                     log.debug("cannot read what network policies have dropped", why=error)
                     continue
-            pods = {
-                entry.pod.metadata.uid: (entry, policies) for entry, policies in self.roster.all_selected()
-            }
+            pods = {entry.pod.metadata.uid: (entry, policies) for entry, policies in self.pods.all_selected()}
             if drops:
                 names = current.layout.names
                 uid_by_device = {names.pod_device(entry.number or 0): uid for uid, (entry, _) in pods.items()}
                 for device, drop, packets in drops:
                     if device in uid_by_device:
-                        tally.add(uid_by_device[device], drop, packets)
-            for uid, drop, packets in tally.due(pods, time.monotonic()):
+                        aggregator.add(uid_by_device[device], drop, packets)
+            for uid, drop, packets in aggregator.due(pods, time.monotonic()):
                 entry, pod_policies = pods[uid]
                 if policies := pod_policies.isolating_names(drop.direction):
                     message = drop_message(*drop, policies)

@@ -24,9 +24,9 @@ from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import conntrack
 from orchestra_agent.network.netfilter.conntrack import ConntrackEntry
 from orchestra_agent.network.policies.catalog import EGRESS, INGRESS
-from orchestra_agent.network.policies.model import Model
-from orchestra_agent.network.policies.sets import Sets
-from orchestra_agent.network.policies.table import NOTHING, Change, port_key
+from orchestra_agent.network.policies.model import PolicyTableModel
+from orchestra_agent.network.policies.sets import SetsConnection
+from orchestra_agent.network.policies.table import NOTHING, SetChange, port_key
 from orchestra_agent.node.address import is_assigned
 
 # The bytes that mark a conntrack entry in TCP's TIME_WAIT: the type of the nested attribute
@@ -35,10 +35,10 @@ from orchestra_agent.node.address import is_assigned
 _TIME_WAIT: Final = struct.pack("=HHHB", NESTED | 1, 5, 1, 7)
 
 
-class Judge:
+class FlowChecker:
     """Computes the verdict that the table's rules would give on the first packet of a flow."""
 
-    def __init__(self, layout: NetworkLayout, model: Model) -> None:
+    def __init__(self, layout: NetworkLayout, model: PolicyTableModel) -> None:
         self._layout = layout
         self._model = model
         self._pod_numbers = {
@@ -80,9 +80,9 @@ class Judge:
 
 
 @netns.in_pod_network
-def suspects(layout: NetworkLayout, model: Model) -> list[ConntrackEntry]:
+def find_forbidden(layout: NetworkLayout, model: PolicyTableModel) -> list[ConntrackEntry]:
     """Returns the flows that seem forbidden. Another thread may change the model meanwhile."""
-    checker = Judge(layout, model)
+    checker = FlowChecker(layout, model)
     forbidden = []
     with Netlink(NETFILTER) as kernel:
         for family in layout.families:
@@ -98,9 +98,15 @@ def suspects(layout: NetworkLayout, model: Model) -> list[ConntrackEntry]:
 
 
 @netns.in_pod_network
-def end(layout: NetworkLayout, model: Model, sets: Sets, table: str, flows: Iterable[ConntrackEntry]) -> None:
+def end_forbidden(
+    layout: NetworkLayout,
+    model: PolicyTableModel,
+    sets: SetsConnection,
+    table: str,
+    flows: Iterable[ConntrackEntry],
+) -> None:
     """Ends the flows that are forbidden. The model must match the table, and not change meanwhile."""
-    forbidden = list(filter(Judge(layout, model).forbids, flows))
+    forbidden = list(filter(FlowChecker(layout, model).forbids, flows))
     # Without its conntrack entry, a UDP or SCTP reply would open the connection again in the opposite
     # direction. So the reply directions are first added to a set that blocks them for some seconds. These are
     # its keys, by IP version.
@@ -114,7 +120,7 @@ def end(layout: NetworkLayout, model: Model, sets: Sets, table: str, flows: Iter
     sets.commit(
         table,
         [
-            Change(f"ended{version}", True, [(key, NOTHING, b"") for key in keys])
+            SetChange(f"ended{version}", True, [(key, NOTHING, b"") for key in keys])
             for version, keys in reply_keys.items()
         ],
     )

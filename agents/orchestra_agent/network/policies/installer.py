@@ -17,32 +17,32 @@ from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.network.netfilter.conntrack import ConntrackEntry
 from orchestra_agent.network.policies import drops, flows, table
 from orchestra_agent.network.policies.catalog import DIRECTIONS
-from orchestra_agent.network.policies.model import Model, Wanted
-from orchestra_agent.network.policies.sets import Sets
+from orchestra_agent.network.policies.model import DesiredTableState, PolicyTableModel
+from orchestra_agent.network.policies.sets import SetsConnection
 
 
-class Installer:
+class TableInstaller:
     """One table and its model. The name is random, so a late write by an earlier agent process fails."""
 
-    def __init__(self, layout: NetworkLayout, sets: Sets) -> None:
+    def __init__(self, layout: NetworkLayout, sets: SetsConnection) -> None:
         self.layout = layout
         self.name = layout.names.policy_table_prefix + os.urandom(3).hex()
-        self.model = Model(layout.names)
+        self.model = PolicyTableModel(layout.names)
         self._sets = sets
 
     def create(self) -> None:
         """Creates the table, which does not isolate any pod yet."""
         nftables.commit([table.empty_table(self.name, self.layout)])
 
-    def update(self, wanted: Wanted) -> bool:
-        """Brings the table to the state `wanted`. Returns whether it may now forbid an open connection."""
-        changes = self.model.update(wanted)
+    def update(self, desired: DesiredTableState) -> bool:
+        """Brings the table to the state `desired`. Returns whether it may now forbid an open connection."""
+        changes = self.model.update(desired)
         self._sets.commit(self.name, changes)
         return self.model.isolates and any(map(_may_forbid, changes))
 
     def end_flows(self, suspects: Iterable[ConntrackEntry]) -> None:
         """Ends those of these tracked connections that the table forbids."""
-        flows.end(self.layout, self.model, self._sets, self.name, suspects)
+        flows.end_forbidden(self.layout, self.model, self._sets, self.name, suspects)
 
     def take_drops(self) -> list[tuple[str, drops.Drop, int]]:
         """Returns the drops since the last call, as (the pod's network device, drop, number of packets)."""
@@ -55,17 +55,17 @@ class Installer:
                     yield *drops.decode(direction, key), packets
 
 
-def _may_forbid(change: table.Change) -> bool:
+def _may_forbid(change: table.SetChange) -> bool:
     """Returns whether a change isolates a pod, or deletes from one of the sets that allow traffic."""
     if change.name.endswith("isolated"):
         return change.is_added
     return not change.is_added
 
 
-def delete_tables(sets: Sets, layout: NetworkLayout, keep: Collection[str]) -> None:
+def delete_tables(sets: SetsConnection, layout: NetworkLayout, keep: Collection[str]) -> None:
     """Deletes the node's tables for policies, except those named in `keep`."""
     sets.delete_tables(name for name in nftables.policy_tables(layout.names) if name not in keep)
 
 
 # Opens the netlink connection to nftables, in the network namespace of the node's pod network.
-connect = netns.in_pod_network(Sets)
+connect = netns.in_pod_network(SetsConnection)

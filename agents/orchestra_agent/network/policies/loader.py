@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from orchestra_agent.network.policies.enforcer import Enforcer
 
 
-class PolicyGate:
+class PolicyLoader:
     """Tracks the node's pods, and passes them and the master's updates to the Enforcer once there is one."""
 
     def __init__(self) -> None:
@@ -99,7 +99,7 @@ class PolicyGate:
             # are deleted.
             if is_snapshot and not any(each.object.keeps_pods for each in updates):
                 deleted |= self._pods.keys() - pods.keys()
-            enforcer.roster.pin(uid for uid in deleted if not is_static(self._pods[uid][0]))
+            enforcer.pods.pin(uid for uid in deleted if not is_static(self._pods[uid][0]))
             if policy_updates or is_snapshot:
                 enforcer.apply(policy_updates, is_snapshot=is_snapshot)
         for uid, order in pods.items():
@@ -113,7 +113,7 @@ class PolicyGate:
         if not pod.spec.hostNetwork:
             self._set(pod, None)
 
-    def place(self, uid: str, address: str) -> None:
+    def set_pod_address(self, uid: str, address: str) -> None:
         """Sets a pod's primary IP address, or "" for the node's, and begins to install its policies."""
         if uid in self._pods:
             self._set(self._pods[uid][0], address)
@@ -126,7 +126,7 @@ class PolicyGate:
 
     def selects(self, uid: str) -> bool:
         """Whether a policy selects a pod."""
-        return self._enforcer is not None and self._enforcer.roster.selected(uid) is not None
+        return self._enforcer is not None and self._enforcer.pods.selected(uid) is not None
 
     async def enforce(self, uid: str, *, was_selected: bool) -> None:
         """Returns once a pod's policies are in force. Raises: OSError, with the reason.

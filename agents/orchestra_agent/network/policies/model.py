@@ -16,10 +16,10 @@ from typing import Final, NamedTuple
 
 from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.network.policies import table
-from orchestra_agent.network.policies.catalog import DIRECTIONS, EVERYTHING, Ports, Subject
-from orchestra_agent.network.policies.classes import Class, Classes
-from orchestra_agent.network.policies.profiles import Profile, Row
-from orchestra_agent.network.policies.table import NOTHING, VALUE, Change, Element
+from orchestra_agent.network.policies.catalog import ALL_TRAFFIC, DIRECTIONS, PodPolicies, Ports
+from orchestra_agent.network.policies.classes import AddressClass, AddressClasses
+from orchestra_agent.network.policies.profiles import AccessProfile, Row
+from orchestra_agent.network.policies.table import NOTHING, VALUE, Element, SetChange
 
 # There are only 65,534 numbers for sets of ports.
 _PORT_SETS_MAX: Final = 60_000
@@ -32,33 +32,33 @@ _PodDirection = tuple[int, str]
 _Cell = tuple[int, Ports | None, Ports | None]
 
 
-class Wanted(NamedTuple):
+class DesiredTableState(NamedTuple):
     """The state that a table is to enforce. It is never modified, so that another thread can read it."""
 
     # All pods that a policy selects, by their numbers.
-    pods: Mapping[int, Subject]
+    pods: Mapping[int, PodPolicies]
     # For each changed address, the groups of pods that it now belongs to. A new table needs all addresses.
-    peers: Mapping[str, Class]
+    peers: Mapping[str, AddressClass]
     # The ipBlocks of each rule as text, mapped to the namespace of a policy that has them.
     ranges: Mapping[str, str]
     # Differs from the previous state's version whenever a policy has changed.
     version: int
 
 
-class Model:
+class PolicyTableModel:
     """The content of one table. After a failed transaction it is wrong, so replace both model and table."""
 
     def __init__(self, names: KernelNames) -> None:
         self._names = names
-        self._classes = Classes()
+        self._classes = AddressClasses()
         # The version of the last desired state.
         self._version = -1
         # By (policies and named ports, direction). Spare profiles come before those in use.
-        self._profiles: dict[tuple[Subject, str], Profile] = {}
+        self._profiles: dict[tuple[PodPolicies, str], AccessProfile] = {}
         # The rows in the kernel. A pod has an entry exactly for the directions in which it is isolated.
         self._rows: dict[_PodDirection, Row] = {}
         # The number of each set of ports that some profile has. These are the sets in the kernel.
-        self._numbers: dict[Ports, int] = {EVERYTHING: table.ALL_PORTS}
+        self._numbers: dict[Ports, int] = {ALL_TRAFFIC: table.ALL_PORTS}
         self._next_numbers = map(table.ports_number, cycle(range(1, 0xFFFF)))
         # By pod number, the limit that a pod's policies exceed. Such a pod is allowed nothing in that
         # direction.
@@ -74,23 +74,23 @@ class Model:
         if (row := self._rows.get((pod, direction))) is None:
             return True
         port_sets = [row[number] for number in self._classes.numbers_of(address) if number in row]
-        return EVERYTHING in port_sets or any(
+        return ALL_TRAFFIC in port_sets or any(
             protocol == allowed_protocol and first <= port <= last
             for ports in port_sets
             for allowed_protocol, first, last in ports
         )
 
-    def update(self, wanted: Wanted) -> list[Change]:
-        """Returns the changes that bring the table to `wanted`.
+    def update(self, desired: DesiredTableState) -> list[SetChange]:
+        """Returns the changes that bring the table to `desired`.
 
         They may be applied in several transactions. So they are ordered such that no intermediate state
         allows anything that neither the old nor the new state allows: deletions, then additions, then the
         changes of which pods are isolated.
         """
-        changes = list(self._classes.set_members(wanted.peers))
-        if wanted.version != self._version:
-            changes += self._classes.set_ranges(wanted.ranges)
-        profiles = self._update_profiles(wanted)
+        changes = list(self._classes.set_members(desired.peers))
+        if desired.version != self._version:
+            changes += self._classes.set_ranges(desired.ranges)
+        profiles = self._update_profiles(desired)
         self.refusals = {pod: each.refusal for (pod, _), each in profiles.items() if each.refusal}
         before = self._rows
         rows = {key: each.row for key, each in profiles.items() if each.is_isolated}
@@ -103,16 +103,16 @@ class Model:
         deletions_first = sorted(changes, key=lambda each: each.is_added)
         return _merged(deletions_first) + _merged(self._isolation_changes(before))
 
-    def _update_profiles(self, wanted: Wanted) -> dict[_PodDirection, Profile]:
+    def _update_profiles(self, desired: DesiredTableState) -> dict[_PodDirection, AccessProfile]:
         """Creates, updates and drops profiles, and returns the profile of each pod and direction."""
         keys = {
             (pod, direction): (policies, direction)
-            for pod, policies in wanted.pods.items()
+            for pod, policies in desired.pods.items()
             for direction in DIRECTIONS
         }
         used = dict.fromkeys(keys.values())
-        has_changed = wanted.version != self._version
-        self._version = wanted.version
+        has_changed = desired.version != self._version
+        self._version = desired.version
         refused = self._classes.refused
         spare = [] if has_changed else [key for key in self._profiles if key not in used][-_SPARE_PROFILES:]
         created_classes, removed_classes = self._classes.take_changes()
@@ -124,7 +124,7 @@ class Model:
             profile = existing.get(key)
             # A change of policies may lift or cause a refusal, which only a new profile finds out.
             if profile is None or (has_changed and (profile.refusal or refused)):
-                profile = Profile(*key, refused)
+                profile = AccessProfile(*key, refused)
                 profile.update(self._classes.numbers, ())
             elif created_classes or removed_classes:
                 profile.update(created_classes, removed_classes)
@@ -136,19 +136,19 @@ class Model:
             self._profiles[key] = profile
         return {pod_direction: self._profiles[key] for pod_direction, key in keys.items()}
 
-    def _number_ports(self, cells: Iterable[_Cell]) -> list[Change]:
+    def _number_ports(self, cells: Iterable[_Cell]) -> list[SetChange]:
         """Numbers the sets of ports that profiles now have, and returns the changes of their elements.
 
         A set that replaces another in a cell inherits its number, so that only the difference must be
         written.
         """
-        live = {EVERYTHING}.union(*(each.port_sets for each in self._profiles.values()))
+        live = {ALL_TRAFFIC}.union(*(each.port_sets for each in self._profiles.values()))
         if live == self._numbers.keys():
             return []
         before = self._numbers
         gone = {ports: number for ports, number in before.items() if ports not in live}
         numbers = self._numbers = {ports: number for ports, number in before.items() if ports in live}
-        changes: list[Change] = []
+        changes: list[SetChange] = []
         for _, old, new in cells:
             if old in gone and new is not None and new not in numbers:
                 numbers[new] = gone.pop(old)
@@ -163,7 +163,7 @@ class Model:
 
     def _cell_changes(
         self, pod: int, direction: str, cells: list[_Cell], before: Mapping[Ports, int]
-    ) -> Iterator[Change]:
+    ) -> Iterator[SetChange]:
         """Yields the changes of the map from (class, pod's device) to the number of a set of ports."""
         device = table.device_key(self._names.pod_device(pod))
         deleted: list[Element] = []
@@ -178,10 +178,10 @@ class Model:
                     deleted.append((key, NOTHING, b""))
                 if new_ports_number:
                     added.append((key, VALUE, table.number_key(new_ports_number)))
-        yield Change(direction, False, deleted)
-        yield Change(direction, True, added)
+        yield SetChange(direction, False, deleted)
+        yield SetChange(direction, True, added)
 
-    def _isolation_changes(self, before: Mapping[_PodDirection, Row]) -> Iterator[Change]:
+    def _isolation_changes(self, before: Mapping[_PodDirection, Row]) -> Iterator[SetChange]:
         """Yields the changes of the sets of isolated pods: first the additions, then the deletions."""
         for present, absent, is_added in ((self._rows, before, True), (before, self._rows, False)):
             changed = present.keys() - absent.keys()
@@ -189,9 +189,9 @@ class Model:
             for pod, device in devices.items():
                 # A pod that is isolated in any direction may still reach itself through a Service.
                 if not any((pod, direction) in absent for direction in DIRECTIONS):
-                    yield Change("hairpins", is_added, [(device + device, NOTHING, b"")])
+                    yield SetChange("hairpins", is_added, [(device + device, NOTHING, b"")])
             for pod, direction in changed:
-                yield Change(f"{direction}_isolated", is_added, [(devices[pod], NOTHING, b"")])
+                yield SetChange(f"{direction}_isolated", is_added, [(devices[pod], NOTHING, b"")])
 
 
 def _changed_cells(
@@ -216,16 +216,16 @@ def _changed_cells(
 
 def _port_changes(
     number: int, deleted: Iterable[tuple[int, int, int]], added: Iterable[tuple[int, int, int]]
-) -> Iterator[Change]:
+) -> Iterator[SetChange]:
     for spans, is_added in ((deleted, False), (added, True)):
         for span in spans:
             for name, element in table.port_elements(number, *span):
-                yield Change(name, is_added, [element])
+                yield SetChange(name, is_added, [element])
 
 
-def _merged(changes: Iterable[Change]) -> list[Change]:
+def _merged(changes: Iterable[SetChange]) -> list[SetChange]:
     """Merges the additions to each set, and the deletions from it. Empty changes are left out."""
     merged: dict[tuple[str, bool], list[Element]] = {}
     for change in changes:
         merged.setdefault((change.name, change.is_added), []).extend(change.elements)
-    return [Change(*key, elements) for key, elements in merged.items() if elements]
+    return [SetChange(*key, elements) for key, elements in merged.items() if elements]

@@ -11,8 +11,8 @@ egress rules use for named ports, each member has its own port, and the peer is 
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
-from orchestra_agent.network.policies.catalog import EVERYTHING, Peer, Ports, Subject
-from orchestra_agent.network.policies.classes import OVERLAPS_MAX, Class
+from orchestra_agent.network.policies.catalog import ALL_TRAFFIC, Peer, PodPolicies, Ports
+from orchestra_agent.network.policies.classes import OVERLAPS_MAX, AddressClass
 from orchestra_agent.network.policies.table import is_range
 from orchestra_agent.network.services.frontends import PROTOCOL_NUMBERS
 
@@ -36,13 +36,13 @@ class _TooLarge(Exception):
     """A profile exceeds a limit. The message says which."""
 
 
-class Profile:
+class AccessProfile:
     """The traffic in one direction that is allowed to all pods with the same policies and named ports.
 
     `refused_ranges` are the ipBlocks for which there are no classes, because they exceed a limit of the node.
     """
 
-    def __init__(self, pod: Subject, direction: str, refused_ranges: Collection[str]) -> None:
+    def __init__(self, pod: PodPolicies, direction: str, refused_ranges: Collection[str]) -> None:
         self.row: Row = {}
         # The distinct values of `row`.
         self.port_sets: frozenset[Ports] = frozenset()
@@ -73,7 +73,7 @@ class Profile:
                 if rule.ranges in refused_ranges:
                     self.refusal = f"the ipBlocks of the node's policies overlap over {OVERLAPS_MAX:,} times"
 
-    def update(self, created: Mapping[Class, int], removed: Collection[int]) -> None:
+    def update(self, created: Mapping[AddressClass, int], removed: Collection[int]) -> None:
         """Updates the row for the classes that were created, and the numbers of those that were removed."""
         if self.refusal or not self.is_isolated:
             return
@@ -105,7 +105,7 @@ class Profile:
         self.row = row
         self.port_sets = port_sets
 
-    def _allowed_ports(self, peers: Class, merged: dict[frozenset[Ports], Ports]) -> Ports:
+    def _allowed_ports(self, peers: AddressClass, merged: dict[frozenset[Ports], Ports]) -> Ports:
         """Returns the ports that are allowed to a class. `merged` caches the results of `_union`."""
         # Intersect the class with the rules' peers, by iterating over the smaller of the two.
         smaller, larger = sorted((peers, self._by_peer.keys()), key=len)
@@ -129,8 +129,8 @@ def _one_port(protocol: str, port: int) -> Ports:
 def _union(parts: Iterable[Ports]) -> Ports:
     """Merges ranges of ports, so that they neither overlap nor touch."""
     spans = frozenset().union(*parts)
-    if spans >= EVERYTHING:
-        return EVERYTHING
+    if spans >= ALL_TRAFFIC:
+        return ALL_TRAFFIC
     merged: list[tuple[int, int, int]] = []
     for protocol, first, last in sorted(spans):
         if merged:

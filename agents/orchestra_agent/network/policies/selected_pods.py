@@ -8,12 +8,12 @@ from itertools import chain
 
 from orchestra.base.records import dataclass
 from orchestra.pb import core
-from orchestra_agent.network.policies.catalog import Catalog, Subject
-from orchestra_agent.network.policies.model import Wanted
+from orchestra_agent.network.policies.catalog import PodPolicies, PolicyCatalog
+from orchestra_agent.network.policies.model import DesiredTableState
 
 
 @dataclass(slots=True)
-class Entry:
+class PodPolicyEntry:
     """The policy state of one pod without `hostNetwork`."""
 
     pod: core.Pod
@@ -21,7 +21,7 @@ class Entry:
     # pod has ended up in the node's network anyway.
     number: int | None
     # None if no policy selects the pod.
-    policies: Subject | None
+    policies: PodPolicies | None
     # Whether `policies` is frozen. A pod is pinned once the master has deleted it: it may still be running,
     # but the master no longer sends its policies.
     is_pinned: bool = False
@@ -29,13 +29,13 @@ class Entry:
     warning: str = ""
 
 
-class Roster:
+class SelectedPods:
     """Matches pods against a catalog, and matches them again only after a change of policies."""
 
-    def __init__(self, catalog: Catalog) -> None:
+    def __init__(self, catalog: PolicyCatalog) -> None:
         self._catalog = catalog
         # By the pod's uid.
-        self._entries: dict[str, Entry] = {}
+        self._entries: dict[str, PodPolicyEntry] = {}
         # The version of the catalog against which the entries were last matched.
         self._version = catalog.version
         # The cached value for the desired state's `ranges`; None after a change of policies.
@@ -44,7 +44,7 @@ class Roster:
     def set_pod(self, pod: core.Pod, number: int | None) -> bool:
         """Adds or replaces a pod. Returns whether that makes a difference to what is enforced."""
         policies = self._catalog.policies_of(pod)
-        entry = self._entries.setdefault(pod.metadata.uid, Entry(pod, None, None))
+        entry = self._entries.setdefault(pod.metadata.uid, PodPolicyEntry(pod, None, None))
         has_changed = entry.number != number or entry.policies != policies
         is_or_was_selected = policies is not None or entry.policies is not None
         entry.pod = pod
@@ -68,18 +68,18 @@ class Roster:
         for uid in uids:
             self._entries[uid].is_pinned = True
 
-    def selected(self, uid: str) -> Entry | None:
+    def selected(self, uid: str) -> PodPolicyEntry | None:
         """Returns the entry of a pod, if a policy selects it."""
         self._match()
         entry = self._entries.get(uid)
         return entry if entry is not None and entry.policies is not None else None
 
-    def all_selected(self) -> Iterator[tuple[Entry, Subject]]:
+    def all_selected(self) -> Iterator[tuple[PodPolicyEntry, PodPolicies]]:
         """Yields the pods that a policy selects, each with its policies."""
         self._match()
         return ((each, each.policies) for each in self._entries.values() if each.policies is not None)
 
-    def take_wanted(self, *, everything: bool) -> Wanted:
+    def take_desired_state(self, *, everything: bool) -> DesiredTableState:
         """Returns the desired state of the table.
 
         It has the peer addresses that have changed since the last call, or with `everything` all of them.
@@ -94,7 +94,9 @@ class Roster:
                 for rule in rules
                 if rule.ranges
             }
-        return Wanted(pods, self._catalog.take_peers(everything=everything), self._ranges, self._version)
+        return DesiredTableState(
+            pods, self._catalog.take_peers(everything=everything), self._ranges, self._version
+        )
 
     def _match(self) -> None:
         """Matches the pods that are not pinned again, if the policies have changed."""

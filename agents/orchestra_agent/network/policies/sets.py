@@ -13,7 +13,7 @@ from typing import Final
 from orchestra.linux.netlink import NESTED, NETFILTER, Netlink, Request, decode_attributes, encode_attribute
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.network.netfilter.nftables import INET
-from orchestra_agent.network.policies.table import LAST_KEY, NOTHING, VALUE, Change, Element
+from orchestra_agent.network.policies.table import LAST_KEY, NOTHING, VALUE, Element, SetChange
 
 # Netlink message types have the subsystem in their high byte.
 _NFNL_SUBSYS_NFTABLES: Final = 10
@@ -43,7 +43,7 @@ _BATCH_OVERHEAD_BYTES: Final = 64
 _PER_MESSAGE: Final = 400
 
 
-class Sets(Netlink):
+class SetsConnection(Netlink):
     """A netlink connection to nftables, in the network namespace of the thread that created it.
 
     It stays open, because closing such a socket blocks until the kernel has cleaned up after its
@@ -53,7 +53,7 @@ class Sets(Netlink):
     def __init__(self) -> None:
         super().__init__(NETFILTER)
 
-    def commit(self, table: str, changes: Iterable[Change]) -> None:
+    def commit(self, table: str, changes: Iterable[SetChange]) -> None:
         """Applies the changes in one transaction, or in several if they do not fit the socket's send buffer.
 
         That happens only to an agent without root, which cannot enlarge the buffer beyond the system's limit.

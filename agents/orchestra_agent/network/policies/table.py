@@ -52,7 +52,7 @@ _RANGE_MIN: Final = 9
 Element = tuple[bytes, int, bytes]
 
 
-class Change(NamedTuple):
+class SetChange(NamedTuple):
     """Elements to add to a set or a map, or to delete from it."""
 
     # The name of the set or map.

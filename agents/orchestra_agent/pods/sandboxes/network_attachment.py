@@ -59,7 +59,7 @@ class Attachment:
             self._place()
 
     def _place(self) -> None:
-        self._policies.place(self._uid, self.addresses[0] if self.is_own else "")
+        self._policies.set_pod_address(self._uid, self.addresses[0] if self.is_own else "")
 
     @property
     def is_own(self) -> bool:

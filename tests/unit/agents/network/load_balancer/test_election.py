@@ -41,7 +41,7 @@ class Link:
         self.run(5000)
 
     def start(self, agent: int, addresses=(A,)) -> None:
-        self.agents.setdefault(agent, Election(agent)).want(blocks_of(addresses))
+        self.agents.setdefault(agent, Election(agent)).set_wanted(blocks_of(addresses))
 
     def holders(self, address: bytes = A) -> list[int]:
         return [agent for agent, election in self.agents.items() if contains(election.held, address)]
@@ -60,9 +60,9 @@ class Link:
             election.elapse(ms)
             if agent not in self.cut | self.deaf:
                 if not self.is_quiet:
-                    election.received()
+                    election.record_received_packet()
                 for advertisement in arrived:
-                    election.hear(advertisement)
+                    election.handle_advertisement(advertisement)
             if election.wait_ms():
                 continue
             output = election.step()
@@ -190,7 +190,7 @@ def test_services_spread_over_the_nodes():
 
 def test_what_it_remembers_of_others_is_bounded():
     election, blocks = Election(1), {number.to_bytes(3): 1 for number in range(CLAIMS_MAX + 7)}
-    election.hear(Advertisement(2, 0, blocks))
+    election.handle_advertisement(Advertisement(2, 0, blocks))
     assert len(election.unheld(blocks)) == 7
 
 

@@ -4,14 +4,14 @@ import pytest
 
 from orchestra.objects.traffic.drops import drop_message, with_name
 from orchestra.objects.traffic.verdicts import World
-from orchestra_agent.network.policies.drops import Drop, Tally
+from orchestra_agent.network.policies.drops import Drop, DropAggregator
 from tests.unit.objects.traffic.making import node, pod
 
 WEB = Drop("ingress", "10.1.2.2", 6, 80)
 
 
 def test_a_new_drop_is_reported_at_once_and_a_known_one_later_with_all_its_packets():
-    tally, reports = Tally(), []
+    tally, reports = DropAggregator(), []
     for now in range(0, 40, 2):
         tally.add("a", WEB, 1)
         reports += [(now, packets) for _, _, packets in tally.due(["a"], now)]
@@ -21,7 +21,7 @@ def test_a_new_drop_is_reported_at_once_and_a_known_one_later_with_all_its_packe
 
 
 def test_an_hours_scan_makes_few_reports_and_hides_no_other_pods_drop():
-    tally, reports = Tally(), []
+    tally, reports = DropAggregator(), []
     for now in range(0, 3600, 2):
         for port in range(10):
             tally.add("a", Drop("ingress", f"192.0.{now % 250}.{port % 2}", 6, now + port), 1)

@@ -9,9 +9,9 @@ from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import policies_v1_pb2 as wire
 from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.network.policies import classes, profiles
-from orchestra_agent.network.policies.catalog import INGRESS, Catalog
-from orchestra_agent.network.policies.model import Model
-from orchestra_agent.network.policies.selected_pods import Roster
+from orchestra_agent.network.policies.catalog import INGRESS, PolicyCatalog
+from orchestra_agent.network.policies.model import PolicyTableModel
+from orchestra_agent.network.policies.selected_pods import SelectedPods
 from tests.unit.objects.traffic.making import pod, policy
 
 FRIENDS = {"podSelector": {"matchLabels": {"app": "friend"}}}
@@ -29,13 +29,13 @@ def compiled(name, peer, *ports):
 
 class Node:
     def __init__(self):
-        self.catalog, self.model = Catalog(), Model(KernelNames(1))
-        self.roster = Roster(self.catalog)
+        self.catalog, self.model = PolicyCatalog(), PolicyTableModel(KernelNames(1))
+        self.pods = SelectedPods(self.catalog)
 
     def add_pod(self, namespace, number):
         made = pod(f"{namespace}/p{number}")
         made.metadata.uid = str(number)
-        self.roster.set_pod(made, number)
+        self.pods.set_pod(made, number)
 
     def add_policy(self, *arguments):
         self.catalog.apply([order(policy=compiled(*arguments).policy)])
@@ -43,7 +43,7 @@ class Node:
     def cost(self):
         """The number of elements that each set gains or loses."""
         found = Counter()
-        for change in self.model.update(self.roster.take_wanted(everything=False)):
+        for change in self.model.update(self.pods.take_desired_state(everything=False)):
             found[change.name] += len(change.elements)
         return found
 
@@ -79,15 +79,15 @@ def test_a_change_costs_its_own_elements_however_many_policies_there_are(node):
 
 def test_a_new_session_with_the_same_orders_costs_nothing_and_removes_what_it_lacks(node):
     stored = agent.Orders.FromString(node.catalog.dump()).orders
-    node.catalog.apply(stored, is_whole=True)
+    node.catalog.apply(stored, is_snapshot=True)
     assert node.cost() == {}
-    node.catalog.apply(stored[:-1], is_whole=True)
+    node.catalog.apply(stored[:-1], is_snapshot=True)
     assert node.cost() == {"ports": 1}
 
 
 def test_a_pod_that_the_masters_have_forgotten_stays_isolated(node):
-    node.roster.pin(["2"])
-    node.catalog.apply([], is_whole=True)
+    node.pods.pin(["2"])
+    node.catalog.apply([], is_snapshot=True)
     node.cost()
     assert [node.model.allows(number, INGRESS, "10.1.2.9", 6, 22) for number in (2, 3)] == [False, True]
 

@@ -5,7 +5,7 @@ import pytest
 from orchestra.objects.traffic.compiling import compile_policy
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import policies_v1_pb2 as wire
-from orchestra_agent.network.policies.loader import PolicyGate
+from orchestra_agent.network.policies.loader import PolicyLoader
 from tests.unit.objects.traffic.making import pod, policy
 
 
@@ -24,7 +24,7 @@ def selecting(app):
     ("stored", "was_selected"), [(None, False), (b"", True)], ids=["damaged", "not saved"]
 )
 async def test_a_pod_waits_for_a_master_if_its_policies_are_lost(stored, was_selected):
-    gate = PolicyGate()
+    gate = PolicyLoader()
     await gate.open(stored, [])
     gate.add_pod(labelled(""))
     with pytest.raises(OSError, match="waits for a master"):
@@ -35,7 +35,7 @@ async def test_a_pod_waits_for_a_master_if_its_policies_are_lost(stored, was_sel
 
 
 async def test_labels_and_policies_that_changed_while_the_agent_was_away_take_effect_together():
-    gate = PolicyGate()
+    gate = PolicyLoader()
     await gate.open(agent.Orders(orders=[selecting("old")]).SerializeToString(), [])
     gate.add_pod(labelled("app=old"))
     gate.start_list()
