@@ -1,4 +1,6 @@
-"""Services as nftables rules, as in kube-proxy, and access to nftables, iptables and connection tracking.
+"""Implements Services in the kernel, as kube-proxy does in its nftables mode.
 
-`kernel_services.py` keeps the rules up to date. `base_rules.py` and `ruleset.py` write their text.
+`base_rules.py` documents the layout of the node's nftables table, and is the place to start reading.
+`ruleset.py` generates the commands for each change, and `kernel_services.py` runs them and repairs the table.
+`nftables.py`, `iptables.py` and `conntrack.py` are the interfaces to the kernel.
 """

@@ -1,16 +1,38 @@
-"""Writes the fixed part of a node's nftables table, which no Service changes. Pure.
+"""Generates the fixed part of a node's nftables table, and documents the layout of the whole table.
 
-The first packet of a connection looks its destination up in the map `services`, which names the chain for
-that number of endpoints. The chain draws a random number and looks the endpoint up in a map such as
-`tcp_endpoints`. Connection tracking translates all further packets.
+Each node has one table for each IP family, `orchestra-ID`, which does the work of kube-proxy. `ruleset.py`
+calls this module, and then adds elements and chains for each frontend: an address, protocol and port that
+clients connect to. Several nodes may share a machine, so each table skips the traffic of the other nodes. In
+the local cluster of `orchestra up`, these nodes have addresses on loopback.
 
-The drawn number is kept in the packet's priority until the packet leaves, because nft 1.0.2 takes no `numgen`
-in a key. Marks would do too, but VPNs and firewalls route by them.
+The base chains, in the order in which a packet meets them:
 
-A client's TCP sends an unanswered SYN again after a second. The rules use that as their retry: they drop a
-packet in order to make the client try once more, and then draw an endpoint that it has not tried.
+    hook         type    chain          purpose
+    prerouting   filter  received       drops spoofed packets; hides a refusal so that the client retries
+    prerouting   nat     arriving       DNAT for pods and other machines
+    input        filter  tunnelled      accepts VXLAN packets only from nodes
+    forward      filter  not_tunnelled  drops VXLAN packets that pods send to nodes
+    forward      filter  forwarded      clamps the TCP MSS
+    output       filter  sent           hides a refusal by this machine
+    output       nat     from_host      DNAT for programs of this machine
+    postrouting  nat     leaving        SNAT
 
-Source: nft(8).
+Load balancing takes two hash lookups for the first packet of a connection. Connection tracking translates all
+later packets.
+
+1. The chain `look_up` finds the frontend in the verdict map `services`. That leads to a chain such as
+   `tcp_one_of_3`, which all frontends with this protocol and this number of endpoints share.
+2. That chain picks a random endpoint index, and finds the address, port and index in a map such as
+   `tcp_endpoints`. The result is the target of the DNAT.
+
+The index is stored in the packet's priority (its traffic control class) until the packet leaves, because nft
+1.0.2 does not accept `numgen` in a map key. The packet mark would work too, but VPNs and firewalls route by
+it.
+
+The rules retry failed TCP connections by relying on the client, which retransmits an unanswered SYN after a
+second. They drop a packet to cause that retransmission, and then pick an endpoint that it has not tried.
+
+Source: nft(8). `sleep_rules.py` adds the chains for Services that scale to zero.
 """
 
 from typing import Final
@@ -28,14 +50,15 @@ from orchestra_agent.network.addressing.layout import (
 )
 
 PROTOCOL_NAMES: Final = {6: "tcp", 17: "udp", 132: "sctp"}
+# Matches the protocols that have ports: TCP, UDP and SCTP.
 WITH_PORTS: Final = "meta l4proto { 6, 17, 132 }"
-# Matches the reset with which a host answers a SYN for a closed port.
+# Matches a refusal: the RST with which a host answers a SYN for a closed port.
 _REFUSAL: Final = "tcp flags & (rst | ack) == rst | ack tcp sequence 0"
-# The upper half of a priority that holds a drawn number. It names a class of traffic control, which no
-# queue is likely to have.
-_DRAWN: Final = 0x4F52
-# A repeated SYN draws this often to find an endpoint that it has not tried.
-_DRAWS: Final = 8
+# A priority is written MAJOR:MINOR, with 16 bits each. The minor number holds the endpoint index. The major
+# number is this arbitrary value ("OR" in ASCII), which no queueing discipline is likely to use.
+_PRIORITY_MAJOR: Final = 0x4F52
+# How many times a SYN picks an index at most, in order to find an endpoint that it has not tried.
+_PICKS_MAX: Final = 8
 
 
 def family_keyword(version: int) -> str:
@@ -48,153 +71,180 @@ def address_and_port(version: int, protocol: int) -> str:
     return f"{family_keyword(version)} daddr . {PROTOCOL_NAMES[protocol]} dport"
 
 
-def endpoint_key(number: int) -> str:
-    """Returns the key of the endpoint with this number."""
-    return f"{_DRAWN:x}:{number:x}"
+def endpoint_key(index: int) -> str:
+    """Returns the priority that stands for an endpoint index in the keys of the endpoint maps."""
+    return f"{_PRIORITY_MAJOR:x}:{index:x}"
 
 
-def load_balancing_rules(version: int, protocol: int, count: int, endpoints: str) -> list[str]:
-    """Returns the rules that send a connection to one of `count` endpoints in the map `endpoints`."""
-    draw = f"meta priority set numgen random mod {count} offset {_DRAWN << 16}"
-    send = f"dnat to {address_and_port(version, protocol)} . meta priority map @{endpoints}"
-    rules = ["jump impatient", draw]
+def load_balancing_rules(version: int, protocol: int, count: int, endpoint_map: str) -> list[str]:
+    """Returns the rules that send a connection to a random one of `count` endpoints in `endpoint_map`."""
+    pick_index = f"meta priority set numgen random mod {count} offset {_PRIORITY_MAJOR << 16}"
+    dnat = f"dnat to {address_and_port(version, protocol)} . meta priority map @{endpoint_map}"
+    # The chain `impatient` sets a short connection tracking timeout for unanswered SYNs.
+    rules = ["jump impatient", pick_index]
     if PROTOCOL_NAMES[protocol] == "tcp" and count > 1:
+        # Pick again while this client has already tried the index. nftables has no loops, so the rule
+        # repeats.
         attempt = f"{family_keyword(version)} saddr . tcp sport . meta priority"
-        rules += [f"{attempt} @tried {draw}"] * (_DRAWS - 1) + [f"add @tried {{ {attempt} }}"]
-    # A transaction between a packet's two look-ups may have removed the last number.
-    return [*rules, send, f"meta priority set {endpoint_key(0)} {send}", "drop"]
+        rules += [f"{attempt} @tried {pick_index}"] * (_PICKS_MAX - 1)
+        rules.append(f"add @tried {{ {attempt} }}")
+    # A transaction between the packet's two lookups may have removed the highest index, so index 0 is the
+    # fallback.
+    return [*rules, dnat, f"meta priority set {endpoint_key(0)} {dnat}", "drop"]
 
 
 def _endpoint_maps(version: int) -> str:
-    """Declares the maps from a frontend and a drawn number to an endpoint.
+    """Declares the maps from a frontend's address and port and an endpoint index to that endpoint.
 
-    Each protocol has its own, because nft 1.0 cannot add a rule to a table whose map has `th dport` in its
-    values.
+    Each protocol has its own map, because nft 1.0 cannot add a rule to a table whose map has `th dport` in
+    its values. The maps with the prefix `outside_` belong to the map `outside_services`.
     """
-    return "\n".join(
-        f"map {view}{name}_endpoints {{ typeof {to} . meta priority : {to}; }}"
-        for view in ("", "outside_")
-        for protocol, name in PROTOCOL_NAMES.items()
-        for to in [address_and_port(version, protocol)]
-    )
+    maps = []
+    for prefix in ("", "outside_"):
+        for protocol, name in PROTOCOL_NAMES.items():
+            destination = address_and_port(version, protocol)
+            maps.append(
+                f"map {prefix}{name}_endpoints {{ typeof {destination} . meta priority : {destination}; }}"
+            )
+    return "\n".join(maps)
 
 
 def base_table(layout: NetworkLayout, family: FamilyRanges, *, with_timeouts: bool) -> str:
     """Returns the nft text of the table for one IP family, without any Service.
 
-    `with_timeouts` says that the kernel has CONFIG_NF_CONNTRACK_TIMEOUT.
+    `with_timeouts` adds a connection tracking policy, which needs a kernel with CONFIG_NF_CONNTRACK_TIMEOUT.
     """
     parts = (
         _sets(layout, family),
-        _destinations(layout, family),
-        _sources(layout, family),
-        _guards(layout, family),
-        _retries(layout, family, with_timeouts),
+        _dnat_chains(layout, family),
+        _snat_chains(layout, family),
+        _filter_chains(layout, family),
+        _retry_chains(layout, family, with_timeouts),
     )
     return f"table {family_keyword(family.version)} {layout.names.table} {{{''.join(parts)}}}"
 
 
-def _if(wanted: object, rule: str) -> str:
-    return rule if wanted else ""
+def _if(condition: bool, rule: str) -> str:
+    return rule if condition else ""
 
 
 def _each_service_range(family: FamilyRanges, rule: str) -> str:
+    """Repeats a rule for each Service CIDR, which replaces the word RANGE in the rule."""
     return "\n".join(rule.replace("RANGE", str(each)) for each in family.service_cidrs)
 
 
 def _sets(layout: NetworkLayout, family: FamilyRanges) -> str:
+    """Declares the sets and maps."""
     ip = family_keyword(family.version)
     address = f"ipv{family.version}_addr"
     frontend = f"{address} . inet_proto . inet_service"
-    hairpins = ", ".join(f"{pod} . {pod}" for pod in (str(family.node_cidr[at]) for at in layout.pod_numbers))
+    pod_ips = (str(family.node_cidr[number]) for number in layout.pod_numbers)
+    hairpins = ", ".join(f"{pod_ip} . {pod_ip}" for pod_ip in pod_ips)
     return f"""
+    # From each frontend to the chain that serves it, or to `accept` if it must not be translated.
     map services {{ type {frontend} : verdict; }}
+    # Overrides `services` for clients outside the cluster, where externalTrafficPolicy is Local.
     map outside_services {{ type {frontend} : verdict; }}
     {_endpoint_maps(family.version)}
+    # From each hostPort that applies to all addresses of the machine to the address and port of its pod.
     map host_ports {{ type inet_proto . inet_service : {address} . inet_service; }}
-    # Frontends outside of the Service ranges.
+    # The frontends outside the Service CIDRs, such as node ports, external IPs and load balancer IPs.
     set exposed {{ type {frontend}; }}
-    # The API of this cluster's masters. Those of other clusters on the machine may have the same address.
+    # The API servers of this cluster. Those of other clusters on this machine may differ only in the port.
     set masters {{ type {frontend}; }}
+    # The addresses of LoadBalancer Services that are in the address pool of Orchestra.
     set load_balancers {{ type {address}; }}
+    # Each possible pod address of this node, paired with itself, to match source == destination.
     set hairpins {{ type {address} . {address}; elements = {{ {hairpins} }}; }}
-    # Clients that have been made to try again. The kernel keeps 65,535.
+    # The address and port of each client that was made to retry, with a counter. The kernel keeps 65,535.
     set waiting {{ type {address} . inet_service; flags dynamic, timeout; timeout 10s; }}
-    # The numbers that clients have just drawn.
+    # The endpoint indexes that each client address and port has just tried.
     set tried {{ typeof {ip} saddr . tcp sport . meta priority; flags dynamic, timeout; timeout 3s; }}
     """
 
 
-def _destinations(layout: NetworkLayout, family: FamilyRanges) -> str:
+def _dnat_chains(layout: NetworkLayout, family: FamilyRanges) -> str:
+    """Returns the chains for destination NAT, which see only the first packet of each connection."""
     ip = family_keyword(family.version)
     names = layout.names
-    key = f"{ip} daddr . meta l4proto . th dport"
+    frontend = f"{ip} daddr . meta l4proto . th dport"
     from_own_pod = f'iifname "{names.pod_device_prefix}*"'
-    has_node = layout.address.version == family.version
-    on_loopback = has_node and layout.address.is_loopback
+    has_node_address = layout.address.version == family.version
+    is_on_loopback = has_node_address and layout.address.is_loopback
     return f"""
     chain arriving {{
         type nat hook prerouting priority -100;
-        # A connection that is older than the tracking goes on as it began.
+        # A connection that began before connection tracking did must stay untranslated.
         tcp flags & syn == 0 return
-        # Another node on this machine serves its own pods.
+        # A pod of another node on this machine is served by that node, unless it connects to the machine.
         iifname "{POD_DEVICE_PREFIX}*" iifname != "{names.pod_device_prefix}*" fib daddr type != local return
-        {ip} saddr != {family.cluster_cidr} {key} vmap @outside_services
+        {ip} saddr != {family.cluster_cidr} {frontend} vmap @outside_services
         goto look_up
     }}
     chain from_host {{
         type nat hook output priority -100;
         tcp flags & syn == 0 return
-        # The route says which node of this machine serves the host.
+        # Of the nodes on this machine, the node whose gateway device has the route serves the connection.
         oifname "{GATEWAY_DEVICE_PREFIX}*" oifname != "{names.gateway_device}" return
-        # As with kube-proxy, the traffic policy Local does not apply to the node's own programs. But a node
-        # on loopback has no other outside clients than the machine's.
-        {_if(on_loopback, f"{ip} daddr {layout.address} {key} vmap @outside_services")}
+        # As with kube-proxy, the traffic policy Local does not apply to programs on the node. A node on
+        # loopback is the exception, because these programs are its only clients from outside the cluster.
+        {_if(is_on_loopback, f"{ip} daddr {layout.address} {frontend} vmap @outside_services")}
         goto look_up
     }}
     chain look_up {{
-        # Nothing takes over the tunnel between nodes.
-        {_if(has_node, f"{ip} daddr @nodes udp dport {VXLAN_PORT} return")}
-        {key} vmap @services
+        # No Service or hostPort may capture the VXLAN traffic between nodes.
+        {_if(has_node_address, f"{ip} daddr @nodes udp dport {VXLAN_PORT} return")}
+        {frontend} vmap @services
+        # Reject unknown cluster IPs and ports, and the unused ports of load balancer IPs.
         {_each_service_range(family, f"{ip} daddr RANGE goto no_endpoints")}
         {ip} daddr @load_balancers fib daddr type != local {WITH_PORTS} goto no_endpoints
+        # hostPorts do not apply to ::1, because the kernel cannot route such packets to a pod.
         {_if(family.version == 6, "ip6 daddr ::1 return")}
-        # The machine's resolver may be restarting, or not have started yet.
+        # Nor do they apply to port 53 on loopback, even while the resolver of the machine is not listening.
         {_if(family.version == 4, f"ip daddr 127.0.0.0/8 {WITH_PORTS} th dport {DNS_PORT} return")}
+        # The test packet of routing/firewall.py is translated like a DNS query.
         {from_own_pod} {ip} daddr {family.firewall_test_address} dnat to {family.gateway}
         fib daddr type local {WITH_PORTS} dnat to meta l4proto . th dport map @host_ports
     }}
     """
 
 
-def _sources(layout: NetworkLayout, family: FamilyRanges) -> str:
+def _snat_chains(layout: NetworkLayout, family: FamilyRanges) -> str:
     """Returns the chains for source NAT.
 
-    A client keeps its own address unless the answer would then not come back through this node.
+    A client keeps its own address, unless the reply would then not come back through this node.
     """
     ip = family_keyword(family.version)
     node = layout.address
-    to_own_node_port = (
+    from_node_to_itself = (
         f'{ip} saddr {node} ct original {ip} daddr {node} oifname != "{layout.names.tunnel_device}" return'
     )
     return f"""
     chain leaving {{
         type nat hook postrouting priority 100;
+        # Remove the endpoint index from the packet.
         meta priority & ffff:0 == {endpoint_key(0)} meta priority set none
         oifname "lo" return
+        # A pod cannot reply to a loopback address, nor to itself when a Service has sent it its own packet.
         {_if(family.version == 4, f"ip saddr 127.0.0.0/8 ip daddr {family.cluster_cidr} goto hide_client")}
         {ip} saddr . {ip} daddr @hairpins goto hide_client
+        # The reply of a pod on this machine always comes back through this machine.
         oifname "{POD_DEVICE_PREFIX}*" return
+        # The pods of this node keep their addresses, except when they leave the pod network.
         {ip} saddr {family.node_cidr} {ip} daddr != {family.cluster_cidr} goto hide_client
         {ip} saddr {family.node_cidr} return
+        # The pods of other nodes on this machine are handled by the tables of those nodes.
         iifname "{POD_DEVICE_PREFIX}*" return
+        # From here on, neither the client nor the endpoint is a pod on this machine.
         {_each_service_range(family, f"ct original {ip} daddr RANGE goto hide_client")}
-        # The answer to a program of the node finds its way back, unless it would need the tunnel.
-        {_if(node.version == family.version, to_own_node_port)}
-        # A held packet follows its address to the node that announces it now.
+        # A program on this node that uses its node port gets the reply, unless that would need the tunnel.
+        {_if(node.version == family.version, from_node_to_itself)}
+        # A packet that was held while its Service scaled from zero may be passed on without DNAT, to the node
+        # that announces the load balancer IP now.
         ct status & dnat == 0 {ip} daddr @load_balancers return
-        {_was_exposed(ip)} goto hide_client
+        {_to_exposed_frontend(ip)} goto hide_client
     }}
+    # Replaces the source address by that of the node.
     chain hide_client {{
         {ip} daddr {family.cluster_cidr} snat to {family.gateway} fully-random
         masquerade fully-random
@@ -202,68 +252,77 @@ def _sources(layout: NetworkLayout, family: FamilyRanges) -> str:
     """
 
 
-def _was_exposed(ip: str) -> str:
+def _to_exposed_frontend(ip: str) -> str:
+    """Returns the match for connections whose destination before DNAT is in the set `exposed`."""
     return f"{WITH_PORTS} ct original {ip} daddr . meta l4proto . ct original proto-dst @exposed"
 
 
-def _guards(layout: NetworkLayout, family: FamilyRanges) -> str:
+def _filter_chains(layout: NetworkLayout, family: FamilyRanges) -> str:
+    """Returns the chains that drop spoofed and unwanted packets, and that clamp the MSS."""
     ip = family_keyword(family.version)
     names = layout.names
-    nodes = layout.loopback_nodes
-    but_nodes = _if(nodes, f"ip daddr != {nodes}")
-    to_local_master = f"ip daddr {LOCAL_API_HOST} ip daddr . meta l4proto . th dport @masters"
-    private = (
+    loopback_nodes = layout.loopback_nodes
+    except_nodes = _if(loopback_nodes is not None, f"ip daddr != {loopback_nodes}")
+    to_local_api_server = f"ip daddr {LOCAL_API_HOST} ip daddr . meta l4proto . th dport @masters"
+    drop_from_other_machines = (
         f'oifname "{names.pod_device_prefix}*" iifname != "{POD_DEVICE_PREFIX}*" '
         "ct state new ct status & dnat == 0 drop"
     )
     return f"""
+    # This chain runs after connection tracking (-200), and before DNAT (-100).
     chain received {{
         type filter hook prerouting priority -150;
         {_REFUSAL} jump refused
-        # A pod must not slip packets into another's flow. TCP has its sequence numbers against that.
+        # A pod must not forge its source address to inject packets into an established flow. TCP packets
+        # skip this reverse path check, because their sequence numbers prevent that.
         meta l4proto != 6 iifname "{names.pod_device_prefix}*" fib saddr . iif oif missing drop
         ct state established return
         iifname "{names.pod_device_prefix}*" goto from_pod
-        # DNS is for the cluster.
+        # The DNS server at the gateway address is only for pods and for this machine.
         {ip} daddr {family.gateway} {ip} saddr != {family.cluster_cidr} iifname != "lo" {WITH_PORTS} drop
     }}
     chain from_pod {{
         fib saddr . iif oif missing drop
-        # It would leave untranslated, and the client would reset a healthy connection.
+        # An invalid packet would leave untranslated, and its receiver would reset a healthy connection.
         meta l4proto 6 ct state invalid drop
-        {_if(family.version == 4, f"{to_local_master} return")}
-        # route_localnet lets Services lead to and from loopback addresses. It must not let pods go there.
-        {_if(family.version == 4, f"ip daddr 127.0.0.0/8 {but_nodes} drop")}
+        # The sysctl route_localnet lets Services forward to and from loopback addresses. Pods must not use
+        # it to reach loopback directly, except for the API server and the nodes of their own cluster.
+        {_if(family.version == 4, f"{to_local_api_server} return")}
+        {_if(family.version == 4, f"ip daddr 127.0.0.0/8 {except_nodes} drop")}
     }}
     chain forwarded {{
         type filter hook forward priority 0;
-        # The pods of a node on loopback are as private as the node.
-        {_if(layout.address.is_loopback, private)}
+        # Other machines cannot reach a node on loopback, so they must not reach its pods directly either.
+        {_if(layout.address.is_loopback, drop_from_other_machines)}
+        # Clamp the MSS to the MTU of the route, which may be smaller than the MTU of the pod.
         tcp flags & syn == syn {ip} daddr {family.cluster_cidr} tcp option maxseg size set rt mtu
         tcp flags & syn == syn {ip} saddr {family.cluster_cidr} tcp option maxseg size set rt mtu
     }}
     """
 
 
-def _retries(layout: NetworkLayout, family: FamilyRanges, with_timeouts: bool) -> str:
+def _retry_chains(layout: NetworkLayout, family: FamilyRanges, with_timeouts: bool) -> str:
+    """Returns the chains that make a TCP client retransmit its SYN, where kube-proxy would let it fail."""
     ip = family_keyword(family.version)
     client = f"ct original {ip} saddr . ct original proto-src"
-    once, twice = (
+    # The rate limit serves as a counter: a rule matches only the first one or two packets of each client.
+    drop_once, drop_twice = (
         f"meta l4proto 6 add @waiting {{ {client} limit rate 1/hour burst {times} packets }} drop"
         for times in (1, 2)
     )
-    # A policy does not follow later changes of the machine's settings, so it names this time-out too.
+    # A timeout policy does not follow later changes of the sysctls, so it has to set close_wait too.
     timeouts = f"syn_sent: 1, close_wait: {CLOSE_WAIT_SECONDS}"
-    new_node_port = f"{ip} saddr {layout.address} tcp sport 30000-32767 {once}"
+    # This is Kubernetes' default range of node ports.
+    from_unknown_node_port = f"{ip} saddr {layout.address} tcp sport 30000-32767 {drop_once}"
     return f"""
     {_if(with_timeouts, f"ct timeout unanswered {{ protocol tcp; policy = {{ {timeouts} }}; }}")}
-    # The kernel forgets an endpoint that does not answer, so that the next SYN draws again.
+    # If the endpoint does not answer in a second, the tracking entry expires and the next SYN picks again.
     chain impatient {{
         {_if(with_timeouts, 'meta l4proto 6 ct timeout set "unanswered"')}
     }}
-    # The Service or its first endpoint may be on its way to this node.
+    # The first SYN is only dropped, because this node may be about to learn of the Service or an endpoint.
     chain no_endpoints {{
-        {once}
+        {drop_once}
         meta l4proto 6 reject with tcp reset
         reject
     }}
@@ -271,12 +330,14 @@ def _retries(layout: NetworkLayout, family: FamilyRanges, with_timeouts: bool) -
         type filter hook output priority -150;
         {_REFUSAL} jump refused
     }}
-    # A refusal ends the tracking. If the client does not get it, its next SYN draws again.
+    # A refusal deletes the tracking entry. If the client never gets the refusal, its next SYN picks again.
     chain refused {{
-        {_if(layout.address.version == family.version, new_node_port)}
+        # The refusal may be for a new node port that this node does not know yet.
+        {_if(layout.address.version == family.version, from_unknown_node_port)}
         ct status & dnat == 0 return
-        ct original {ip} saddr {family.node_cidr} {twice}
-        ct original {ip} saddr != {family.cluster_cidr} {_was_exposed(ip)} {twice}
+        # Retry only where this node has picked the endpoint: for its own pods, and for outside clients.
+        ct original {ip} saddr {family.node_cidr} {drop_twice}
+        ct original {ip} saddr != {family.cluster_cidr} {_to_exposed_frontend(ip)} {drop_twice}
     }}
     """
 
@@ -286,12 +347,14 @@ def tunnel_guard(layout: NetworkLayout) -> str:
     version = layout.address.version
     vni = vni_of(layout.families[0].node_cidr)
     return f"""table {family_keyword(version)} {layout.names.table} {{
+    # The addresses of all nodes of the cluster.
     set nodes {{ type ipv{version}_addr; }}
     chain tunnelled {{
         type filter hook input priority 0;
+        # The 24 bits at offset 96 from the UDP header are the VXLAN network identifier.
         udp dport {VXLAN_PORT} @th,96,24 {vni} {family_keyword(version)} saddr != @nodes drop
     }}
-    # A pod's packet would leave with its node's address.
+    # The packet of a pod would be masqueraded, and would then pass the check above on the receiving node.
     chain not_tunnelled {{
         type filter hook forward priority 0;
         iifname "{POD_DEVICE_PREFIX}*" {family_keyword(version)} daddr @nodes udp dport {VXLAN_PORT} drop

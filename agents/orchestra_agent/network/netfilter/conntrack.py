@@ -1,4 +1,9 @@
-"""Lists and deletes the kernel's connection tracking entries. All calls block, and raise OSError.
+"""Lists and deletes the kernel's connection tracking entries over netlink, like the `conntrack` tool.
+
+`kernel_services.py` deletes UDP flows whose endpoint has left a Service. The package `policies` deletes flows
+that a NetworkPolicy forbids, and `scale_to_zero` looks for open connections to a Service. A frontend is an
+address, protocol and port of a Service or a hostPort. Functions that call the kernel block, and raise
+OSError.
 
 Source: linux/netfilter/nfnetlink_conntrack.h, net/netfilter/nf_conntrack_netlink.c.
 """
@@ -17,135 +22,150 @@ from orchestra_agent.network.services.endpoints import Address
 from orchestra_agent.network.services.frontends import NatFrontend
 from orchestra_agent.node.address import is_assigned
 
-_GET = 1 << 8 | 1
-_DELETE = 1 << 8 | 2
-_ORIGINAL = 1
-_REPLY = 2
-_FILTER = 25
-_TUPLE_IP = 1
-_TUPLE_PROTO = 2
-_PROTO_NUM = 1
-_SOURCE_PORT = 2
-_DESTINATION_PORT = 3
-_FILTER_ORIGINAL = 1
-_BY_PROTO_NUM = 1 << 3
-_BY_DESTINATION_PORT = 1 << 5
-_STATUS = 3
-_STATUS_MASK = 26
-_TRANSLATED = struct.pack("!I", 1 << 5)
-_PROTOCOL_INFO = 4
-_TCP_INFO = 1
-_TCP_STATE = 1
-# From SYN_RECV to CLOSE_WAIT. A connection that one end has closed may still carry an answer.
+# Message types: the subsystem NFNL_SUBSYS_CTNETLINK in the high byte, and the operation in the low byte.
+_CT_GET = 1 << 8 | 1
+_CT_DELETE = 1 << 8 | 2
+# Each message begins with struct nfgenmsg, whose first byte is the address family. Attributes follow.
+_NFGENMSG_BYTES = 4
+# The attributes of an entry.
+_CTA_TUPLE_ORIG = 1
+_CTA_TUPLE_REPLY = 2
+_CTA_STATUS = 3
+_CTA_PROTOINFO = 4
+_CTA_FILTER = 25
+_CTA_STATUS_MASK = 26
+# Nested attributes.
+_CTA_TUPLE_IP = 1
+_CTA_TUPLE_PROTO = 2
+_CTA_PROTO_NUM = 1
+_CTA_PROTO_SRC_PORT = 2
+_CTA_PROTO_DST_PORT = 3
+_CTA_PROTOINFO_TCP = 1
+_CTA_PROTOINFO_TCP_STATE = 1
+_CTA_FILTER_ORIG_FLAGS = 1
+# The filter flags, which select the fields of the original tuple that a dump compares.
+_FILTER_BY_PROTOCOL = 1 << 3
+_FILTER_BY_DESTINATION_PORT = 1 << 5
+# The status bit of an entry whose destination is translated.
+_IPS_DST_NAT = struct.pack("!I", 1 << 5)
+# The TCP states from SYN_RECV to CLOSE_WAIT. A connection that one peer has closed may still carry a
+# response.
 _OPEN_STATES: Final = range(2, 6)
-# Where an entry has the address and the port that its client asked for, by address family.
-_ASKED: Final[dict[int, struct.Struct]] = {
+# By address family, the fixed offsets of the original destination address and port in an encoded entry.
+_ORIGINAL_DESTINATION: Final[dict[int, struct.Struct]] = {
     socket.AF_INET: struct.Struct("!24x4s24xH"),
     socket.AF_INET6: struct.Struct("!36x16s24xH"),
 }
-_UDP: Final = bytes((socket.IPPROTO_UDP,))
-# This filter asks for UDP flows only. Kernels before 5.8 ignore it, and list all flows.
-_ONLY_UDP: Final = encode_attribute(
-    _ORIGINAL | NESTED, encode_attribute(_TUPLE_PROTO | NESTED, encode_attribute(_PROTO_NUM, _UDP))
-) + encode_attribute(_FILTER | NESTED, encode_attribute(_FILTER_ORIGINAL, _BY_PROTO_NUM))
 
 
 class ConntrackEntry(NamedTuple):
-    """One entry. The ports are 0 if the protocol has none."""
+    """One tracked connection or flow. Its ports are 0 if the protocol has none."""
 
     protocol: int
-    # The source and the destination of its first packet.
+    # The source and the destination of the first packet, before any NAT.
     client: Address
     original_destination: Address
-    # Those of the answers. They differ where an address is translated.
+    # The source and the destination of replies. After DNAT, `reply_source` is the real endpoint. After SNAT,
+    # `reply_destination` differs from `client`.
     reply_source: Address
     reply_destination: Address
-    # The body of a request about it.
+    # The body of a netlink request that identifies this entry.
     key: bytes
 
 
-def dump_entries(kernel: Netlink, family: int, only: bytes = b"") -> Iterator[bytes]:
-    """Yields the entries of an address family, for `decode_entry`. `only` is a filter."""
-    return kernel.iter_replies(_GET, bytes((family, 0, 0, 0)) + only, DUMP)
+def _dump_filter(protocol: int, destination_port: int | None = None) -> bytes:
+    """Encodes a filter for `dump_entries`. Kernels before 5.8 ignore it, and list all entries."""
+    fields = encode_attribute(_CTA_PROTO_NUM, bytes((protocol,)))
+    flags = _FILTER_BY_PROTOCOL
+    if destination_port is not None:
+        fields += encode_attribute(_CTA_PROTO_DST_PORT, struct.pack("!H", destination_port))
+        flags |= _FILTER_BY_DESTINATION_PORT
+    original = encode_attribute(_CTA_TUPLE_ORIG | NESTED, encode_attribute(_CTA_TUPLE_PROTO | NESTED, fields))
+    return original + encode_attribute(_CTA_FILTER | NESTED, encode_attribute(_CTA_FILTER_ORIG_FLAGS, flags))
+
+
+def dump_entries(kernel: Netlink, family: int, dump_filter: bytes = b"") -> Iterator[bytes]:
+    """Yields the encoded entries of an address family, which `decode_entry` can decode."""
+    return kernel.iter_replies(_CT_GET, bytes((family, 0, 0, 0)) + dump_filter, DUMP)
 
 
 def dump_dnat_tcp_entries(kernel: Netlink, family: int, ports: Collection[int]) -> Iterator[bytes]:
-    """Yields the TCP connections to some ports whose destination is translated, among others.
+    """Yields the encoded entries of the TCP connections with DNAT whose original port is one of `ports`.
 
-    The kernel leaves out as many others as its filters can. Older kernels ignore them.
+    It may yield other entries too, so the caller has to check each. The kernel can filter by only one port,
+    and older kernels ignore filters.
     """
-    protocol = encode_attribute(_PROTO_NUM, bytes((socket.IPPROTO_TCP,)))
-    flags = _BY_PROTO_NUM
-    if len(ports) == 1:
-        protocol += encode_attribute(_DESTINATION_PORT, struct.pack("!H", *ports))
-        flags |= _BY_DESTINATION_PORT
-    only = encode_attribute(_ORIGINAL | NESTED, encode_attribute(_TUPLE_PROTO | NESTED, protocol))
-    only += encode_attribute(_FILTER | NESTED, encode_attribute(_FILTER_ORIGINAL, flags))
-    return dump_entries(
-        kernel,
-        family,
-        only + encode_attribute(_STATUS, _TRANSLATED) + encode_attribute(_STATUS_MASK, _TRANSLATED),
-    )
+    only_port = next(iter(ports)) if len(ports) == 1 else None
+    only_dnat = encode_attribute(_CTA_STATUS, _IPS_DST_NAT) + encode_attribute(_CTA_STATUS_MASK, _IPS_DST_NAT)
+    return dump_entries(kernel, family, _dump_filter(socket.IPPROTO_TCP, only_port) + only_dnat)
 
 
 def original_destination_of(entry: bytes) -> tuple[bytes, int]:
-    """Returns the packed address and the port that a client asked for, far quicker than `decode_entry`."""
-    return _ASKED[entry[0]].unpack_from(entry)
+    """Returns the packed address and the port that the client connected to, faster than `decode_entry`."""
+    return _ORIGINAL_DESTINATION[entry[0]].unpack_from(entry)
 
 
 def is_open(entry: bytes) -> bool:
-    """Returns whether an entry is that of a TCP connection which has been answered and has not ended."""
-    tcp = decode_attributes(decode_attributes(entry, 4).get(_PROTOCOL_INFO, b"")).get(_TCP_INFO, b"")
-    return int.from_bytes(decode_attributes(tcp).get(_TCP_STATE, b""), "big") in _OPEN_STATES
+    """Returns whether an encoded entry is a TCP connection that has been accepted and has not ended."""
+    protocol_info = decode_attributes(entry, _NFGENMSG_BYTES).get(_CTA_PROTOINFO, b"")
+    tcp_info = decode_attributes(protocol_info).get(_CTA_PROTOINFO_TCP, b"")
+    state = decode_attributes(tcp_info).get(_CTA_PROTOINFO_TCP_STATE, b"")
+    return int.from_bytes(state, "big") in _OPEN_STATES
 
 
 def decode_entry(entry: bytes) -> ConntrackEntry:
-    """Decodes an entry."""
-    parts = decode_attributes(entry, 4)
+    """Decodes an entry of a dump."""
+    parts = decode_attributes(entry, _NFGENMSG_BYTES)
     family = entry[0]
-    protocol, client, asked = _direction(family, parts[_ORIGINAL])
-    _, server, answered = _direction(family, parts[_REPLY])
-    key = bytes((family, 0, 0, 0)) + encode_attribute(_ORIGINAL | NESTED, parts[_ORIGINAL])
-    return ConntrackEntry(protocol, client, asked, server, answered, key)
+    protocol, client, original_destination = _decode_tuple(family, parts[_CTA_TUPLE_ORIG])
+    _, reply_source, reply_destination = _decode_tuple(family, parts[_CTA_TUPLE_REPLY])
+    key = bytes((family, 0, 0, 0)) + encode_attribute(_CTA_TUPLE_ORIG | NESTED, parts[_CTA_TUPLE_ORIG])
+    return ConntrackEntry(protocol, client, original_destination, reply_source, reply_destination, key)
 
 
 def delete(kernel: Netlink, flow: ConntrackEntry) -> None:
     """Deletes an entry, unless it has expired since it was listed."""
     with contextlib.suppress(FileNotFoundError):
-        kernel.request(_DELETE, flow.key)
+        kernel.request(_CT_DELETE, flow.key)
 
 
 @netns.in_pod_network
 def delete_stale_flows(endpoints: Mapping[NatFrontend, Collection[Address]]) -> None:
-    """Deletes each UDP flow that goes to one of these frontends but to none of that frontend's endpoints.
+    """Deletes each UDP flow that goes to one of these frontends, but not to one of its current endpoints.
 
     A UDP flow is never closed, so a client that keeps sending would otherwise stay with a dead endpoint.
     """
     ports = {frontend.port for frontend in endpoints}
+    only_udp = _dump_filter(socket.IPPROTO_UDP)
+    # The dump is still being read during the deletions, so each needs its own socket.
     with Netlink(NETFILTER) as listing, Netlink(NETFILTER) as deleting:
         for family in {family_of(frontend.ip) for frontend in endpoints}:
-            for flow in map(decode_entry, dump_entries(listing, family, _ONLY_UDP)):
-                is_asked = flow.protocol == socket.IPPROTO_UDP and flow.original_destination.port in ports
-                if is_asked and _is_stale(flow, endpoints):
+            for flow in map(decode_entry, dump_entries(listing, family, only_udp)):
+                is_candidate = flow.protocol == socket.IPPROTO_UDP and flow.original_destination.port in ports
+                if is_candidate and _is_stale(flow, endpoints):
                     delete(deleting, flow)
 
 
 def _is_stale(flow: ConntrackEntry, endpoints: Mapping[NatFrontend, Collection[Address]]) -> bool:
     ip = ip_address(flow.original_destination.host)
     frontend = NatFrontend(ip, socket.IPPROTO_UDP, flow.original_destination.port)
-    everywhere = frontend._replace(ip=type(ip)(0))
-    if frontend not in endpoints and everywhere in endpoints and is_assigned(flow.original_destination.host):
-        frontend = everywhere
+    # A hostPort at the wildcard address (0.0.0.0 or ::) applies to every address of this machine.
+    wildcard = frontend._replace(ip=type(ip)(0))
+    if frontend not in endpoints and wildcard in endpoints and is_assigned(flow.original_destination.host):
+        frontend = wildcard
     return frontend in endpoints and flow.reply_source not in endpoints[frontend]
 
 
-def _direction(family: int, encoded: bytes) -> tuple[int, Address, Address]:
+def _decode_tuple(family: int, encoded: bytes) -> tuple[int, Address, Address]:
     """Returns the protocol, the source and the destination of one direction of a flow."""
     parts = decode_attributes(encoded)
-    ips = sorted(decode_attributes(parts[_TUPLE_IP]).items())
-    ports = decode_attributes(parts[_TUPLE_PROTO])
-    source, destination = (
-        Address(socket.inet_ntop(family, ip), int.from_bytes(ports.get(port, b""), "big"))
-        for (_, ip), port in zip(ips, (_SOURCE_PORT, _DESTINATION_PORT), strict=True)
+    # In both families, the attribute of the source address has a lower type than that of the destination.
+    (_, source_ip), (_, destination_ip) = sorted(decode_attributes(parts[_CTA_TUPLE_IP]).items())
+    protocol_fields = decode_attributes(parts[_CTA_TUPLE_PROTO])
+    source_port = int.from_bytes(protocol_fields.get(_CTA_PROTO_SRC_PORT, b""), "big")
+    destination_port = int.from_bytes(protocol_fields.get(_CTA_PROTO_DST_PORT, b""), "big")
+    return (
+        protocol_fields[_CTA_PROTO_NUM][0],
+        Address(socket.inet_ntop(family, source_ip), source_port),
+        Address(socket.inet_ntop(family, destination_ip), destination_port),
     )
-    return ports[_PROTO_NUM][0], source, destination

@@ -1,9 +1,12 @@
-"""Lets pods' packets through iptables where it drops by default, as kube-proxy and flannel do.
+"""Lets pods' packets through an iptables firewall that drops by default, as kube-proxy and flannel do.
 
-No rule in the node's own table can accept what another table drops. So each such chain of iptables gets a
-jump to a chain of ours, just before its default: what its owner drops on purpose stays dropped.
+Docker and ufw set up such firewalls. No rule in the agent's own nftables table can accept a packet that
+another table drops. So each built-in iptables chain that drops by default gets a jump to a chain of the
+agent. The jump is placed just before the default drop, which is the chain's policy or a rule that drops
+everything. Packets that the administrator's rules drop explicitly therefore stay dropped.
 
-The functions that are not marked as pure block, and raise OSError.
+`routing/firewall.py` adds the rules, and `devices.py` removes them. `accept_commands` and `removal_commands`
+only compute commands. The other public functions block, and raise OSError.
 """
 
 import ctypes
@@ -27,180 +30,202 @@ from orchestra_agent.network.addressing.layout import (
 from orchestra_agent.network.netfilter import nftables
 
 _HOOKS: Final = ("INPUT", "FORWARD", "OUTPUT")
-_COMMAND_S: Final = 30.0
+_COMMAND_TIMEOUT_SECONDS: Final = 30.0
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
-_GET_INFO = 64
-_GET_ENTRIES = 65
-# Of struct ipt_getinfo: the offsets of the three chains' last rules, and the size of the table.
-_INFO: Final = struct.Struct("60x3I8xI")
-_ENTRIES: Final = struct.Struct("32sI0Q")
-# Where such a last rule has the chain's policy, by IP version.
-_VERDICT_AT: Final = {4: 144, 6: 200}
+# The socket options that read a table of iptables-legacy.
+_IPT_SO_GET_INFO = 64
+_IPT_SO_GET_ENTRIES = 65
+# The fields of struct ipt_getinfo that are needed: the offset of the last entry of each of the three
+# built-in chains, and the size of all entries. That last entry holds the chain's policy.
+_IPT_GETINFO: Final = struct.Struct("60x3I8xI")
+# The header of struct ipt_get_entries: the table's name and the size of the entries, which follow it.
+_IPT_GET_ENTRIES: Final = struct.Struct("32sI0Q")
+# The offset of the 4-byte verdict within such a last entry, by IP version.
+_VERDICT_OFFSET: Final = {4: 144, 6: 200}
 
 
 def accept_pod_traffic(layout: NetworkLayout, ports: Collection[int] | None = None) -> list[str]:
-    """Adds the rules that are missing, and returns the programs whose rules it has changed."""
-    return [
-        program
-        for family in layout.families
-        for program in _programs(family.version)
-        if _change(program, partial(accept_commands, layout.names, family, ports=ports))
-    ]
+    """Adds the rules that are missing. Returns the paths of the iptables programs that had to make a change.
+
+    `ports` has the same meaning as for `accept_commands`.
+    """
+    changed = []
+    for family in layout.families:
+        for program in _programs(family.version):
+            if _apply(program, partial(accept_commands, layout.names, family, ports=ports)):
+                changed.append(program)
+    return changed
 
 
 def remove_rules(names: KernelNames) -> None:
-    """Removes a node's rules."""
+    """Removes a node's chains from iptables, and the jumps to them."""
     for version in (4, 6):
         for program in _programs(version):
-            _change(program, partial(removal_commands, names))
+            _apply(program, partial(removal_commands, names))
 
 
 def accept_commands(
-    names: KernelNames, family: FamilyRanges, listed: Sequence[str], ports: Collection[int] | None = None
+    names: KernelNames, family: FamilyRanges, listing: Sequence[str], ports: Collection[int] | None = None
 ) -> list[str]:
-    """Returns the commands that let pods through the table that `iptables -S` has listed. Pure.
+    """Returns the iptables-restore commands that let pods' packets through the filter table.
 
-    `ports` are the TCP ports of the node's proxy, which are open to all. None keeps the ones that are listed.
+    `listing` is the lines of `iptables -S`. `ports` are the TCP ports of the node's ingress proxy, which are
+    opened to all clients. With None, the ports that are open now stay open.
     """
     commands = []
     for hook in _HOOKS:
-        own = names.iptables_chain(hook)
-        rules = _rules_of(hook, listed)
-        others = [rule for rule in rules if rule != f"-j {own}"]
-        default = next((at for at, rule in enumerate(others) if _is_default(rule, listed)), len(others))
-        if default == len(others) and f"-P {hook} DROP" not in listed:
-            commands += removal_commands(names, listed, (hook,))
-            continue
-        wanted = _accepts(hook, family)
-        found = _rules_of(own, listed)
-        is_open = [int(port) for rule in found for port in re.findall(r"--dport (\d+)", rule)]
-        to_open = is_open if ports is None or hook != "INPUT" else sorted(ports)
-        wanted += [f"-p tcp -m tcp --dport {port}" for port in to_open]
-        # The texts are not compared as a whole, because versions of iptables print them differently.
-        if len(found) != len(wanted) or str(family.cluster_cidr) not in found[0] or is_open != to_open:
-            commands += [f":{own} - [0:0]", *(f"-A {own} {rule} -j ACCEPT" for rule in wanted)]
-        # The nodes of one machine share the last place.
-        last = takewhile(
-            lambda rule: rule.startswith(f"-j {IPTABLES_CHAIN_PREFIX}"), reversed(rules[: default + 1])
+        own_chain = names.iptables_chain(hook)
+        jump = f"-j {own_chain}"
+        rules = _rules_of(hook, listing)
+        other_rules = [rule for rule in rules if rule != jump]
+        # The index of the first rule that drops everything, or else the end of the chain.
+        drop_index = next(
+            (index for index, rule in enumerate(other_rules) if _drops_everything(rule, listing)),
+            len(other_rules),
         )
-        if f"-j {own}" not in last:
-            commands += [f"-D {hook} -j {own}"] * (len(rules) - len(others))
-            commands.append(f"-I {hook} {default + 1} -j {own}")
+        if drop_index == len(other_rules) and f"-P {hook} DROP" not in listing:
+            commands += removal_commands(names, listing, (hook,))
+            continue
+        wanted = _matches_to_accept(hook, family)
+        existing = _rules_of(own_chain, listing)
+        open_ports = [int(port) for rule in existing for port in re.findall(r"--dport (\d+)", rule)]
+        wanted_ports = open_ports if ports is None or hook != "INPUT" else sorted(ports)
+        wanted += [f"-p tcp -m tcp --dport {port}" for port in wanted_ports]
+        # The rules are not compared as text, because versions of iptables print them differently.
+        if (
+            len(existing) != len(wanted)
+            or str(family.cluster_cidr) not in existing[0]
+            or open_ports != wanted_ports
+        ):
+            # The first command creates the chain, or flushes it.
+            commands += [f":{own_chain} - [0:0]", *(f"-A {own_chain} {rule} -j ACCEPT" for rule in wanted)]
+        # Between the jump and the default drop there may only be the jumps of other nodes on this machine.
+        last_jumps = takewhile(
+            lambda rule: rule.startswith(f"-j {IPTABLES_CHAIN_PREFIX}"), reversed(rules[: drop_index + 1])
+        )
+        if jump not in last_jumps:
+            commands += [f"-D {hook} {jump}"] * (len(rules) - len(other_rules))
+            commands.append(f"-I {hook} {drop_index + 1} {jump}")
     return commands
 
 
-def removal_commands(names: KernelNames, listed: Sequence[str], hooks: Sequence[str] = _HOOKS) -> list[str]:
-    """Returns the commands that undo `accept_commands`. Pure."""
+def removal_commands(names: KernelNames, listing: Sequence[str], hooks: Sequence[str] = _HOOKS) -> list[str]:
+    """Returns the commands that undo `accept_commands`."""
     commands = []
     for hook in hooks:
-        if f"-N {(own := names.iptables_chain(hook))}" in listed:
-            commands += [f"-D {hook} -j {own}"] * listed.count(f"-A {hook} -j {own}")
-            commands += [f"-F {own}", f"-X {own}"]
+        own_chain = names.iptables_chain(hook)
+        if f"-N {own_chain}" in listing:
+            commands += [f"-D {hook} -j {own_chain}"] * listing.count(f"-A {hook} -j {own_chain}")
+            commands += [f"-F {own_chain}", f"-X {own_chain}"]
     return commands
 
 
-def _accepts(hook: str, family: FamilyRanges) -> list[str]:
+def _matches_to_accept(hook: str, family: FamilyRanges) -> list[str]:
     pods = family.cluster_cidr
     if hook == "FORWARD":
-        # A Service may lead from outside to an endpoint that is no pod.
+        # The last match is for a Service that forwards an outside client to an endpoint that is not a pod.
         return [f"-s {pods}", f"-d {pods}", "-m conntrack --ctstate DNAT"]
     if hook == "OUTPUT":
         return [f"-d {pods}"]
-    # Pods get at DNS and at Services. The machine's other ports stay as closed as its owner has made them.
+    # Pods may reach DNS and Services, which both use DNAT. The machine's other ports stay closed to them.
     icmp = "icmp" if family.version == 4 else "ipv6-icmp"
     return [f"-s {pods} -m conntrack --ctstate RELATED,ESTABLISHED,DNAT", f"-s {pods} -p {icmp}"]
 
 
-def _rules_of(chain: str, listed: Sequence[str]) -> list[str]:
-    return [
-        line.removeprefix(start) for start in [f"-A {chain} "] for line in listed if line.startswith(start)
-    ]
+def _rules_of(chain: str, listing: Sequence[str]) -> list[str]:
+    prefix = f"-A {chain} "
+    return [line.removeprefix(prefix) for line in listing if line.startswith(prefix)]
 
 
-def _is_default(rule: str, listed: Sequence[str]) -> bool:
-    """Whether a rule drops every packet that gets to it, by itself or in the chain that it jumps to."""
-    target = _unconditional(rule)
-    # ufw logs a packet as blocked before its default drops it.
+def _drops_everything(rule: str, listing: Sequence[str]) -> bool:
+    """Whether a rule drops every packet that reaches it, by itself or in the chain that it jumps to."""
+    target = _unconditional_target(rule)
+    if not target:
+        return False
+    # ufw logs a packet as blocked just before its policy drops it, so its logging counts as the drop.
     if target in ("DROP", "REJECT") or re.match(r"ufw6?-after-logging-", target):
         return True
-    for inner in _rules_of(target, listed) if target else ():
-        if _unconditional(inner) in ("RETURN", "ACCEPT"):
+    for inner in _rules_of(target, listing):
+        if _unconditional_target(inner) in ("RETURN", "ACCEPT"):
             return False
-        # The kernel allows no loop of chains.
-        if _is_default(inner, listed):
+        # The recursion ends, because the kernel allows no loop of chains.
+        if _drops_everything(inner, listing):
             return True
     return False
 
 
-def _unconditional(rule: str) -> str:
-    """Returns the target of a rule that matches every packet, or ""."""
-    found = re.match(r'(?:-m comment --comment (?:"(?:[^"\\]|\\.)*"|\S+) )?-[jg] (\S+)', rule)
-    return found[1] if found else ""
+def _unconditional_target(rule: str) -> str:
+    """Returns the target of a rule that has no match other than a comment, or "" for any other rule."""
+    match = re.match(r'(?:-m comment --comment (?:"(?:[^"\\]|\\.)*"|\S+) )?-[jg] (\S+)', rule)
+    return match[1] if match else ""
 
 
 def _programs(version: int) -> list[str]:
-    """Returns the variants of iptables that have a filter table in the kernel."""
+    """Returns the paths of iptables-nft and iptables-legacy, each only if it has a filter table."""
     name = "iptables" if version == 4 else "ip6tables"
-    used = (("nft", nftables.has_table(version, "filter")), ("legacy", has_legacy_table(version)))
-    found = (
-        nftables.find_program(f"{name}-{kind}") or nftables.find_program(name) for kind, has in used if has
-    )
-    return list(dict.fromkeys(filter(None, found)))
+    has_table = {"nft": nftables.has_table(version, "filter"), "legacy": has_legacy_table(version)}
+    paths = []
+    for variant, is_used in has_table.items():
+        if is_used:
+            path = nftables.find_program(f"{name}-{variant}") or nftables.find_program(name)
+            if path and path not in paths:
+                paths.append(path)
+    return paths
 
 
-def _change(program: str, plan: Callable[[Sequence[str]], list[str]]) -> bool:
-    if commands := plan(_run([program, "-w", "-S"]).splitlines()):
+def _apply(program: str, compute_commands: Callable[[Sequence[str]], list[str]]) -> bool:
+    """Lists the rules, and runs the commands computed from them. Returns whether there were any commands."""
+    if commands := compute_commands(_run([program, "-w", "-S"]).splitlines()):
         _run([f"{program}-restore", "-w", "--noflush"], "\n".join(["*filter", *commands, "COMMIT", ""]))
     return bool(commands)
 
 
-def _run(words: list[str], given: str = "") -> str:
+def _run(argv: list[str], stdin: str = "") -> str:
     try:
-        done = subprocess.run(
-            words, input=given, capture_output=True, text=True, errors="replace", timeout=_COMMAND_S,
-            check=False, start_new_session=True,
+        result = subprocess.run(
+            argv, input=stdin, capture_output=True, text=True, errors="replace",
+            timeout=_COMMAND_TIMEOUT_SECONDS, check=False, start_new_session=True,
         )  # fmt: skip
     except subprocess.TimeoutExpired:
-        raise TimeoutError(f"{words[0]} has not ended after {_COMMAND_S:g} s") from None
-    if done.returncode:
-        raise OSError(f"{words[0]}: {' '.join(done.stderr.split())[:200]}")
-    return done.stdout
+        raise TimeoutError(f"{argv[0]} has not ended after {_COMMAND_TIMEOUT_SECONDS:g} s") from None
+    if result.returncode:
+        raise OSError(f"{argv[0]}: {' '.join(result.stderr.split())[:200]}")
+    return result.stdout
 
 
 def has_legacy_table(version: int) -> bool:
+    """Returns whether iptables-legacy has a filter table in this thread's network namespace."""
+    name = "ip_tables_names" if version == 4 else "ip6_tables_names"
     try:
-        return (
-            "filter"
-            in Path(f"/proc/thread-self/net/{'ip' if version == 4 else 'ip6'}_tables_names")
-            .read_text()
-            .split()
-        )
+        return "filter" in Path("/proc/thread-self/net", name).read_text().split()
     except FileNotFoundError:
         return False
 
 
 def legacy_fingerprint(version: int) -> bytes:
-    """Returns the sizes and policies of the chains of iptables-legacy, whose changes cause no notification.
+    """Returns bytes that change with the sizes and the policies of the chains of iptables-legacy.
 
-    It takes microseconds, where running the program takes milliseconds. Source: linux/netfilter/x_tables.h.
+    The kernel sends no notification for such changes, so the caller has to poll. This function takes
+    microseconds, whereas running iptables takes milliseconds. Source: linux/netfilter/x_tables.h.
     """
     if not has_legacy_table(version):
         return b""
-    family, level = (
-        (socket.AF_INET, socket.IPPROTO_IP) if version == 4 else (socket.AF_INET6, socket.IPPROTO_IPV6)
-    )
+    family = socket.AF_INET if version == 4 else socket.AF_INET6
+    level = socket.IPPROTO_IP if version == 4 else socket.IPPROTO_IPV6
     with socket.socket(family, socket.SOCK_RAW, socket.IPPROTO_RAW) as control:
-        info = _get_option(control, level, _GET_INFO, b"filter".ljust(_INFO.size, b"\0"))
-        *defaults, size = _INFO.unpack(info)
-        request = _ENTRIES.pack(b"filter", size) + bytes(size)
-        entries = _get_option(control, level, _GET_ENTRIES, request)[_ENTRIES.size + _VERDICT_AT[version] :]
-    return info + b"".join(entries[at : at + 4] for at in defaults)
+        info = _getsockopt(control, level, _IPT_SO_GET_INFO, b"filter".ljust(_IPT_GETINFO.size, b"\0"))
+        *policy_offsets, size = _IPT_GETINFO.unpack(info)
+        request = _IPT_GET_ENTRIES.pack(b"filter", size) + bytes(size)
+        reply = _getsockopt(control, level, _IPT_SO_GET_ENTRIES, request)
+    start = _IPT_GET_ENTRIES.size + _VERDICT_OFFSET[version]
+    return info + b"".join(reply[start + offset : start + offset + 4] for offset in policy_offsets)
 
 
-def _get_option(control: socket.socket, level: int, option: int, request: bytes) -> bytes:
-    """Calls getsockopt with a buffer that has content, which Python's own method cannot."""
+def _getsockopt(control: socket.socket, level: int, option: int, request: bytes) -> bytes:
+    """Calls getsockopt with a buffer that contains a request, which Python's own method cannot do."""
     buffer = ctypes.create_string_buffer(request, len(request))
     size = ctypes.c_uint(len(request))
     if _LIBC.getsockopt(control.fileno(), level, option, buffer, ctypes.byref(size)):
-        raise OSError(number := ctypes.get_errno(), os.strerror(number))
+        error_number = ctypes.get_errno()
+        raise OSError(error_number, os.strerror(error_number))
     return buffer.raw

@@ -1,4 +1,11 @@
-"""Keeps a node's nftables tables equal to the Services of its catalog and the ports of its pods."""
+"""Keeps a node's nftables tables in sync with the cluster's Services and with hostPorts, like kube-proxy.
+
+A frontend is an address, protocol and port that clients connect to. Its owner is the Service, or the other
+part of the agent, that wants it. `KernelServices` records which owners have changed, has `Ruleset` compute
+the commands for them, and runs `nft`. It also watches netlink notifications, and rewrites the tables if
+another program changes them. `NodeNetwork` sets the layout (the node's address ranges and device names), and
+calls `sync` after each batch of updates from the control plane.
+"""
 
 import asyncio
 import contextlib
@@ -21,102 +28,119 @@ from orchestra_agent.network.services.frontends import NatFrontend, NatTarget, f
 
 log = get_logger("agent.network")
 
-# After computing this many Services, the task lets other tasks run.
-_PER_TURN: Final = 100
-_RETRY_MS: Final = (200, 30_000)
-# Shorter than the second after which resolvers repeat a query at the earliest.
+# A sync yields to the event loop after computing this many owners. A rootless agent also limits each
+# transaction to this many.
+_OWNERS_PER_BATCH: Final = 100
+# The first and the longest delay before a failed sync is retried.
+_RETRY_MIN_MS: Final = 200
+_RETRY_MAX_MS: Final = 30_000
+# This is shorter than one second, the shortest time after which a resolver repeats a query.
 _DNS_FLOWS_DELAY_SECONDS: Final = 0.5
 # The name under which `set_extra_frontends` gets the frontends of the node's DNS server.
 DNS_SERVER: Final = "dns"
 
+# Computes frontends that belong to no Service. It is called again whenever the tables are rewritten.
 FrontendProvider = Callable[[NetworkLayout], Mapping[NatFrontend, NatTarget]]
 
 
 class ScaleToZeroHooks(Protocol):
-    """Holds the packets for sleeping Services. `scale_to_zero/packet_holder.py` implements it."""
+    """Holds the packets to Services that are scaled to zero, until a pod has started.
+
+    `scale_to_zero/packet_holder.py` implements it, with a netfilter queue.
+    """
 
     async def attach(self, rules: Ruleset) -> None:
-        """The tables have got their chains for that, and need a queue."""
+        """Opens the queue. Called after the chains for holding packets were added to the tables."""
         ...
 
     def release(self) -> None:
-        """The tables have changed."""
+        """Releases the packets whose Services have endpoints now. Called after each change of the tables."""
         ...
 
     def detach(self) -> None:
-        """The agent leaves the tables alone from now on."""
+        """Closes the queue. Called when the agent stops maintaining the current tables."""
         ...
 
 
 class KernelServices:
     """Writes changes of Services and hostPorts to the kernel, in nftables transactions.
 
-    One transaction runs at a time. The next one carries all changes that came in the meantime.
+    One transaction runs at a time. The next transaction contains all changes that came in the meantime.
     """
 
     def __init__(self, catalog: ServiceCatalog) -> None:
         self._catalog = catalog
-        # Called whenever `error` changes.
-        self.on_error: Callable[[], None] = lambda: None
-        # Called when another program has changed its own rules.
-        self.on_foreign_change: Callable[[], None] = lambda: None
-        # Set with the first Service whose pods may sleep.
-        self.holder: ScaleToZeroHooks | None = None
-        self._layout: NetworkLayout | None = None
-        # None while the tables are not known to be as wanted.
-        self._rules: Ruleset | None = None
-        self._ports: dict[FrontendOwner, FrontendProvider] = {}
-        self._changed: set[FrontendOwner] = set()
-        # The current endpoints of each changed UDP frontend whose stale flows are not deleted yet.
-        self._changed_udp: dict[NatFrontend, set[Address]] = {}
-        self._dns_changed = asyncio.Event()
-        self._nodes: Collection[Ip] = ()
-        # The nodes that are out of reach.
-        self.unreachable_nodes: Collection[str] = frozenset()
-        self._working = asyncio.Lock()
-        self._is_committing = False
-        # The netlink ports that have changed the node's tables during the current commit.
-        self._senders: set[int] = set()
-        # Whether another program has changed the node's tables.
-        self._is_touched = False
-        self._read_notifications: Callable[[], None] = lambda: None
-        self._wake = asyncio.Event()
-        # Why the last transaction failed; "" if it succeeded.
+        # Why the last sync failed; "" if it succeeded.
         self.error = ""
-        catalog.subscribe(self._mark)
+        # Called whenever a sync changes `error`.
+        self.on_error: Callable[[], None] = lambda: None
+        # Called when another program has changed any nftables rules, which may affect the firewall.
+        self.on_foreign_change: Callable[[], None] = lambda: None
+        # None until the first Service that scales to zero appears.
+        self.holder: ScaleToZeroHooks | None = None
+
+        # The inputs of the rules, apart from the catalog. The layout is None without a pod network.
+        self._layout: NetworkLayout | None = None
+        self._extra_frontends: dict[FrontendOwner, FrontendProvider] = {}
+        self._node_addresses: Collection[Ip] = ()
+        # The names of the nodes that do not answer this node's probes.
+        self.unreachable_nodes: Collection[str] = frozenset()
+
+        # The model of what the tables contain. None if that is unknown: before the first sync, after a change
+        # of the layout, and after a failure. The next sync then replaces the tables.
+        self._rules: Ruleset | None = None
+        # The owners that have changed since they were last passed to `_rules`. Unused while that is None.
+        self._dirty: set[FrontendOwner] = set()
+        # The current endpoints of each changed UDP frontend whose stale flows have not been deleted yet.
+        self._changed_udp: dict[NatFrontend, set[Address]] = {}
+        # Wakes `delete_stale_dns_flows`.
+        self._dns_changed = asyncio.Event()
+        # Held during a sync, and by all other code that replaces `_layout` or `_rules`.
+        self._lock = asyncio.Lock()
+        # Wakes `run`.
+        self._wake = asyncio.Event()
+
+        # The detection of changes by other programs, which `_own_transaction` explains.
+        self._is_committing = False
+        # The netlink port ids that have changed the node's tables during the current transaction.
+        self._senders: set[int] = set()
+        # Whether another program has changed the node's tables since they were last replaced.
+        self._was_modified_externally = False
+        # Handles all queued notifications immediately. It does nothing until `run` has subscribed to them.
+        self._drain_notifications: Callable[[], None] = lambda: None
+        catalog.subscribe(self._mark_dirty)
 
     @property
     def is_current(self) -> bool:
-        """Whether the kernel has the tables that this agent has written."""
-        return self._rules is not None and not self._is_touched
+        """Whether the kernel has the tables that this agent has written, unchanged by other programs."""
+        return self._rules is not None and not self._was_modified_externally
 
     @property
     def has_layout(self) -> bool:
-        """Whether the kernel serves this node's Services."""
+        """Whether the node has a pod network, so that the kernel serves its Services."""
         return self._layout is not None
 
     def set_unreachable_nodes(self, nodes: set[str]) -> None:
-        """Sets the nodes that are out of reach, whose endpoints get no new connections if others can."""
+        """Sets the nodes whose endpoints get no new connections, as long as a Service has other endpoints."""
         if changed := nodes.symmetric_difference(self.unreachable_nodes):
             self.unreachable_nodes = nodes
             for key in self._catalog.service_keys():
-                if any(
-                    each.nodeName in changed for part in self._catalog.slices(key) for each in part.endpoints
-                ):
-                    self._mark(key)
+                endpoints = (each for slice_ in self._catalog.slices(key) for each in slice_.endpoints)
+                if any(endpoint.nodeName in changed for endpoint in endpoints):
+                    self._mark_dirty(key)
             self._wake.set()
 
-    def _mark(self, owner: FrontendOwner) -> None:
+    def _mark_dirty(self, owner: FrontendOwner) -> None:
         if self._rules is not None:
-            self._changed.add(owner)
+            self._dirty.add(owner)
 
-    async def set_layout(self, layout: NetworkLayout | None, nodes: Collection[Ip] = ()) -> None:
+    async def set_layout(self, layout: NetworkLayout | None, node_addresses: Collection[Ip] = ()) -> None:
         """Sets the node's layout and the addresses of all nodes, which take effect at the next `sync`.
 
-        While the layout is None, this object leaves the kernel alone.
+        While the layout is None, this object makes no changes in the kernel.
         """
-        async with self._working:
-            self._nodes = nodes
+        async with self._lock:
+            self._node_addresses = node_addresses
             if layout != self._layout:
                 self._layout = layout
                 self._rules = None
@@ -125,82 +149,88 @@ class KernelServices:
                 if self.holder is not None:
                     self.holder.detach()
 
-    def set_extra_frontends(self, name: str, ports: FrontendProvider | None) -> None:
-        """Sets frontends that belong to no Service, such as a pod's hostPorts.
+    def set_extra_frontends(self, name: str, provider: FrontendProvider | None) -> None:
+        """Sets frontends that belong to no Service, such as a pod's hostPorts. None removes them.
 
-        They take effect at the next `sync`. None removes the frontends of that name, and `run` soon syncs
-        that.
+        The change takes effect at the next `sync`, which `run` starts soon if the caller does not.
         """
-        if ports is not None:
-            self._ports["", name] = ports
-        elif self._ports.pop(("", name), None) is None:
+        # The empty namespace distinguishes these owners from Services.
+        owner = ("", name)
+        if provider is not None:
+            self._extra_frontends[owner] = provider
+        elif self._extra_frontends.pop(owner, None) is None:
             return
-        self._mark(("", name))
+        self._mark_dirty(owner)
         self._wake.set()
 
     async def sync(self) -> None:
-        """Puts all changes into effect. A failure sets `error`, and `run` tries again."""
-        async with self._working:
+        """Writes all pending changes to the kernel. A failure sets `error`, and `run` retries."""
+        async with self._lock:
             if self._layout is None:
                 return
-            before, self.error = self.error, await self._try(self._layout)
+            previous_error = self.error
+            self.error = await self._update_or_replace_tables(self._layout)
         if self.error:
             self._wake.set()
-        if self.error != before:
+        if self.error != previous_error:
             self.on_error()
 
     async def wait_for_syncs(self) -> None:
-        """Returns when the syncs that have begun are over."""
-        async with self._working:
+        """Waits until all syncs that have begun are finished."""
+        async with self._lock:
             pass
 
-    async def _try(self, layout: NetworkLayout) -> str:
+    async def _update_or_replace_tables(self, layout: NetworkLayout) -> str:
+        """Tries an incremental update, and otherwise replaces the tables. Returns the error, or ""."""
         if self._rules is not None:
-            if not (why := await self._commit(self._rules)):
+            if not (error := await self._commit(self._rules)):
                 return ""
-            log.warning("cannot change the node's nftables rules: writing all of them again", why=why)
+            log.warning("cannot change the node's nftables rules: writing all of them again", why=error)
+        # The second attempt is for kernels without CONFIG_NF_CONNTRACK_TIMEOUT.
         for with_timeouts in (True, False):
             self._rules = Ruleset(layout, f"epoch_{os.urandom(6).hex()}", with_timeouts=with_timeouts)
-            self._is_touched = False
-            self._changed = {*self._catalog.service_keys(), *self._ports}
-            if not (why := await self._commit(self._rules)):
+            self._was_modified_externally = False
+            self._dirty = {*self._catalog.service_keys(), *self._extra_frontends}
+            if not (error := await self._commit(self._rules)):
                 return ""
-        log.warning("cannot write the node's nftables rules", why=why)
+        log.warning("cannot write the node's nftables rules", why=error)
         self._rules = None
-        return why
+        return error
 
     async def _commit(self, rules: Ruleset) -> str:
-        """Commits the pending changes. Returns why that failed, or "" if it succeeded."""
-        changed, self._changed = list(self._changed), set()
+        """Commits the changes of all dirty owners. Returns the error, or ""."""
+        owners, self._dirty = list(self._dirty), set()
         # Without root, nft cannot enlarge its socket's buffer, which has to hold a whole transaction.
-        step = _PER_TURN if netns.pod_network.is_rootless else len(changed) + 1
-        for first in range(0, len(changed) or 1, step):
-            if why := await self._commit_part(rules, changed[first : first + step]):
-                return why
+        batch_size = _OWNERS_PER_BATCH if netns.pod_network.is_rootless else len(owners) + 1
+        # There is always one batch, because the base rules or the node addresses may have to be written.
+        for first in range(0, max(len(owners), 1), batch_size):
+            if error := await self._commit_batch(rules, owners[first : first + batch_size]):
+                return error
         return ""
 
-    async def _commit_part(self, rules: Ruleset, changed: list[FrontendOwner]) -> str:
-        for count, owner in enumerate(changed, 1):
+    async def _commit_batch(self, rules: Ruleset, owners: list[FrontendOwner]) -> str:
+        """Commits the changes of these owners in one transaction. Returns the error, or ""."""
+        for count, owner in enumerate(owners, 1):
             rules.set_frontends(owner, self._frontends(owner, rules.layout))
-            if count % _PER_TURN == 0:
+            if count % _OWNERS_PER_BATCH == 0:
                 await asyncio.sleep(0)
-        rules.set_nodes(self._nodes)
+        rules.set_nodes(self._node_addresses)
         transaction = rules.take_transaction()
         try:
             if transaction.commands:
-                with self._committing():
+                with self._own_transaction():
                     await in_thread(nftables.commit, transaction.commands)
-                if transaction.adds_holding and self.holder is not None:
-                    with self._committing():
+                if transaction.adds_holding_chains and self.holder is not None:
+                    with self._own_transaction():
                         await self.holder.attach(rules)
         except OSError as error:
             return str(error)
         if self.holder is not None:
             self.holder.release()
-        self._changed_udp |= transaction.udp
-        if any(rules.owner(frontend) != ("", DNS_SERVER) for frontend in transaction.udp):
+        self._changed_udp |= transaction.changed_udp
+        if any(rules.owner(frontend) != ("", DNS_SERVER) for frontend in transaction.changed_udp):
             await self._delete_stale_flows()
-        elif transaction.udp:
+        elif transaction.changed_udp:
             self._dns_changed.set()
         return ""
 
@@ -216,55 +246,61 @@ class KernelServices:
             )
 
     async def delete_stale_dns_flows(self) -> None:
-        """Deletes stale flows a little after the DNS server's frontends have changed. Runs until cancelled.
+        """Deletes stale flows shortly after the DNS server's frontends have changed. Runs until cancelled.
 
-        Every start of an agent sets these frontends, and the kernel takes about 10 ms to list even no flows.
-        The node need not wait for that to become ready.
+        Every start of an agent sets these frontends, and a dump of the connection tracking table takes about
+        10 ms even if it is empty. The delay keeps that time out of the node's start-up.
         """
         while True:
             await self._dns_changed.wait()
             await asyncio.sleep(_DNS_FLOWS_DELAY_SECONDS)
-            async with self._working:
+            async with self._lock:
                 self._dns_changed.clear()
                 await self._delete_stale_flows()
 
     @contextlib.contextmanager
-    def _committing(self) -> Iterator[None]:
-        """Announces one transaction of the agent, whose notifications come during the `with` block.
+    def _own_transaction(self) -> Iterator[None]:
+        """Marks a `with` block in which this agent commits exactly one transaction.
 
-        The netlink port of the nft that sends it is unknown. But notifications from a second port mean that
-        another program has changed the tables too.
+        Outside such a block, any notification about the node's tables is caused by another program. Inside
+        it, the netlink port id of the agent's `nft` process is unknown. But notifications from a second port
+        id prove that another program has changed the tables too.
         """
-        self._read_notifications()
+        self._drain_notifications()
         self._senders.clear()
         self._is_committing = True
         try:
             yield
         finally:
-            self._read_notifications()
+            self._drain_notifications()
             self._is_committing = False
 
-    def _notified(self, notification: bytes) -> None:
-        is_ours = self._layout is not None and self._layout.names.table.encode() in notification
-        if is_ours and self._is_committing:
-            self._senders.add(netlink.sender_port_id(notification))
-        is_touch = is_ours and (not self._is_committing or len(self._senders) > 1)
-        self._is_touched |= is_touch
-        # The transaction is in force some milliseconds before nft ends.
-        if is_ours and self._is_committing and self.holder is not None:
-            self.holder.release()
-        # One datagram may be about several tables, and a large commit of our own loses notifications.
-        if is_touch or (
-            nftables.is_foreign_change(notification) and (notification or not self._is_committing)
-        ):
+    def _on_notification(self, notification: bytes) -> None:
+        """Handles a datagram of nftables notifications. b"" means that notifications were lost."""
+        is_about_own_table = self._layout is not None and self._layout.names.table.encode() in notification
+        is_external = False
+        if is_about_own_table:
+            if self._is_committing:
+                self._senders.add(netlink.sender_port_id(notification))
+            is_external = not self._is_committing or len(self._senders) > 1
+            self._was_modified_externally |= is_external
+            # A transaction takes effect some milliseconds before nft exits, so held packets need not wait.
+            if self._is_committing and self.holder is not None:
+                self.holder.release()
+        # A datagram about this node's table may be about other tables too, so an external change always
+        # counts. A loss counts unless this agent is committing, because its own large transactions cause
+        # losses.
+        is_own_loss = not notification and self._is_committing
+        if is_external or (nftables.is_foreign_change(notification) and not is_own_loss):
             self.on_foreign_change()
-        # A look at the tables just after a transaction blocks for some milliseconds, until its socket closes.
-        if is_ours or not notification:
+        # Other notifications do not wake `run`, because querying the tables just after any transaction blocks
+        # the event loop for some milliseconds, while the query's socket is being closed.
+        if is_about_own_table or not notification:
             self._wake.set()
 
     def _frontends(self, owner: FrontendOwner, layout: NetworkLayout) -> Mapping[NatFrontend, NatTarget]:
-        if owner in self._ports:
-            return self._ports[owner](layout)
+        if owner in self._extra_frontends:
+            return self._extra_frontends[owner](layout)
         service = self._catalog.service(owner)
         if service is None:
             return {}
@@ -275,49 +311,53 @@ class KernelServices:
         )
 
     async def run(self) -> None:
-        """Writes the tables again after a failure, and when another program has flushed or changed them.
+        """Syncs in the background: after a failure, after changes by other programs, and for pending changes.
 
         It runs until it is cancelled.
         """
-        backoff = Backoff(*_RETRY_MS)
+        backoff = Backoff(_RETRY_MIN_MS, _RETRY_MAX_MS)
         with netlink.notifications(
             netlink.NETFILTER,
             nftables.NOTIFICATION_GROUP,
-            self._notified,
+            self._on_notification,
             make_socket=netns.pod_network_socket,
-        ) as self._read_notifications:
+        ) as self._drain_notifications:
             while True:
                 await self._wake.wait()
                 self._wake.clear()
-                async with self._working:
-                    is_flushed = self._is_flushed()
-                    if is_flushed:
+                async with self._lock:
+                    needs_rewrite = self._are_tables_damaged()
+                    if needs_rewrite:
                         log.warning("the node's nftables rules are gone or changed: writing them again")
                         self._rules = None
-                if is_flushed or self.error or self._changed:
+                if needs_rewrite or self.error or self._dirty:
                     await self.sync()
                 if self.error:
                     await asyncio.sleep(backoff.next_ms() / 1000)
                 else:
                     backoff.reset()
-                    # A program that undoes each write must not keep the agent busy.
-                    await asyncio.sleep(_RETRY_MS[0] / 1000 * is_flushed)
+                    # The pause keeps a program that undoes each write from keeping the agent busy.
+                    await asyncio.sleep(_RETRY_MIN_MS / 1000 if needs_rewrite else 0)
 
-    def _is_flushed(self) -> bool:
+    def _are_tables_damaged(self) -> bool:
+        """Returns whether another program has deleted, flushed or changed the node's tables."""
         layout = self._layout
         rules = self._rules
         if layout is None or self.error:
             return False
         if rules is None:
+            # The tables from before the agent's restart stay in use until the first sync.
             return not has_tables(layout)
-        return self._is_touched or not all(
-            nftables.has_rules(each, layout.names.table, rules.epoch) for each in rules.versions
+        # The epoch chain shows a flush even if its notifications were lost.
+        return self._was_modified_externally or not all(
+            nftables.has_rules(version, layout.names.table, rules.epoch) for version in rules.versions
         )
 
 
 def has_tables(layout: NetworkLayout) -> bool:
-    """Returns whether the kernel has the node's tables, written by this agent or an earlier one.
+    """Returns whether the kernel has the node's tables, written by this agent or before its restart.
 
     Raises: OSError.
     """
+    # Every table has the chain `look_up` (see base_rules.py).
     return all(nftables.has_rules(each.version, layout.names.table, "look_up") for each in layout.families)

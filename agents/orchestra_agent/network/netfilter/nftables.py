@@ -1,4 +1,9 @@
-"""Runs nftables transactions, and asks the kernel what it has. All functions block."""
+"""The agent's interface to nftables, for the tables of Services and of NetworkPolicies.
+
+`commit` runs the program `nft` with commands as text. Queries use netlink directly, which is much faster than
+starting a process. All functions block. Those that take no `Netlink` socket work in the network namespace of
+the pod network.
+"""
 
 import errno
 import os
@@ -24,28 +29,40 @@ from orchestra_agent.network.kernel import netns
 from orchestra_agent.runtime.spawner.linux import syscalls
 
 # Source: linux/netfilter/nfnetlink.h and nf_tables.h.
+# The bit mask of the multicast group NFNLGRP_NFTABLES, which reports all changes.
 NOTIFICATION_GROUP: Final = 1 << 6
-# The family of a table that serves both IP versions.
+# NFPROTO_INET: the family of a table that serves both IP versions.
 INET: Final = 1
-_GETTABLE = 10 << 8 | 1
-_GETRULE = 10 << 8 | 7
-_GETSETELEM = 10 << 8 | 13
+# A message type has the subsystem in its high byte, and the operation (NFT_MSG_*) in its low byte.
+_SUBSYSTEM = 10
+_GETTABLE = _SUBSYSTEM << 8 | 1
+_GETRULE = _SUBSYSTEM << 8 | 7
+_NEWSETELEM = _SUBSYSTEM << 8 | 12
+_GETSETELEM = _SUBSYSTEM << 8 | 13
+_DELSETELEM = _SUBSYSTEM << 8 | 14
+# This notification ends each transaction.
+_NEWGEN = _SUBSYSTEM << 8 | 15
+# Each message body begins with struct nfgenmsg, whose first byte is the family. Attributes follow.
+_NFGENMSG_BYTES = 4
+# Attribute types: the table's name in any message, a rule's chain, and the set and the list of set elements.
 _TABLE = 1
 _CHAIN = 2
 _SET = 2
 _ELEMENTS = 3
+# The types and the body of the two messages that delimit a transaction.
 _BATCH_BEGIN = 16
 _BATCH_END = 17
-_BATCH_HEAD: Final = struct.pack("!BBH", socket.AF_UNSPEC, 0, 10)
-# The notifications of new and deleted elements, and of a transaction's end.
-_NO_RULES: Final = (10 << 8 | 12, 10 << 8 | 14, 10 << 8 | 15)
-_OURS: Final = b"orchestra-"
-_TRANSACTION_S: Final = 120.0
+_BATCH_HEAD: Final = struct.pack("!BBH", socket.AF_UNSPEC, 0, _SUBSYSTEM)
+# The prefix of the table names of all agents.
+_AGENT_TABLE_PREFIX: Final = b"orchestra-"
+_NFT_TIMEOUT_SECONDS: Final = 120.0
+# An error message of nft is cut to this length.
 _ERROR_CHARS: Final = 300
 
 
 def find_program(name: str = "nft") -> str:
-    """Returns the path of nft or of another such tool, or "" if it is not installed."""
+    """Returns the path of nft or of another system tool, or "" if it is not installed."""
+    # This lookup also searches the sbin directories, which an ordinary user's PATH may lack.
     return rootless.program(name)
 
 
@@ -58,17 +75,18 @@ def commit(commands: Iterable[str]) -> None:
         file.writelines(f"{command}\n" for command in commands)
         file.seek(0)
         try:
-            done = subprocess.run(
+            result = subprocess.run(
                 [find_program() or "nft", "-f", "/proc/self/fd/0"],
-                stdin=file, capture_output=True, timeout=_TRANSACTION_S, check=False,
+                stdin=file, capture_output=True, timeout=_NFT_TIMEOUT_SECONDS, check=False,
                 # A Ctrl-C in the agent's terminal is meant for the agent, and must not reach nft.
                 start_new_session=True,
             )  # fmt: skip
         except subprocess.TimeoutExpired:
-            raise TimeoutError(f"nft has not ended after {_TRANSACTION_S:g} s") from None
-    if done.returncode:
-        lines = done.stderr.decode(errors="replace").split("Error: ", 1)[-1].splitlines()[:2]
-        why = ": ".join(line.strip() for line in lines) or f"exit code {done.returncode}"
+            raise TimeoutError(f"nft has not ended after {_NFT_TIMEOUT_SECONDS:g} s") from None
+    if result.returncode:
+        # nft prints the error, and on the next line the command that has caused it.
+        lines = result.stderr.decode(errors="replace").split("Error: ", 1)[-1].splitlines()[:2]
+        why = ": ".join(line.strip() for line in lines) or f"exit code {result.returncode}"
         raise OSError(f"nft: {why[:_ERROR_CHARS]}")
 
 
@@ -78,64 +96,70 @@ def commit_requests(kernel: Netlink, requests: Sequence[Request]) -> None:
 
 
 def dump_set_elements(kernel: Netlink, family: int, table: str, name: str) -> Iterator[dict[int, bytes]]:
-    """Yields the attributes of each element of a set. Raises: OSError."""
-    which = bytes((family, 0, 0, 0)) + encode_attribute(_TABLE, table) + encode_attribute(_SET, name)
-    for body in kernel.iter_replies(_GETSETELEM, which, DUMP):
-        for _, encoded in iter_attributes(decode_attributes(body, 4)[_ELEMENTS]):
+    """Yields the netlink attributes of each element of a set. Raises: OSError."""
+    request = bytes((family, 0, 0, 0)) + encode_attribute(_TABLE, table) + encode_attribute(_SET, name)
+    for body in kernel.iter_replies(_GETSETELEM, request, DUMP):
+        for _, encoded in iter_attributes(decode_attributes(body, _NFGENMSG_BYTES)[_ELEMENTS]):
             yield decode_attributes(encoded)
 
 
 def has_rules(version: int, table: str, chain: str) -> bool:
-    """Whether a chain exists and is not empty. The version 0 stands for the family inet. Raises: OSError."""
+    """Whether a chain exists and is not empty. `version` is 4, 6, or 0 for inet. Raises: OSError."""
     return _exists(_GETRULE, version, encode_attribute(_TABLE, table) + encode_attribute(_CHAIN, chain), DUMP)
 
 
 def has_table(version: int, table: str) -> bool:
-    """Whether a table exists. Raises: OSError."""
+    """Whether a table exists. `version` is 4, 6, or 0 for inet. Raises: OSError."""
     return _exists(_GETTABLE, version, encode_attribute(_TABLE, table), 0)
 
 
 def has_foreign_tables() -> bool:
     """Whether a program other than an agent has a table. Raises: OSError."""
-    return any(not name.startswith(_OURS) for name in _table_names(_ask(_GETTABLE, 0, b"", DUMP)))
+    return any(not name.startswith(_AGENT_TABLE_PREFIX) for name in _table_names(socket.AF_UNSPEC))
 
 
 def policy_tables(names: KernelNames) -> list[str]:
-    """Returns the names of a node's tables for network policies. Raises: OSError."""
-    found = map(os.fsdecode, _table_names(_ask(_GETTABLE, INET, b"", DUMP)))
-    return [name for name in found if name.startswith(names.policy_table_prefix)]
+    """Returns the names of a node's tables for NetworkPolicies. Raises: OSError."""
+    tables = map(os.fsdecode, _table_names(INET))
+    return [name for name in tables if name.startswith(names.policy_table_prefix)]
 
 
 def delete_policy_tables(names: KernelNames) -> None:
-    """Deletes a node's tables for network policies. Raises: OSError."""
-    if found := policy_tables(names):
-        commit(f"delete table inet {name}" for name in found)
+    """Deletes a node's tables for NetworkPolicies. Raises: OSError."""
+    if tables := policy_tables(names):
+        commit(f"delete table inet {name}" for name in tables)
 
 
-def _table_names(tables: Iterable[bytes]) -> list[bytes]:
-    return [decode_attributes(each, 4)[_TABLE].rstrip(b"\0") for each in tables]
+def _table_names(family: int) -> list[bytes]:
+    """Returns the names of the tables of a family, or with AF_UNSPEC of all families."""
+    tables = _query(_GETTABLE, family, b"", DUMP)
+    return [decode_attributes(table, _NFGENMSG_BYTES)[_TABLE].rstrip(b"\0") for table in tables]
 
 
 def is_foreign_change(notification: bytes) -> bool:
     """Whether a notification is about the tables, chains or rules of a program other than an agent.
 
-    Elements do not count, because programs such as fail2ban change theirs all the time.
+    Set elements do not count, because programs such as fail2ban change theirs all the time.
     """
-    # The table's name is the first attribute.
-    return message_type(notification) not in _NO_RULES and not notification[24:].startswith(_OURS)
+    if message_type(notification) in (_NEWSETELEM, _DELSETELEM, _NEWGEN):
+        return False
+    # The table's name is the first attribute. It follows 24 bytes of message and attribute headers.
+    return not notification[24:].startswith(_AGENT_TABLE_PREFIX)
 
 
-def _exists(kind: int, version: int, which: bytes, flags: int) -> bool:
-    return bool(_ask(kind, {4: socket.AF_INET, 6: socket.AF_INET6}.get(version, INET), which, flags))
+def _exists(kind: int, version: int, attributes: bytes, flags: int) -> bool:
+    family = {4: socket.AF_INET, 6: socket.AF_INET6}.get(version, INET)
+    return bool(_query(kind, family, attributes, flags))
 
 
 @netns.in_pod_network
-def _ask(kind: int, family: int, which: bytes, flags: int) -> list[bytes]:
+def _query(kind: int, family: int, attributes: bytes, flags: int) -> list[bytes]:
+    """Sends a request of the type `kind`, and returns its replies. A missing object gives an empty list."""
     try:
         with Netlink(NETFILTER) as kernel:
-            return kernel.request(kind, bytes((family, 0, 0, 0)) + which, flags)
+            return kernel.request(kind, bytes((family, 0, 0, 0)) + attributes, flags)
     except OSError as error:
-        # ENOENT means that it does not exist. The other errors come from a kernel without nftables.
+        # ENOENT means that the object does not exist. The other errors come from a kernel without nftables.
         if error.errno in (errno.ENOENT, errno.EINVAL, errno.EPROTONOSUPPORT, errno.EOPNOTSUPP):
             return []
         raise

@@ -1,7 +1,21 @@
-"""Turns changes of frontends into nftables commands that touch only those frontends. Pure.
+"""Turns changes of Services and hostPorts into nftables commands that touch only what has changed.
 
-base_rules.py explains the maps. The endpoints of a frontend are numbered from 0 without a gap, so when one
-leaves, the last one takes its number.
+A frontend is an address, protocol and port that clients connect to, and its target lists its endpoints.
+`kernel_services.py` passes frontends to a `Ruleset`, and runs the resulting commands. This module does no
+I/O.
+
+`base_rules.py` declares the fixed chains, sets and maps, and explains them. For each frontend, this module
+adds:
+
+- an element of the verdict map `services`, which names the chain that serves the frontend;
+- an element for each endpoint in a map such as `tcp_endpoints`. The endpoints have indexes from 0 without a
+  gap, so when an endpoint leaves, the last endpoint takes its index;
+- a chain such as `tcp_one_of_3`, which picks a random index, unless another frontend has already added it;
+- with session affinity or loadBalancerSourceRanges, a dedicated chain `service_HASH` that runs first;
+- with session affinity, a set `clients_HASH` of client addresses for each endpoint.
+
+With externalTrafficPolicy Local, a frontend has a twin with `from_outside` set, for clients outside the
+cluster. The twin uses separate maps and chains, whose names begin with `outside_`.
 """
 
 import hashlib
@@ -25,122 +39,145 @@ from orchestra_agent.network.netfilter.sleep_rules import HOLDING_CHAIN, USED_SE
 from orchestra_agent.network.services.endpoints import Address
 from orchestra_agent.network.services.frontends import PROTOCOL_NUMBERS, NatFrontend, NatTarget, Rank
 
-# Identifies what claims frontends: a Service by its namespace and name, or a pod by "" and its uid.
+# Identifies the source of some frontends: a Service by its namespace and name, and anything else by "" and a
+# name, such as the UID of a pod that has hostPorts.
 FrontendOwner = tuple[str, str]
 
 
 @dataclass(slots=True)
 class Transaction:
-    """The nft commands of one change, and what to clean up after them."""
+    """The nft commands of one change, and the work that has to follow them."""
 
     commands: list[str] = field(default_factory=list)
-    # The current endpoints of each UDP frontend that has changed. Flows to other endpoints are stale.
-    udp: dict[NatFrontend, set[Address]] = field(default_factory=dict)
-    # Whether it adds the chains for Services whose pods may sleep, which need a queue.
-    adds_holding: bool = False
+    # The current endpoints of each UDP frontend that has changed. Tracked flows to other endpoints are stale.
+    changed_udp: dict[NatFrontend, set[Address]] = field(default_factory=dict)
+    # Whether it adds the chains that hold the packets to Services that are scaled to zero (see
+    # sleep_rules.py). These chains then need a netfilter queue.
+    adds_holding_chains: bool = False
 
 
 def table_removal_commands(names: KernelNames, versions: Iterable[int]) -> list[str]:
-    """Returns the commands that delete a node's tables, and that also succeed if the tables do not exist."""
+    """Returns the commands that delete a node's tables of these IP versions, whether or not they exist."""
+    # Deleting a missing table is an error, whereas adding an existing table is not.
     return [
-        f"{verb} table {family_keyword(each)} {names.table}"
-        for each in versions
+        f"{verb} table {family_keyword(version)} {names.table}"
+        for version in versions
         for verb in ("add", "delete")
     ]
 
 
 def keep_positions(before: Sequence[Address], wanted: Sequence[Address]) -> tuple[Address, ...]:
-    """Orders endpoints so that as many as possible keep their numbers."""
-    staying = set(before[: len(wanted)]).intersection(wanted)
+    """Returns the `wanted` endpoints, ordered so that as many as possible keep their index in `before`."""
+    slots = before[: len(wanted)]
+    staying = set(slots).intersection(wanted)
     others = (each for each in wanted if each not in staying)
-    return (*(each if each in staying else next(others) for each in before[: len(wanted)]), *others)
+    # The other endpoints first fill the slots that have become free, and the rest of them are appended.
+    filled = [each if each in staying else next(others) for each in slots]
+    return (*filled, *others)
 
 
 class Ruleset:
-    """A model of what a node's tables hold, which collects the commands for each change.
+    """A model of the contents of a node's tables, which collects the commands for each change.
 
-    Its first transaction replaces the tables. After a failed transaction the model is wrong, so make a new
-    Ruleset. `epoch` is the name of a chain that only these tables have. Every later transaction refers to
-    that chain, and so fails if the tables were replaced or flushed.
+    Its first transaction replaces the tables. After a failed transaction the model is wrong, and the caller
+    has to create a new Ruleset.
+
+    `epoch` is a unique name for a marker chain. Every later transaction flushes and refills that chain, and
+    so fails if something has deleted or replaced the tables. `with_timeouts` is passed to `base_table`.
     """
 
     def __init__(self, layout: NetworkLayout, epoch: str, *, with_timeouts: bool = True) -> None:
         self.layout = layout
         self.epoch = epoch
+        # The IP versions that have a table: those of the pods, and that of the node's address for the tunnel.
         self.versions = sorted({layout.address.version, *(family.version for family in layout.families)})
-        self._owned: dict[FrontendOwner, tuple[NatFrontend, ...]] = {}
-        self._claims: dict[NatFrontend, dict[FrontendOwner, NatTarget]] = {}
+        # The frontends that each owner wants.
+        self._wanted_by_owner: dict[FrontendOwner, tuple[NatFrontend, ...]] = {}
+        # The reverse index: all owners that want each frontend, with their targets. No inner dict is empty.
+        self._candidates: dict[NatFrontend, dict[FrontendOwner, NatTarget]] = {}
+        # The target of the winning candidate of each frontend, as the tables have it once `_pending` is
+        # committed. The position of each endpoint is its index in the endpoint map.
         self._installed: dict[NatFrontend, NatTarget] = {}
-        self._draws: set[tuple[int, str]] = set()
+        # The IP version and name of each shared chain such as `tcp_one_of_3`. They are never deleted.
+        self._balancing_chains: set[tuple[int, str]] = set()
+        # For each element of the set `load_balancers`, the number of installed frontends at that address.
         self._load_balancers: Counter[Ip] = Counter()
+        # The elements of the set `nodes`.
         self._nodes: set[Ip] = set()
-        self._can_hold = False
-        self._next = Transaction([*table_removal_commands(layout.names, self.versions), tunnel_guard(layout)])
-        self._next.commands += [
-            base_table(layout, each, with_timeouts=with_timeouts) for each in layout.families
+        self._has_holding_chains = False
+        # The changes since the last call of `take_transaction`.
+        self._pending = Transaction(
+            [*table_removal_commands(layout.names, self.versions), tunnel_guard(layout)]
+        )
+        self._pending.commands += [
+            base_table(layout, family, with_timeouts=with_timeouts) for family in layout.families
         ]
         for version in self.versions:
-            self._do("add chain", version, epoch)
+            self._emit("add chain", version, epoch)
 
     def take_transaction(self) -> Transaction:
         """Returns the transaction for all changes since the last call."""
-        for version in self.versions if self._next.commands else ():
-            self._do("add rule", version, f"{self.epoch} return")
-        found, self._next = self._next, Transaction()
-        return found
+        if self._pending.commands:
+            # The marker chain always has one rule, so that a flush of the table can be detected too.
+            for version in self.versions:
+                self._emit("add rule", version, f"{self.epoch} return")
+        transaction, self._pending = self._pending, Transaction()
+        return transaction
 
     def set_nodes(self, addresses: Iterable[Ip]) -> None:
-        """Sets the addresses of all nodes, which alone may send packets into the tunnel."""
+        """Sets the addresses of all nodes. Only these may send packets into the VXLAN tunnel."""
         version = self.layout.address.version
         wanted = {ip for ip in addresses if ip.version == version}
         for ip in wanted ^ self._nodes:
-            self._do("add element" if ip in wanted else "delete element", version, f"nodes {{ {ip} }}")
+            self._emit("add element" if ip in wanted else "delete element", version, f"nodes {{ {ip} }}")
         self._nodes = wanted
 
     def set_frontends(self, owner: FrontendOwner, targets: Mapping[NatFrontend, NatTarget]) -> None:
-        """Replaces all claims of one owner with these frontends and their targets."""
-        before = self._owned.pop(owner, ())
+        """Replaces all frontends that one owner wants with these frontends and their targets."""
+        before = self._wanted_by_owner.pop(owner, ())
         for frontend in before:
-            del self._claims[frontend][owner]
-            if not self._claims[frontend]:
-                del self._claims[frontend]
+            del self._candidates[frontend][owner]
+            if not self._candidates[frontend]:
+                del self._candidates[frontend]
         for frontend, target in targets.items():
-            self._claims.setdefault(frontend, {})[owner] = target
+            self._candidates.setdefault(frontend, {})[owner] = target
         if targets:
-            self._owned[owner] = tuple(targets)
+            self._wanted_by_owner[owner] = tuple(targets)
         for frontend in dict.fromkeys((*before, *targets)):
             if not frontend.from_outside:
-                self._settle(frontend)
+                self._install_winner(frontend)
 
     def owner(self, frontend: NatFrontend) -> FrontendOwner | None:
-        """Returns the owner of the lowest rank among those that claim a frontend."""
-        claims = self._claims.get(frontend, {})
-        return min(claims, key=lambda owner: (claims[owner].rank, owner), default=None)
+        """Returns the owner that gets a frontend: the candidate with the lowest rank, then lowest name."""
+        candidates = self._candidates.get(frontend, {})
+        return min(candidates, key=lambda owner: (candidates[owner].rank, owner), default=None)
 
     def frontends(self, owner: FrontendOwner) -> list[NatFrontend]:
-        """Returns the frontends that an owner has got, for clients inside the cluster."""
-        return [
-            each for each in self._owned.get(owner, ()) if not each.from_outside and self.owner(each) == owner
-        ]
+        """Returns the frontends that an owner wants and has won, without their twins for outside clients."""
+        wanted = self._wanted_by_owner.get(owner, ())
+        return [each for each in wanted if not each.from_outside and self.owner(each) == owner]
 
     def target(self, frontend: NatFrontend) -> NatTarget | None:
-        """Returns where a frontend leads."""
+        """Returns the installed target of a frontend."""
         return self._installed.get(frontend)
 
     def holds_connections(self, frontend: NatFrontend) -> bool:
-        """Returns whether connections to a frontend are held, because its Service sleeps."""
+        """Returns whether new connections to a frontend must wait, because its Service is scaled to zero."""
         return frontend in self._installed and self._installed[frontend].holds_connections
 
-    def _settle(self, frontend: NatFrontend) -> None:
-        """Gives a frontend to the owner of the lowest rank, for clients inside and outside the cluster."""
+    def _install_winner(self, frontend: NatFrontend) -> None:
+        """Installs the targets that the winning owner has for a frontend and for its twin."""
+        # ("", "") matches no owner, so a frontend without candidates is removed.
         winner = self.owner(frontend) or ("", "")
-        views = (frontend, frontend._replace(from_outside=True))
-        targets = [self._claims.get(view, {}).get(winner) for view in views]
-        changed = [self._install(view, target) for view, target in zip(views, targets, strict=True)]
+        twins = (frontend, frontend._replace(from_outside=True))
+        targets = [self._candidates.get(twin, {}).get(winner) for twin in twins]
+        changed = [self._install(twin, target) for twin, target in zip(twins, targets, strict=True)]
         if any(changed) and frontend.protocol == PROTOCOL_NUMBERS["UDP"]:
-            self._next.udp[frontend] = {each for target in targets if target for each in target.endpoints}
+            endpoints = {each for target in targets if target for each in target.endpoints}
+            self._pending.changed_udp[frontend] = endpoints
 
     def _install(self, frontend: NatFrontend, new: NatTarget | None) -> bool:
+        """Emits the commands that give a frontend a new target, or none. Returns whether anything changed."""
         old = self._installed.pop(frontend, None)
         if new is not None:
             if old is not None:
@@ -148,29 +185,33 @@ class Ruleset:
             self._installed[frontend] = new
         if old == new:
             return False
+        # The order matters: a chain or set is added before anything refers to it, and deleted afterwards.
         version = frontend.ip.version
-        old_sets = _client_sets(frontend, old)
-        new_sets = _client_sets(frontend, new)
+        old_sets = _affinity_sets(frontend, old)
+        new_sets = _affinity_sets(frontend, new)
         if new is not None:
             self._add_chains(frontend, new, new_sets)
         before = self._elements(frontend, old)
         after = self._elements(frontend, new)
         for (name, key), value in before.items():
             if after.get((name, key)) != value:
-                self._do("delete element", version, f"{name} {{ {key} }}")
+                self._emit("delete element", version, f"{name} {{ {key} }}")
         for (name, key), value in after.items():
-            # An element of `used` may have expired while its Service slept. One that has not keeps its age.
+            # An element of USED_SET is always added again, because it may have expired while its Service was
+            # scaled to zero. Adding an element that still exists does not reset its timeout.
             if before.get((name, key)) != value or name == USED_SET:
-                self._do("add element", version, f"{name} {{ {key}{value} }}")
-        if _has_chain(old) and not _has_chain(new):
-            self._do("flush chain", version, _name("service", frontend))
-            self._do("delete chain", version, _name("service", frontend))
+                self._emit("add element", version, f"{name} {{ {key}{value} }}")
+        if _needs_dedicated_chain(old) and not _needs_dedicated_chain(new):
+            self._emit("flush chain", version, _hashed_name("service", frontend))
+            self._emit("delete chain", version, _hashed_name("service", frontend))
         for name in sorted(old_sets.keys() - new_sets.keys()):
-            self._do("delete set", version, name)
-        was, is_ = (each is not None and each.rank is Rank.LOAD_BALANCER for each in (old, new))
-        # Another controller's address may be a machine's own, whose other ports have to stay reachable.
-        if was != is_ and self.layout.in_pool(frontend.ip):
-            self._count_load_balancer(frontend.ip, 1 if is_ else -1)
+            self._emit("delete set", version, name)
+        was_load_balancer = old is not None and old.rank is Rank.LOAD_BALANCER
+        is_load_balancer = new is not None and new.rank is Rank.LOAD_BALANCER
+        # The rules reject the unused ports of an address in `load_balancers`. An address from outside the
+        # pool may be the ordinary address of a machine, whose other ports have to stay reachable.
+        if was_load_balancer != is_load_balancer and self.layout.in_pool(frontend.ip):
+            self._count_load_balancer(frontend.ip, 1 if is_load_balancer else -1)
         return True
 
     def _elements(self, frontend: NatFrontend, target: NatTarget | None) -> dict[tuple[str, str], str]:
@@ -180,121 +221,152 @@ class Ruleset:
         """
         if target is None:
             return {}
-        port = f"{frontend.protocol} . {frontend.port}"
+        protocol_and_port = f"{frontend.protocol} . {frontend.port}"
         values = [f" : {each.host} . {each.port}" for each in target.endpoints]
         if frontend.ip.is_unspecified:
-            return {("host_ports", port): values[0]}
-        key = f"{frontend.ip} . {port}"
-        view = _view(frontend)
+            # Only a hostPort has a wildcard address, and it has exactly one endpoint.
+            return {("host_ports", protocol_and_port): values[0]}
+        key = f"{frontend.ip} . {protocol_and_port}"
         if target.rank is Rank.MASTER:
+            # An API server of this cluster is never translated, and pods may reach it even on loopback.
             return {("services", key): " : accept", ("masters", key): ""}
         if target.rank is Rank.EXEMPT:
             return {("services", key): " : accept"}
-        endpoints = f"{_kind(frontend)}_endpoints"
-        to = f"{frontend.ip} . {frontend.port}"
-        found = {(endpoints, f"{to} . {endpoint_key(number)}"): value for number, value in enumerate(values)}
-        chain = _name("service", frontend) if _has_chain(target) else _draw(frontend, target)
-        found[f"{view}services", key] = f" : goto {chain}"
-        ranges = (each for family in self.layout.families for each in family.service_cidrs)
-        if not frontend.from_outside and not any(frontend.ip in each for each in ranges):
-            found["exposed", key] = ""
+        endpoint_map = _endpoint_map(frontend)
+        destination = f"{frontend.ip} . {frontend.port}"
+        elements = {
+            (endpoint_map, f"{destination} . {endpoint_key(index)}"): value
+            for index, value in enumerate(values)
+        }
+        if _needs_dedicated_chain(target):
+            chain = _hashed_name("service", frontend)
+        else:
+            chain = _balancing_chain(frontend, target)
+        elements[f"{_outside_prefix(frontend)}services", key] = f" : goto {chain}"
+        service_cidrs = (cidr for family in self.layout.families for cidr in family.service_cidrs)
+        if not frontend.from_outside and not any(frontend.ip in cidr for cidr in service_cidrs):
+            elements["exposed", key] = ""
         if target.scales_to_zero and not frontend.from_outside:
-            found[USED_SET, key] = ""
-        return found
+            # This set records when the frontend was last used.
+            elements[USED_SET, key] = ""
+        return elements
 
-    def _add_chains(self, frontend: NatFrontend, target: NatTarget, sets: Mapping[str, Address]) -> None:
+    def _add_chains(
+        self, frontend: NatFrontend, target: NatTarget, affinity_sets: Mapping[str, Address]
+    ) -> None:
+        """Emits the commands that create the chains and sets which a frontend needs."""
         version = frontend.ip.version
-        draw = _draw(frontend, target)
-        if target.scales_to_zero and not self._can_hold:
-            self._can_hold = self._next.adds_holding = True
+        chain = _balancing_chain(frontend, target)
+        if target.scales_to_zero and not self._has_holding_chains:
+            self._has_holding_chains = True
+            self._pending.adds_holding_chains = True
             for family in self.layout.families:
-                self._add(sleep_table(self.layout.names, family.version))
-        if target.endpoints and (version, draw) not in self._draws:
-            self._draws.add((version, draw))
+                self._append(sleep_table(self.layout.names, family.version))
+        if target.endpoints and (version, chain) not in self._balancing_chains:
+            self._balancing_chains.add((version, chain))
             count = len(target.endpoints)
-            endpoints = f"{_kind(frontend)}_endpoints"
-            self._set_chain(version, draw, load_balancing_rules(version, frontend.protocol, count, endpoints))
-        kind = f"{{ type ipv{version}_addr; flags dynamic, timeout; timeout {target.affinity_seconds}s; }}"
-        for name in sets:
-            self._do("add set", version, f"{name} {kind}")
-        if _has_chain(target):
-            self._set_chain(version, _name("service", frontend), _own_rules(frontend, target, sets))
+            rules = load_balancing_rules(version, frontend.protocol, count, _endpoint_map(frontend))
+            self._set_chain(version, chain, rules)
+        timeout = f"timeout {target.affinity_seconds}s"
+        for name in affinity_sets:
+            self._emit(
+                "add set", version, f"{name} {{ type ipv{version}_addr; flags dynamic, timeout; {timeout}; }}"
+            )
+        if _needs_dedicated_chain(target):
+            dedicated_rules = _dedicated_rules(frontend, target, affinity_sets)
+            self._set_chain(version, _hashed_name("service", frontend), dedicated_rules)
 
     def _set_chain(self, version: int, name: str, rules: Iterable[str]) -> None:
-        self._do("add chain", version, name)
-        self._do("flush chain", version, name)
+        self._emit("add chain", version, name)
+        self._emit("flush chain", version, name)
         for rule in rules:
-            self._do("add rule", version, f"{name} {rule}")
+            self._emit("add rule", version, f"{name} {rule}")
 
-    def _count_load_balancer(self, ip: Ip, more: int) -> None:
+    def _count_load_balancer(self, ip: Ip, delta: int) -> None:
+        """Changes the reference count of an address in the set `load_balancers`."""
         if not self._load_balancers[ip]:
-            self._do("add element", ip.version, f"load_balancers {{ {ip} }}")
-        self._load_balancers[ip] += more
+            self._emit("add element", ip.version, f"load_balancers {{ {ip} }}")
+        self._load_balancers[ip] += delta
         if not self._load_balancers[ip]:
             del self._load_balancers[ip]
-            self._do("delete element", ip.version, f"load_balancers {{ {ip} }}")
+            self._emit("delete element", ip.version, f"load_balancers {{ {ip} }}")
 
-    def _do(self, verb: str, version: int, rest: str) -> None:
-        self._add(f"{verb} {family_keyword(version)} {self.layout.names.table} {rest}")
+    def _emit(self, verb: str, version: int, arguments: str) -> None:
+        """Adds a command for the node's table of one IP version to the pending transaction."""
+        self._append(f"{verb} {family_keyword(version)} {self.layout.names.table} {arguments}")
 
-    def _add(self, command: str) -> None:
-        commands = self._next.commands
+    def _append(self, command: str) -> None:
+        commands = self._pending.commands
         table = self.layout.names.table
         if not commands:
+            # These commands fail the transaction if the marker chain is gone.
             commands += [f"flush chain {family_keyword(each)} {table} {self.epoch}" for each in self.versions]
         commands.append(command)
 
 
-def _view(frontend: NatFrontend) -> str:
+def _outside_prefix(frontend: NatFrontend) -> str:
     return "outside_" if frontend.from_outside else ""
 
 
-def _kind(frontend: NatFrontend) -> str:
-    return _view(frontend) + PROTOCOL_NAMES[frontend.protocol]
+def _endpoint_map(frontend: NatFrontend) -> str:
+    return f"{_outside_prefix(frontend)}{PROTOCOL_NAMES[frontend.protocol]}_endpoints"
 
 
-def _draw(frontend: NatFrontend, target: NatTarget) -> str:
-    """Returns the name of the chain that picks one of the endpoints at random."""
+def _balancing_chain(frontend: NatFrontend, target: NatTarget) -> str:
+    """Returns the name of the shared chain that picks an endpoint, or that handles the lack of endpoints."""
     if target.holds_connections:
         return HOLDING_CHAIN
-    return f"{_kind(frontend)}_one_of_{len(target.endpoints)}" if target.endpoints else "no_endpoints"
+    if not target.endpoints:
+        return "no_endpoints"
+    return f"{_outside_prefix(frontend)}{PROTOCOL_NAMES[frontend.protocol]}_one_of_{len(target.endpoints)}"
 
 
-def _name(prefix: str, *parts: object) -> str:
+def _hashed_name(prefix: str, *parts: object) -> str:
+    """Returns a name for a chain or a set. It may differ between releases, as agents replace the table."""
     return f"{prefix}_{hashlib.blake2s(repr(parts).encode(), digest_size=10).hexdigest()}"
 
 
-def _has_chain(target: NatTarget | None) -> bool:
+def _needs_dedicated_chain(target: NatTarget | None) -> bool:
     return target is not None and (target.affinity_seconds > 0 or target.allowed_sources is not None)
 
 
-def _client_sets(frontend: NatFrontend, target: NatTarget | None) -> dict[str, Address]:
+def _affinity_sets(frontend: NatFrontend, target: NatTarget | None) -> dict[str, Address]:
     """Returns the names of the sets for session affinity, each with its endpoint.
 
-    Each endpoint has a set of its clients, which is deleted when the endpoint leaves.
+    Each endpoint has a set of its clients, which is deleted when the endpoint leaves. The name depends on the
+    timeout too, so that a new timeout replaces the set.
     """
     if target is None or not target.affinity_seconds:
         return {}
-    return {_name("clients", frontend, each, target.affinity_seconds): each for each in target.endpoints}
-
-
-def _own_rules(frontend: NatFrontend, target: NatTarget, sets: Mapping[str, Address]) -> Iterator[str]:
-    client = f"{family_keyword(frontend.ip.version)} saddr"
-    if target.allowed_sources is not None:
-        yield (
-            f"{client} != {{ {', '.join(map(str, target.allowed_sources))} }} drop"
-            if target.allowed_sources
-            else "drop"
-        )
-    yield "jump impatient"
-    sends = {
-        name: f"update @{name} {{ {client} }} meta l4proto {frontend.protocol} "
-        f"dnat to {host_port(each.host, each.port)}"
-        for name, each in sets.items()
+    return {
+        _hashed_name("clients", frontend, endpoint, target.affinity_seconds): endpoint
+        for endpoint in target.endpoints
     }
-    for name, send in sends.items():
-        yield f"{client} @{name} {send}"
-    for before, send in enumerate(sends.values()):
-        yield f"numgen random mod {len(sends) - before} == 0 {send}"
-    # This last rule also serves new clients when the sets are full.
-    yield f"goto {_draw(frontend, target)}"
+
+
+def _dedicated_rules(
+    frontend: NatFrontend, target: NatTarget, affinity_sets: Mapping[str, Address]
+) -> Iterator[str]:
+    """Yields the rules of a frontend's dedicated chain, for source ranges and session affinity."""
+    client = f"{family_keyword(frontend.ip.version)} saddr"
+    if target.allowed_sources:
+        yield f"{client} != {{ {', '.join(map(str, target.allowed_sources))} }} drop"
+    elif target.allowed_sources is not None:
+        # The Service has source ranges, but none in this IP family.
+        yield "drop"
+    # That chain sets a short connection tracking timeout for unanswered SYNs.
+    yield "jump impatient"
+    # For each endpoint's set, the statements that record the client in it and send it to that endpoint.
+    actions = {
+        name: f"update @{name} {{ {client} }} meta l4proto {frontend.protocol} "
+        f"dnat to {host_port(endpoint.host, endpoint.port)}"
+        for name, endpoint in affinity_sets.items()
+    }
+    # A known client goes to its endpoint.
+    for name, action in actions.items():
+        yield f"{client} @{name} {action}"
+    # A new client goes to a random endpoint: the rules match with the chances 1/n, 1/(n-1), ... and 1.
+    for index, action in enumerate(actions.values()):
+        yield f"numgen random mod {len(actions) - index} == 0 {action}"
+    # This last rule serves all clients without affinity, and also new clients when the sets are full.
+    yield f"goto {_balancing_chain(frontend, target)}"

@@ -1,6 +1,7 @@
-"""Warns about programs of the machine that listen on a Service's node port.
+"""Warns when a Service's node port shadows a program that listens on the same port of the machine.
 
-The nftables rules take the packets first, so such a program gets no clients and sees no error.
+The nftables rules intercept the packets first, so such a program gets no clients and sees no error.
+`NodeNetwork` runs this check while the node has a pod network.
 """
 
 import asyncio
@@ -18,42 +19,44 @@ from orchestra_agent.network.services.port_events import REPORT_AGAIN_S, shadowe
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
 # The sockets are polled, because the kernel has no notification for a new listening socket.
-_LOOK_AGAIN_S: Final = 60.0
-# The first look is delayed: many Services come at once, and the proxy may still be closing its own sockets.
-_BATCH_WAIT_S: Final = 0.5
+_POLL_SECONDS: Final = 60.0
+# Each scan is delayed by this time. Services often arrive in bursts, and the agent's userspace proxy may
+# still be closing its own sockets for node ports that the kernel has taken over.
+_SCAN_DELAY_SECONDS: Final = 0.5
 
 # A node port's protocol and number.
 Port = tuple[str, int]
 
 
 class ShadowedPortReporter:
-    """Compares the node ports with the machine's listening sockets, and records an event for each clash.
+    """Compares the node ports with the machine's listening sockets, and records an Event for each conflict.
 
-    `layout` returns the node's layout, or None without a pod network. `record` sends an event about a
-    Service.
+    `layout` returns the node's name, address and address ranges, or None if it has no pod network.
+    `record_event` records an Event about a Service.
     """
 
     def __init__(
         self,
         catalog: ServiceCatalog,
         layout: Callable[[], NetworkLayout | None],
-        record: Callable[[core.Service, RecordEvent], None],
+        record_event: Callable[[core.Service, RecordEvent], None],
     ) -> None:
         self._catalog = catalog
         self._layout = layout
-        self._record = record
-        self._ports: dict[ServiceKey, set[Port]] = {}
-        # When each clash was last reported, in the event loop's time.
-        self._reported: dict[tuple[ServiceKey, Port], float] = {}
+        self._record_event = record_event
+        # The node ports of each Service that has any.
+        self._node_ports: dict[ServiceKey, set[Port]] = {}
+        # When each current conflict was last reported, in the event loop's time.
+        self._reported_at: dict[tuple[ServiceKey, Port], float] = {}
         self._has_new_port = asyncio.Event()
         catalog.subscribe(self._service_changed)
 
     def _service_changed(self, key: ServiceKey) -> None:
         service = self._catalog.service(key)
-        before = self._ports.pop(key, set())
-        listed = service.spec.ports if service is not None else ()
-        if ports := {(port.protocol or "TCP", port.nodePort) for port in listed if port.nodePort}:
-            self._ports[key] = ports
+        before = self._node_ports.pop(key, set())
+        spec_ports = service.spec.ports if service is not None else ()
+        if ports := {(port.protocol or "TCP", port.nodePort) for port in spec_ports if port.nodePort}:
+            self._node_ports[key] = ports
         if ports - before:
             self._has_new_port.set()
 
@@ -64,26 +67,30 @@ class ShadowedPortReporter:
         """
         while True:
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._has_new_port.wait(), _LOOK_AGAIN_S if self._ports else None)
-            await asyncio.sleep(_BATCH_WAIT_S)
+                await asyncio.wait_for(self._has_new_port.wait(), _POLL_SECONDS if self._node_ports else None)
+            await asyncio.sleep(_SCAN_DELAY_SECONDS)
             self._has_new_port.clear()
             await self.scan()
 
     async def scan(self) -> None:
-        """Reports each clash that is new, or whose last event is about to expire."""
+        """Reports each conflict that is new, or whose last Event is about to expire."""
         if (layout := self._layout()) is None:
             return
         address = str(layout.address)
         now = asyncio.get_running_loop().time()
         sockets = await asyncio.to_thread(listening_sockets)
-        taken = {(each.protocol, each.port) for each in sockets if each.listens_on(address)}
-        covered = [(key, port) for key, ports in self._ports.items() for port in sorted(ports & taken)]
-        self._reported = {each: self._reported[each] for each in covered if each in self._reported}
-        for key, (protocol, number) in covered:
+        in_use = {(each.protocol, each.port) for each in sockets if each.listens_on(address)}
+        conflicts = [
+            (key, port) for key, ports in self._node_ports.items() for port in sorted(ports & in_use)
+        ]
+        self._reported_at = {each: self._reported_at[each] for each in conflicts if each in self._reported_at}
+        for conflict in conflicts:
+            key, (protocol, number) = conflict
             service = self._catalog.service(key)
+            # If the userspace proxy serves the node port, the listening socket may be the agent's own.
             if service is None or not kernel_serves_node_ports(service, self._catalog.slices(key), layout):
                 continue
-            if now - self._reported.get((key, (protocol, number)), -math.inf) >= REPORT_AGAIN_S:
-                self._reported[key, (protocol, number)] = now
+            if now - self._reported_at.get(conflict, -math.inf) >= REPORT_AGAIN_S:
+                self._reported_at[conflict] = now
                 program = await asyncio.to_thread(program_on_port, address, number, protocol)
-                self._record(service, shadowed_port_event(layout.node, number, program))
+                self._record_event(service, shadowed_port_event(layout.node, number, program))

@@ -1,10 +1,16 @@
-"""Writes the part of a node's nftables table that only Services whose pods may sleep need. Pure.
+"""Generates the part of a node's nftables table that implements scaling to zero.
 
-While such a Service sleeps, the map `services` leads to the chain `asleep`, which puts a connection's first
-packet into the agent's queue. network/scale_to_zero/packet_holder.py goes on from there.
+The workload of a Service can be scaled to zero while it is idle, and is then asleep until a client connects.
+`ruleset.py` adds these rules with the first such Service. `base_rules.py` explains the rest of the table. A
+frontend is an address, protocol and port of a Service.
 
-Its frontends are in the set `used`. The first and the last packets of a TCP connection,
-and all packets of other protocols, renew the time-out of an element, so that the time left tells its age.
+Holding connections: while a Service is asleep, the verdict map `services` sends its packets to the chain
+`asleep`. That chain puts the first packet of each connection into a netfilter queue, where
+`scale_to_zero/packet_holder.py` holds it until a pod has started.
+
+Measuring idle time: the frontends of all such Services are in the set `used`. The first and last packets of a
+TCP connection, and all packets of other protocols, reset the timeout of their element. So
+`scale_to_zero/idle_time.py` can compute the idle time from the time that an element has left.
 """
 
 from typing import Final
@@ -14,9 +20,10 @@ from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.network.netfilter.base_rules import WITH_PORTS, family_keyword
 
 HOLDING_CHAIN: Final = "asleep"
-# The chain is empty until the agent has a queue.
+# This chain stays empty until the agent has opened the queue, and has added the rule that fills it.
 QUEUE_CHAIN: Final = "to_queue"
 USED_SET: Final = "used"
+# The timeout of the elements of `used`. It is only a clock, so it is chosen to be very long.
 USED_SECONDS: Final = 400 * 86_400
 
 
@@ -24,29 +31,33 @@ def sleep_table(names: KernelNames, version: int) -> str:
     """Returns the nft text that adds the chains and sets to the table of one IP family."""
     ip = family_keyword(version)
     frontend = f"ipv{version}_addr . inet_proto . inet_service"
-    arriving = f"{ip} daddr . meta l4proto . th dport"
-    asked = f"ct original {ip} daddr . meta l4proto . ct original proto-dst"
+    destination = f"{ip} daddr . meta l4proto . th dport"
+    original_destination = f"ct original {ip} daddr . meta l4proto . ct original proto-dst"
     return f"""table {ip} {names.table} {{
     set {USED_SET} {{ type {frontend}; flags dynamic, timeout; timeout {USED_SECONDS // 86_400}d; }}
+    # The rate limit of each frontend whose packets are being held.
     set held_pace {{ type {frontend}; flags dynamic, timeout; timeout 10s; }}
+    # The frontends that have held a packet recently, so that their pods may still be starting.
     set waking {{ type {frontend}; flags dynamic, timeout; timeout {HOLD_SECONDS}s; }}
     chain {QUEUE_CHAIN} {{
     }}
     chain {HOLDING_CHAIN} {{
-        # A flood must keep neither the agent busy nor other Services out of the queue.
-        update @held_pace {{ {arriving} limit rate over 1000/second burst 1024 packets }} drop
-        update @waking {{ {arriving} }}
+        # A flood must not keep the agent busy, or crowd the packets of other Services out of the queue.
+        update @held_pace {{ {destination} limit rate over 1000/second burst 1024 packets }} drop
+        update @waking {{ {destination} }}
         jump {QUEUE_CHAIN}
         drop
     }}
-    # A held client repeats its SYN, which may reach a pod that is ready and does not listen yet.
+    # This appends a rule to the chain of base_rules.py that sees each RST in reply to a SYN. A waiting client
+    # retransmits its SYN, which may reach a pod that is ready but does not listen yet. Dropping the RST
+    # makes the client keep trying.
     chain refused {{
-        {WITH_PORTS} {asked} @waking drop
+        {WITH_PORTS} {original_destination} @waking drop
     }}
-    # It runs after firewalls and NetworkPolicies, so that what they drop is no use.
+    # This chain runs after firewalls and NetworkPolicies, so packets that they drop do not count as use.
     chain note_use {{
         type filter hook postrouting priority 50;
         tcp flags & (syn | fin | rst) == 0 return
-        {WITH_PORTS} {asked} @{USED_SET} update @{USED_SET} {{ {asked} }}
+        {WITH_PORTS} {original_destination} @{USED_SET} update @{USED_SET} {{ {original_destination} }}
     }}
     }}"""
