@@ -48,7 +48,7 @@ async def test_no_grace_period_gets_past_fencing(shell: Shell) -> None:
     client = shell.master.client
     await client.create(samples.node("n1"))
     fenced = message(pod("db", nodeName="n1"))
-    fence(fenced, is_tied=False)
+    fence(fenced, has_local_data=False)
     await client.create(fenced)
     async with asyncio.timeout(60), asyncio.TaskGroup() as group:
         group.create_task(shell.good("drain n1 --force --grace-period=0"))

@@ -10,7 +10,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.cli.main import run
 from orchestra.client.waiting.pulls import Pulls
 from orchestra.client.waiting.readiness import ROLLOUT_SECONDS, wait_for_object
-from orchestra.objects.pods.images import amount_pulled
+from orchestra.objects.pods.images import format_pull_progress
 from tests.conformance.place import keeper, message, shell
 from tests.integration.api_master import serving
 from tests.unit.store.samples import pod
@@ -25,7 +25,9 @@ def waits(made, reason, text):
 
 
 def pulling(made, megabytes):
-    return waits(made, "ContainerCreating", f'pulling image "a:1"{amount_pulled(megabytes * 10**6, 10**8)}')
+    return waits(
+        made, "ContainerCreating", f'pulling image "a:1"{format_pull_progress(megabytes * 10**6, 10**8)}'
+    )
 
 
 def test_lines_are_few_and_starting_over_is_no_advance():

@@ -10,7 +10,7 @@ import yaml
 
 from orchestra.client.credentials import NO_CREDENTIALS
 from orchestra.objects.kinds import EVENT, NODE, POD
-from orchestra.objects.pods.placement import unplaced_message
+from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.simulation.agents import SimulatedAgent
@@ -109,9 +109,9 @@ async def until_pods(master, name, holds):
 async def stuck(master, name, placed=0):
     """Waits until a pod of an application has no node, and `placed` others are ready."""
     pods = await until_pods(
-        master, name, lambda pods: any(map(unplaced_message, pods)) and sum(map(is_ready, pods)) == placed
+        master, name, lambda pods: any(map(unscheduled_message, pods)) and sum(map(is_ready, pods)) == placed
     )
-    return next(pod for pod in pods if unplaced_message(pod))
+    return next(pod for pod in pods if unscheduled_message(pod))
 
 
 async def why(master, line, code=3):

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.base.system import rootless
-from orchestra.objects.pods.isolation import unmet
+from orchestra.objects.pods.isolation import first_unmet_requirement
 
 
 def test_ranges_are_found_by_name_and_by_number() -> None:
@@ -55,4 +55,4 @@ def test_one_sentence_says_what_to_do(tmp_path: Path, monkeypatch: pytest.Monkey
     ],
 )
 def test_a_pod_fits_if_its_user_is_in_the_range(need: str, ids: str, missing: str) -> None:
-    assert unmet((need,), "namespaces", "1000", ids) == missing
+    assert first_unmet_requirement((need,), "namespaces", "1000", ids) == missing

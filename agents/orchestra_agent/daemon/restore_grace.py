@@ -11,7 +11,7 @@ from typing import Final
 
 from orchestra.objects.network.endpoint_conditions import is_ready
 from orchestra.objects.pods.fencing import is_fenced
-from orchestra.objects.pods.network import lasting_ports
+from orchestra.objects.pods.network import long_running_ports
 from orchestra.objects.volumes import claim_names
 from orchestra.pb import core, discovery
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
@@ -96,7 +96,7 @@ class Bridge:
         """Decides whether a pod that the master does not list, and that has these addresses, runs on."""
         uid = pod.metadata.uid
         spec = pod.spec
-        has_ports = spec.hostNetwork or any(port.hostPort for port in lasting_ports(spec))
+        has_ports = spec.hostNetwork or any(port.hostPort for port in long_running_ports(spec))
         # A pod that must not run twice is safe only with data on this node: its twin can start nowhere else.
         is_tied = bool(self._volumes.used_by(uid) & self._volumes.held.keys())
         may_stay = not has_ports and (is_tied or not (is_fenced(pod) or claim_names(pod)))

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.objects.pods.phases import FINISHED
-from orchestra.objects.pods.static_pods import is_static, mirrored
+from orchestra.objects.pods.static_pods import is_static, mirrored_hash
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
 from orchestra_agent.daemon.restore_grace import Bridge
@@ -230,7 +230,7 @@ class OrderHandler:
 
     def _mirror(self, pod: core.Pod) -> None:
         """Handles a mirror pod, which shows a static pod in the API."""
-        worker = self._registry.add_mirror(pod.metadata.uid, mirrored(pod))
+        worker = self._registry.add_mirror(pod.metadata.uid, mirrored_hash(pod))
         if worker is not None and not pod.metadata.HasField("deletionTimestamp"):
             return
         # Deleted, or its file is gone. The report removes it; a static pod that runs gets a new mirror.
@@ -239,7 +239,7 @@ class OrderHandler:
 
     async def _pod(self, pod: core.Pod, removed: bool) -> None:
         uid = pod.metadata.uid
-        if mirrored(pod):
+        if mirrored_hash(pod):
             self._mirror(pod)
             return
         if removed and (static := self._registry.remove_mirror(uid)) is not None:

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from orchestra.objects.pods.network import FIREWALL, POD_NETWORK, POLICIES_ENFORCED, USER_NAMESPACE
-from orchestra.objects.pods.path_faults import Fault, Trouble, describe
+from orchestra.objects.pods.path_faults import PathFault, PathFaultType, describe_faults
 from orchestra.pb import core
 from orchestra_agent.network.addressing.layout import NetworkLayout
 from orchestra_agent.network.routing.peers import RoutingState
@@ -32,7 +32,7 @@ def pod_network(
     paths: RoutingState,
     error: str,
     firewall: str,
-    faults: Sequence[Fault],
+    faults: Sequence[PathFault],
     deaf: Sequence[str],
 ) -> core.NodeCondition:
     """Returns the condition of a node that has a pod network.
@@ -47,7 +47,7 @@ def pod_network(
     if firewall:
         return core.NodeCondition(type=POD_NETWORK, status="False", reason=FIREWALL, message=firewall)
     if faults:
-        reason, message = describe(faults)
+        reason, message = describe_faults(faults)
         message = "; ".join(filter(None, [message, paths.error]))
         return core.NodeCondition(type=POD_NETWORK, status="False", reason=reason, message=message)
     reason = "Routes"
@@ -62,7 +62,7 @@ def pod_network(
     if any(way.mtu for way in paths.ways.values()):
         parts.append("the network carries only smaller packets than the node's device")
     if deaf:
-        parts.append(describe(Fault(Trouble.PacketsDoNotArrive, name) for name in deaf)[1])
+        parts.append(describe_faults(PathFault(PathFaultType.PacketsDoNotArrive, name) for name in deaf)[1])
     if paths.unreachable:
         parts.append(f"no route leads to {_some(paths.unreachable)}")
     message = "; ".join(filter(None, [*parts, paths.error]))

@@ -10,8 +10,8 @@ from typing import Any, assert_never
 
 from orchestra.aio.actor import Actor
 from orchestra.base.log import get_logger
-from orchestra.objects.pods.fencing import at_most_one
-from orchestra.objects.pods.readiness import gates_of, is_doubted, is_ready
+from orchestra.objects.pods.fencing import needs_lease
+from orchestra.objects.pods.readiness import is_marked_node_lost, is_ready, readiness_gate_statuses
 from orchestra.objects.pods.references import config_references
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
@@ -114,7 +114,7 @@ class PodWorker(Actor[Message]):
             self.resizing.allocated,
             self.tell,
             self._volume_failed,
-            leased=machine is not None and machine.state.stage is not Stage.OPENING and at_most_one(pod),
+            leased=machine is not None and machine.state.stage is not Stage.OPENING and needs_lease(pod),
         )
 
     # -- state ---------------------------------------------------------------------------------------
@@ -270,8 +270,10 @@ class PodWorker(Actor[Message]):
         deadline_s = pod.spec.activeDeadlineSeconds
         if deadline_s != old.spec.activeDeadlineSeconds:
             self._carry_out(self._machine.step(events.DeadlineChanged(deadline_s * NS), self._now()))
-        changed = pod.metadata.generation != old.metadata.generation or gates_of(pod) != gates_of(old)
-        if changed or is_doubted(pod):
+        changed = pod.metadata.generation != old.metadata.generation or readiness_gate_statuses(
+            pod
+        ) != readiness_gate_statuses(old)
+        if changed or is_marked_node_lost(pod):
             self._report()
 
     def _resized(self) -> None:

@@ -9,7 +9,7 @@ from typing import TypeAlias
 
 from orchestra.aio.backoff import Backoff
 from orchestra.base.log import get_logger
-from orchestra.objects.pods.references import content_references
+from orchestra.objects.pods.references import volume_and_env_references
 from orchestra.pb import core
 from orchestra_agent.pod_model.spec.configs import Configs, NotKnownYet
 from orchestra_agent.pod_model.spec.environment import NodeFacts
@@ -192,7 +192,7 @@ class PodVolumes:
         Raises: VolumeFailure, NotKnownYet, OSError.
         """
         look = self._configs.lookup(self.pod.metadata.namespace)
-        for kind, name in content_references(self.pod):
+        for kind, name in volume_and_env_references(self.pod):
             look(kind, name)
         for volume in self.pod.spec.volumes:
             source = volume.volumeSource

@@ -7,7 +7,7 @@ from orchestra.base.errors import BadRequest, Forbidden
 from orchestra.control.agents.delivery.pod_token import FirstToken, no_token
 from orchestra.objects.kinds import NODE, POD, SECRET, SERVICE_ACCOUNT, ApiObject, kind_of
 from orchestra.objects.pods.service_accounts import TOKEN_SECONDS_MIN, account_of, projected_tokens
-from orchestra.objects.pods.static_pods import mirrored
+from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.pb import authentication, core
 from orchestra.security.access.calls import CALLER
 from orchestra.security.access.filters.gate import Gate
@@ -42,7 +42,7 @@ def check_node_token(node: str, bound: ApiObject | None, request: authentication
         raise Forbidden("node requested token not bound to a pod")
     if not request.boundObjectRef.uid:
         raise Forbidden("node requested token with a pod binding without a uid")
-    if bound.spec.nodeName != node or mirrored(bound):
+    if bound.spec.nodeName != node or mirrored_hash(bound):
         raise Forbidden("node requested token bound to a pod scheduled on a different node")
     if len(audiences) > 1:
         raise Forbidden("node may only request 0 or 1 audiences")
@@ -129,7 +129,7 @@ def first_token_signer(gate: Gate, objects: ObjectStore, informers: Informers) -
         spec = pod.spec
         namespace = pod.metadata.namespace
         is_new = spec.automountServiceAccountToken and not pod.status.HasField("startTime")
-        if not is_new or spec.nodeName != node or mirrored(pod) or not gate.keys.has_keyring:
+        if not is_new or spec.nodeName != node or mirrored_hash(pod) or not gate.keys.has_keyring:
             return b""
         account, host = accounts.get(namespace, name := account_of(pod)), nodes.get("", node)
         if account is None or host is None:

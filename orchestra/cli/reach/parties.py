@@ -22,9 +22,9 @@ from orchestra.objects.kinds import (
 from orchestra.objects.network.dns_service import DNS_SERVICE, is_served_by_nodes
 from orchestra.objects.network.endpoint_conditions import is_last_resort, is_ready
 from orchestra.objects.network.proxy_targets import SERVICE_NAME
-from orchestra.objects.pods.network import lasting_ports
+from orchestra.objects.pods.network import long_running_ports
 from orchestra.objects.pods.phases import FINISHED
-from orchestra.objects.pods.static_pods import mirrored
+from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.objects.strategies.strategy import WorkloadStrategy, strategy_of
 from orchestra.objects.traffic.peers import (
     DNS_END,
@@ -158,7 +158,7 @@ def _end_of(reading: Reading, pod: core.Pod, *, is_source: bool) -> End:
     node = reading.nodes.get(pod.spec.nodeName)
     if not pod.spec.hostNetwork and (not status.podIP or status.podIP != status.hostIP):
         return pod_end(pod)
-    if is_source and mirrored(pod) and PROXY_LABELS.items() <= dict(pod.metadata.labels).items():
+    if is_source and mirrored_hash(pod) and PROXY_LABELS.items() <= dict(pod.metadata.labels).items():
         return next(node_ends(node or core.Node()), PROXY_END)
     reading.note(
         f"Pod {name_of(pod)} is in its node's network, so it counts as the node, and no policy holds for it."
@@ -269,7 +269,7 @@ async def _behind_node(reading: Reading, party: Party, port: Port) -> list[Targe
                 return [replace(target, entry=(node, each.nodePort)) for target in found]
     for pod in await reading.everywhere(POD):
         if pod.spec.nodeName == node.node and (end := pod_end(pod)).addresses:
-            for one in lasting_ports(pod.spec):
+            for one in long_running_ports(pod.spec):
                 if (one.hostPort, one.protocol) == wanted:
                     return [
                         Target(

@@ -25,7 +25,7 @@ from orchestra.objects.network.exposing import (
     web_ports,
 )
 from orchestra.objects.network.ingress_classes import class_of
-from orchestra.objects.pods.network import lasting_ports
+from orchestra.objects.pods.network import long_running_ports
 from orchestra.pb import core, meta, networking
 
 if TYPE_CHECKING:
@@ -210,7 +210,7 @@ def _declared(obj: "ObjectWithSpec") -> Sequence[core.ServicePort]:
         return [*obj.spec.ports]
     return [
         core.ServicePort(name=port.name, port=port.containerPort, protocol=port.protocol)
-        for port in lasting_ports(_pod(obj).spec)
+        for port in long_running_ports(_pod(obj).spec)
     ]
 
 

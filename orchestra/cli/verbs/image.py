@@ -17,7 +17,7 @@ from orchestra.cli.verbs.image_archives import LOAD, SAVE
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.references import Reference, parse_reference
 from orchestra.objects.kinds import NODE, SECRET
-from orchestra.objects.pods.images import amount_pulled, logins_of
+from orchestra.objects.pods.images import docker_configs_of, format_pull_progress
 from orchestra.objects.printers.ages import duration
 
 if TYPE_CHECKING:
@@ -118,7 +118,7 @@ async def _pull(session: Session) -> int:
     secrets = []
     failures = []
     for name in session.options.secret:
-        if not (logins := logins_of(await session.client.get(SECRET, session.namespace, name))):
+        if not (logins := docker_configs_of(await session.client.get(SECRET, session.namespace, name))):
             raise OrchestraError(f'secret "{name}" has no login: see orchestra create secret docker-registry')
         secrets += logins
     for reference in references:
@@ -132,7 +132,7 @@ async def _pull_on(session: Session, name: str, secrets: Sequence[bytes], node: 
 
     def progress(arrived: int, total: int) -> None:
         nonlocal shown_at, shown
-        line = f"node/{node}: pulling {name}{amount_pulled(arrived, total)}"
+        line = f"node/{node}: pulling {name}{format_pull_progress(arrived, total)}"
         if line != shown and time.monotonic() - shown_at >= _PROGRESS_S:
             shown_at = time.monotonic()
             shown = line

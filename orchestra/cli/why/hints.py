@@ -11,7 +11,7 @@ from orchestra.base.log import get_logger
 from orchestra.cli.printing.tabs import printable
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import EVENT, POD, ApiObject, kind_of
-from orchestra.objects.pods.placement import NEAREST_NODE, unplaced_message
+from orchestra.objects.pods.placement import NEAREST_NODE, unscheduled_message
 from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import core
@@ -46,7 +46,7 @@ async def unplaced_pods(session: Session, obj: ApiObject) -> Sequence[core.Pod]:
             log.debug("cannot list the pods of a workload", error=error)
             return []
         pods = page.items
-    return [pod for pod in pods if unplaced_message(pod)]
+    return [pod for pod in pods if unscheduled_message(pod)]
 
 
 async def nearest_event(session: Session, pod: core.Pod) -> str:
@@ -83,7 +83,7 @@ async def short_form(session: Session, obj: ApiObject) -> list[str]:
         return []
     if result is not None and not result.hidden:
         return [printable(line) for line in short_lines(result, named_namespace(session))]
-    why = await nearest_event(session, pods[0]) or unplaced_message(pods[0])
+    why = await nearest_event(session, pods[0]) or unscheduled_message(pods[0])
     return [printable(f"pod/{pods[0].metadata.name} gets no node: {why}")]
 
 
@@ -99,7 +99,7 @@ async def follow(session: Session, obj: ApiObject, told: set[str]) -> None:
         await asyncio.sleep(_LOOK_SECONDS)
         pods = await unplaced_pods(session, obj)
         # A pod often waits for a moment until an old one has ended, and that needs no words.
-        messages = {unplaced_message(pod) for pod in pods if pod.metadata.uid in before}
+        messages = {unscheduled_message(pod) for pod in pods if pod.metadata.uid in before}
         before = {pod.metadata.uid for pod in pods}
         if messages - told:
             session.warn_all(await short_form(session, obj))

@@ -14,7 +14,7 @@ from orchestra.control.why.query import Result
 from orchestra.control.why.sentences import advice_of, nearest_of, obstacle_of
 from orchestra.objects.kinds import kind_of
 from orchestra.objects.pods.phases import FINISHED
-from orchestra.objects.pods.placement import unplaced_message
+from orchestra.objects.pods.placement import unscheduled_message
 
 # A table with more nodes has a row for each group of like nodes, and at most this many rows.
 ROWS_MAX: Final = 12
@@ -158,7 +158,7 @@ def _limits(result: Result) -> list[str]:
     if not result.hidden:
         return []
     message = next(
-        filter(None, map(unplaced_message, (result.answer.pod, *result.answer.subject.waiting))), ""
+        filter(None, map(unscheduled_message, (result.answer.pod, *result.answer.subject.waiting))), ""
     )
     hidden = " or ".join(result.hidden).replace("pods", "the pods of all namespaces")
     return [

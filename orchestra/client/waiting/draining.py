@@ -27,7 +27,7 @@ from orchestra.client.waiting.watches import gone
 from orchestra.objects.kinds import POD, name_of
 from orchestra.objects.pods.fencing import is_fenced
 from orchestra.objects.pods.phases import FINISHED
-from orchestra.objects.pods.static_pods import mirrored
+from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.objects.policies.budgets import scalable_controller
 from orchestra.objects.times import ns_of
 from orchestra.objects.workloads.replacements import Owner, Workload, is_daemon, owner_of
@@ -95,7 +95,7 @@ async def drain(client: Client, node: str, options: DrainOptions, say: Say, warn
     """
     answer = await client.list(POD, "", fields=f"spec.nodeName={node}", labels=options.pod_selector)
     # The agent would create a static pod again.
-    pods = [pod for pod in answer.items if not mirrored(pod)]
+    pods = [pod for pod in answer.items if not mirrored_hash(pod)]
     pods = [p for p in pods if not 0 < ns_of(p.metadata.deletionTimestamp) < options.skip_deleted_before_ns]
     problems = refused(pods, options)
     if not problems:

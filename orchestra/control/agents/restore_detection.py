@@ -16,7 +16,7 @@ from orchestra.control.agents.feeds.drains import ready_uids
 from orchestra.control.controllers.framework.contract import key_of
 from orchestra.control.controllers.framework.writes import all_of, unless_gone
 from orchestra.objects.kinds import ENDPOINT_SLICE, POD
-from orchestra.objects.pods.readiness import NODE_NOT_READY, is_doubted, is_ready
+from orchestra.objects.pods.readiness import NODE_NOT_READY, is_marked_node_lost, is_ready
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, discovery
@@ -92,7 +92,7 @@ async def _doubt_pods(objects: ObjectStore, informers: Informers) -> None:
     uids: set[str] = set()
     ready: list[core.Pod] = []
     async for pod in informers.of(POD).each():
-        if is_ready(pod) or is_doubted(pod):
+        if is_ready(pod) or is_marked_node_lost(pod):
             uids.add(pod.metadata.uid)
         if is_ready(pod):
             ready.append(pod)

@@ -15,7 +15,7 @@ from orchestra.store.objects.admission.plugins.namespaces import PUBLIC
 
 _OBJECTS: Final[dict[str, ApiObject]] = {
     **{name: core.Namespace(metadata=meta.ObjectMeta(name=name)) for name in ("kube-node-lease", PUBLIC)},
-    **priorities.SYSTEM,
+    **priorities.SYSTEM_CLASSES,
 }
 
 

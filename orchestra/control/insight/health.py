@@ -10,8 +10,8 @@ from orchestra.objects import kinds, volumes
 from orchestra.objects.findings.volumes import volume_findings
 from orchestra.objects.kinds import kind_of
 from orchestra.objects.kinds.families import ObjectWithStatus, WorkloadOrCronJob
-from orchestra.objects.pods.placement import unplaced_message
-from orchestra.objects.pods.readiness import is_doubted, is_ready
+from orchestra.objects.pods.placement import unscheduled_message
+from orchestra.objects.pods.readiness import is_marked_node_lost, is_ready
 from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.strategies.pod import summary_of
 from orchestra.objects.volumes.copies import Copies, read_copies, title
@@ -53,11 +53,11 @@ def of_pod(pod: core.Pod, now_ns: int) -> Verdict:
         if restarts > 1 and now_ns < restarted_ns + STEADY_NS:
             return Verdict(BAD, "Restarting", restarted_ns + STEADY_NS)
         return Verdict(WELL, status)
-    if is_doubted(pod):
+    if is_marked_node_lost(pod):
         return Verdict(BAD, "NodeLost")
     if status == "SchedulingGated":
         return Verdict(BUSY, status)
-    if not pod.spec.nodeName and unplaced_message(pod):
+    if not pod.spec.nodeName and unscheduled_message(pod):
         return Verdict(BAD, "Unschedulable")
     if status not in _STARTING and not status.removeprefix("Init:")[:1].isdecimal():
         return Verdict(BAD, status)

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 from orchestra.objects import kinds
 from orchestra.objects.kinds import ApiObject, Kind, kind_of
 from orchestra.objects.kinds.families import WorkloadOrCronJob
-from orchestra.objects.pods.static_pods import mirrored
+from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.objects.workloads.templates import HASH_LABEL
 from orchestra.pb import core
@@ -76,7 +76,7 @@ def application_of_pod(pod: core.Pod, find: Find) -> Name:
     owner = controller_of(pod)
     if owner is None:
         stem = name.name.removesuffix(f"-{pod.spec.nodeName}")
-        return name._replace(kind=STATIC_PODS, name=stem) if mirrored(pod) else name
+        return name._replace(kind=STATIC_PODS, name=stem) if mirrored_hash(pod) else name
     suffix = f"-{pod.metadata.labels.get(HASH_LABEL)}"
     is_of_revision = owner.workload is kinds.REPLICA_SET and owner.name.endswith(suffix)
     if is_of_revision and find(kinds.REPLICA_SET, *owner[:2]) is None:

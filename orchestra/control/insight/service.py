@@ -16,7 +16,7 @@ from orchestra.control.insight.overview import overview
 from orchestra.control.insight.permissions import Rights
 from orchestra.control.insight.publisher import Board
 from orchestra.control.insight.sources import Masters, Sources
-from orchestra.objects.pods.placement import unplaced_message
+from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.security.access.calls import CALLER
@@ -92,7 +92,7 @@ class Term:
         return chain
 
     async def _advise(self, pod: core.Pod, rights: Rights) -> pb.Step | None:
-        key = (CALLER.get().user, pod.metadata.uid, unplaced_message(pod))
+        key = (CALLER.get().user, pod.metadata.uid, unscheduled_message(pod))
         now = asyncio.get_running_loop().time()
         known = self._advice.get(key)
         if known is None or known[0] < now:

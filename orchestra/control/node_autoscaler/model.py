@@ -16,7 +16,7 @@ from orchestra.control.scheduling.volume_constraints import PodClaims, VolumeNee
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import name_of
 from orchestra.objects.pods.phases import FINISHED
-from orchestra.objects.pods.static_pods import mirrored
+from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.objects.traffic.selecting import PolicySelections
 from orchestra.objects.volumes import claim_names
 from orchestra.objects.workloads.replacements import is_daemon, owner_of
@@ -86,7 +86,7 @@ class Plan:
 
 
 def _is_movable(pod: core.Pod) -> bool:
-    return not is_daemon(pod) and not mirrored(pod)
+    return not is_daemon(pod) and not mirrored_hash(pod)
 
 
 class Model:

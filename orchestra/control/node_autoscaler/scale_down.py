@@ -18,7 +18,7 @@ from orchestra.control.scheduling.model.pod_shape import is_for_this_scheduler
 from orchestra.objects import volumes
 from orchestra.objects.kinds import name_of
 from orchestra.objects.pods.readiness import is_ready
-from orchestra.objects.pods.static_pods import mirrored
+from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.objects.policies.budgets import is_protected, selected
 from orchestra.objects.volumes.matching import is_reachable
 from orchestra.objects.workloads.replacements import Workload, is_daemon, owner_of
@@ -183,7 +183,7 @@ class Shrinkage:
     def _why_stays(self, pod: core.Pod) -> str:
         consent = pod.metadata.annotations.get(SAFE_TO_EVICT)
         owner = owner_of(pod)
-        if is_daemon(pod) or mirrored(pod):
+        if is_daemon(pod) or mirrored_hash(pod):
             return ""
         if consent == "false":
             return f'has the annotation {SAFE_TO_EVICT}: "false"'

@@ -8,7 +8,7 @@ from typing import Final
 from orchestra.control.scheduling.advice.reasons import Examiner, Reason, distance, nearest_text
 from orchestra.control.scheduling.algorithm.cycle import Cycle
 from orchestra.control.scheduling.model.pod_shape import PodShape
-from orchestra.objects.pods.placement import NEAREST_NODE, unplaced_message
+from orchestra.objects.pods.placement import NEAREST_NODE, unscheduled_message
 from orchestra.pb import core
 from orchestra.store.events import Recorder
 from orchestra.store.informer import Informer
@@ -36,7 +36,7 @@ class NearestNodes:
 
     def refused(self, pod: core.Pod, shape: PodShape, message: str) -> None:
         """Takes a pod that no node fits, before the scheduler writes its message into the pod."""
-        if message != unplaced_message(pod) and len(self._waiting) < BACKLOG_MAX:
+        if message != unscheduled_message(pod) and len(self._waiting) < BACKLOG_MAX:
             self._waiting[pod.metadata.namespace, pod.metadata.name, pod.metadata.uid] = shape
             self._wake.set()
 
@@ -50,7 +50,7 @@ class NearestNodes:
             for namespace, name, uid in batch:
                 shape = self._waiting.pop((namespace, name, uid))
                 pod = self._pods.get(namespace, name)
-                if pod is None or pod.metadata.uid != uid or not unplaced_message(pod):
+                if pod is None or pod.metadata.uid != uid or not unscheduled_message(pod):
                     continue
                 if shape not in texts:
                     texts[shape] = await self._text(shape)

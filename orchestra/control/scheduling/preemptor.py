@@ -21,7 +21,7 @@ from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.node_sets import union
 from orchestra.control.scheduling.model.pod_shape import PodShape
 from orchestra.objects.kinds import POD, POD_DISRUPTION_BUDGET
-from orchestra.objects.pods.static_pods import mirrored
+from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.objects.policies.budgets import selected
 from orchestra.pb import core, meta, policy
 from orchestra.store.change_detection import NO_PART
@@ -125,7 +125,7 @@ class Preemptor:
         unbound = [pod for key in keys if (pod := self._pods.get(*key)) is not None and not pod.spec.nodeName]
         for pod in (*self._pods.by_index(BY_NODE, node), *unbound):
             uid = pod.metadata.uid
-            if pod.spec.priority < priority and not mirrored(pod) and (shape := placed.get(uid)):
+            if pod.spec.priority < priority and not mirrored_hash(pod) and (shape := placed.get(uid)):
                 if (labels := (shape.namespace, shape.labels)) not in known:
                     known[labels] = [
                         each for each in self.budgets.list(shape.namespace) if selected(each, [pod])

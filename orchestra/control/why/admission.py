@@ -90,7 +90,9 @@ async def _admit_here(reading: Reading, pod: core.Pod) -> None:
     default_tolerations.add_defaults(pod, None)
     classes = {each.metadata.name: each for each in await reading.written(kinds.PRIORITY_CLASS)}
     name = pod.spec.priorityClassName
-    found = (classes | priorities.SYSTEM).get(name) if name else priorities.default_of(classes.values())
+    found = (
+        (classes | priorities.SYSTEM_CLASSES).get(name) if name else priorities.default_of(classes.values())
+    )
     if found is not None or reading.may_list(kinds.PRIORITY_CLASS):
         priorities.admit(pod, found)
     elif name:

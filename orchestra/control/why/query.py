@@ -12,7 +12,7 @@ from orchestra.control.scheduling.advice.subject import Subject
 from orchestra.control.why.cluster_reader import Reading
 from orchestra.control.why.subjects import Subjects
 from orchestra.objects.kinds import POD, ApiObject, kind_of
-from orchestra.objects.pods.placement import unplaced_message
+from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.objects.strategies.strategy import strategy_of
 
 # Only a workload with at most this many running pods is measured, because each of their nodes is asked.
@@ -48,7 +48,7 @@ class Result:
             return None
         if not self.hidden:
             return not (answer.is_stuck if self.is_about_pod else answer.outcome.stuck)
-        return False if answer.holds or any(map(unplaced_message, waiting)) else None
+        return False if answer.holds or any(map(unscheduled_message, waiting)) else None
 
 
 async def _at_once(work: Callable[[], Any]) -> Any:

@@ -12,7 +12,7 @@ from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM, ApiObject, Kind, ObjectT, kind_of
-from orchestra.objects.pods.placement import unplaced_message
+from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.objects.volumes import matching
 from orchestra.pb import core, meta, storage
 from orchestra.store.cache import Key, ObjectCache
@@ -64,7 +64,7 @@ class ListedStorage(VolumeCaches):
         """Returns why a pod's claims allow no node at all or "", and the nodes that each need allows."""
         with self._own_claims(pod):
             needs = PodClaims(self, view, self.space).needs(pod)
-        if NO_SPACE in unplaced_message(pod) and not needs.refused:
+        if NO_SPACE in unscheduled_message(pod) and not needs.refused:
             # Only the leader has the measurements of the folders that classes name.
             return (
                 needs.obstacle or "the scheduler has measured too little free space for its claims",

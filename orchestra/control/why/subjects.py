@@ -23,7 +23,7 @@ from orchestra.control.why.cluster_reader import Reading
 from orchestra.objects import kinds
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject, kind_of
-from orchestra.objects.pods.placement import pin
+from orchestra.objects.pods.placement import pin_to_node
 from orchestra.objects.times import ns_of
 from orchestra.objects.volumes import claim_names
 from orchestra.objects.workloads import jobs
@@ -271,7 +271,7 @@ def _parallel_pods(job: batch.Job) -> int:
 
 def _as_agent_checks(spec: core.PodSpec) -> None:
     """Turns a pod with a nodeName into one that the filters judge as that node's agent would."""
-    pin(spec, spec.nodeName)
+    pin_to_node(spec, spec.nodeName)
     spec.affinity.podAffinity.Clear()
     spec.affinity.podAntiAffinity.Clear()
     del spec.topologySpreadConstraints[:]

@@ -6,7 +6,7 @@ from typing import Final
 
 from orchestra.objects.findings.finding import Finding, some
 from orchestra.objects.findings.paths import deaf_nodes, path_findings
-from orchestra.objects.pods.path_faults import Trouble
+from orchestra.objects.pods.path_faults import PathFaultType
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core
 
@@ -71,7 +71,7 @@ def _conditions(nodes: Sequence[core.Node]) -> Iterator[Finding]:
     messages: defaultdict[tuple[str, str], dict[str, str]] = defaultdict(dict)
     for node in nodes:
         for each in node.status.conditions:
-            if each.reason in Trouble.__members__:
+            if each.reason in PathFaultType.__members__:
                 continue
             # A condition that results from --network=host is what the owner asked for, and not a fault.
             if (each.type, each.status) in _CONDITIONS and not each.message.endswith("with --network=host"):

@@ -11,6 +11,6 @@ CAPABILITIES = (
 )  # fmt: skip
 
 
-def capability(name: str) -> str:
+def normalize_capability(name: str) -> str:
     """Normalizes a capability's name: `cap_net_admin` becomes `NET_ADMIN`."""
     return name.upper().removeprefix("CAP_")

@@ -19,15 +19,15 @@ HOSTNAME_MAX = 64
 DEFAULT_DOMAIN = "cluster.local"
 
 
-def short_name(pod: core.Pod) -> str:
+def short_hostname(pod: core.Pod) -> str:
     """Returns the pod's host name without a domain, truncated to the 63 characters of a DNS label."""
     return (pod.spec.hostname or pod.metadata.name)[:63].rstrip("-.")
 
 
-def full_name(pod: core.Pod, domain: str) -> str:
+def qualified_hostname(pod: core.Pod, domain: str) -> str:
     """Returns the pod's fully qualified name in the cluster's `domain`, or "" if it has no subdomain."""
     subdomain = pod.spec.subdomain
-    return f"{short_name(pod)}.{subdomain}.{pod.metadata.namespace}.svc.{domain}" if subdomain else ""
+    return f"{short_hostname(pod)}.{subdomain}.{pod.metadata.namespace}.svc.{domain}" if subdomain else ""
 
 
 def is_hostname(text: str) -> bool:
@@ -41,10 +41,12 @@ def hostname_of(pod: core.Pod, domain: str) -> str:
     That is the hostnameOverride, or the full name with setHostnameAsFQDN. If the pod asks for neither, or
     the name is invalid, it is the short name.
     """
-    wanted = pod.spec.hostnameOverride or (full_name(pod, domain) if pod.spec.setHostnameAsFQDN else "")
-    return wanted if wanted and is_hostname(wanted) else short_name(pod)
+    requested = pod.spec.hostnameOverride or (
+        qualified_hostname(pod, domain) if pod.spec.setHostnameAsFQDN else ""
+    )
+    return requested if requested and is_hostname(requested) else short_hostname(pod)
 
 
-def is_word(text: str) -> bool:
+def is_single_word(text: str) -> bool:
     """Whether a text is non-empty and has no whitespace, as an entry of resolv.conf or /etc/hosts must."""
     return text.split() == [text]

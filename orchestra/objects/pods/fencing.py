@@ -22,12 +22,12 @@ PINNED: Final = "pinned"
 # The default duration of an agent's lease.
 LEASE_MS: Final = 30_000
 # How much faster the master's clock may run than the agent's.
-_RATE_PERCENT: Final = 2
+_CLOCK_DRIFT_PERCENT: Final = 2
 # The time that the agent gets to kill the pods.
-_MARGIN_NS: Final = 2_000_000_000
+_KILL_MARGIN_NS: Final = 2_000_000_000
 
 
-def at_most_one(pod: core.Pod) -> bool:
+def needs_lease(pod: core.Pod) -> bool:
     """Whether the pod may run only while its node's agent holds a lease."""
     return pod.metadata.annotations.get(AT_MOST_ONE) == "true"
 
@@ -39,19 +39,19 @@ def is_pinned(pod: core.Pod) -> bool:
 
 def is_fenced(pod: core.Pod) -> bool:
     """Whether the pod's object must stay in the store for as long as the pod may be running."""
-    return at_most_one(pod) or is_pinned(pod)
+    return needs_lease(pod) or is_pinned(pod)
 
 
-def fence(pod: core.Pod, *, is_tied: bool) -> None:
+def fence(pod: core.Pod, *, has_local_data: bool) -> None:
     """Annotates a new pod as fenced, unless its template has the annotation.
 
-    `is_tied` says that the pod's data is on one node only.
+    `has_local_data` says that the pod's data is on one node only.
     """
     if AT_MOST_ONE not in pod.metadata.annotations:
-        pod.metadata.annotations[AT_MOST_ONE] = PINNED if is_tied else "true"
+        pod.metadata.annotations[AT_MOST_ONE] = PINNED if has_local_data else "true"
 
 
-def own_grace_seconds(pod: core.Pod) -> int:
+def default_grace_seconds(pod: core.Pod) -> int:
     """Returns the grace period for a deletion that specifies none.
 
     For a fenced pod it is at least 1. With 0, the object would be removed before the agent has stopped it.
@@ -63,4 +63,4 @@ def own_grace_seconds(pod: core.Pod) -> int:
 
 def safe_after_ns(lease_ns: int) -> int:
     """Returns how long after the loss of a node the pods that need a lease have certainly stopped."""
-    return lease_ns + lease_ns * _RATE_PERCENT // 100 + _MARGIN_NS
+    return lease_ns + lease_ns * _CLOCK_DRIFT_PERCENT // 100 + _KILL_MARGIN_NS

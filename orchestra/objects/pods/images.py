@@ -16,22 +16,22 @@ PULL_FAILURES: Final = ("ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull",
 def images_of(spec: core.PodSpec) -> list[str]:
     """Returns the images of a pod's containers and image volumes, exactly as the spec writes them."""
     # The scheduler calls this for every pod. A slice is faster to iterate than the repeated field itself.
-    found = [each.image for each in spec.containers[:] if each.image]
+    images = [each.image for each in spec.containers[:] if each.image]
     if spec.initContainers:
-        found += [each.image for each in spec.initContainers if each.image]
+        images += [each.image for each in spec.initContainers if each.image]
     if spec.volumes:
-        found += filter(None, (each.volumeSource.image.reference for each in spec.volumes))
-    return found
+        images += filter(None, (each.volumeSource.image.reference for each in spec.volumes))
+    return images
 
 
-def logins_of(secret: core.Secret) -> list[bytes]:
+def docker_configs_of(secret: core.Secret) -> list[bytes]:
     """Returns the Docker configuration files that a pull secret holds."""
     return [secret.data[key] for key in (".dockerconfigjson", ".dockercfg") if key in secret.data]
 
 
-def amount_pulled(arrived: int, total: int) -> str:
+def format_pull_progress(pulled: int, total: int) -> str:
     """Formats a pull's progress in bytes as a suffix for a message. Returns "" if the total is unknown."""
-    return f": {arrived / 1e6:.1f} of {total / 1e6:.1f} MB" if total else ""
+    return f": {pulled / 1e6:.1f} of {total / 1e6:.1f} MB" if total else ""
 
 
 def megabytes_pulled(message: str) -> float:

@@ -10,7 +10,7 @@ A *requirement* is a phrase for error messages, such as "privileged", or "user 1
 from collections.abc import Iterator
 
 from orchestra.objects.pods.network import is_network_sysctl
-from orchestra.objects.pods.restrictions import has_own_users
+from orchestra.objects.pods.restrictions import has_user_namespace
 from orchestra.pb import core
 
 # The node label that names the node's runtime.
@@ -24,7 +24,7 @@ IDS_LABEL = "orchestra.dev/user-ids"
 # Set on nodes that can give a pod a user namespace.
 USER_NAMESPACES_LABEL = "orchestra.dev/user-namespaces"
 # The requirement of a pod that needs a user namespace.
-OWN_USERS = "a user namespace for hostUsers: false"
+USER_NAMESPACE_REQUIREMENT = "a user namespace for hostUsers: false"
 # The pod annotation that gives host devices to all containers, or with the suffix ".NAME" to one container.
 DEVICES = "orchestra.dev/devices"
 # The pod annotation that, with the value `live`, lets containers see later changes to the node's files.
@@ -46,44 +46,44 @@ def why_own_network(pod: core.Pod) -> str:
     return "net.* sysctls" if sysctls and any(is_network_sysctl(each.name) for each in sysctls) else ""
 
 
-def needs(pod: core.Pod) -> tuple[str, ...]:
+def runtime_requirements(pod: core.Pod) -> tuple[str, ...]:
     """Returns the pod's requirements (see the module's docstring), sorted."""
-    requirements = set(_needs(pod.spec))
+    requirements = set(_spec_requirements(pod.spec))
     if is_confined(pod):
         requirements.add("the isolation of Pod Security")
     return tuple(sorted(requirements)) if requirements else ()
 
 
-def _needs(spec: core.PodSpec) -> Iterator[str]:
-    shared = spec.securityContext
+def _spec_requirements(spec: core.PodSpec) -> Iterator[str]:
+    pod_context = spec.securityContext
     if spec.shareProcessNamespace:
         yield "shareProcessNamespace"
-    if has_own_users(spec):
-        yield OWN_USERS
-    if shared.sysctls:
+    if has_user_namespace(spec):
+        yield USER_NAMESPACE_REQUIREMENT
+    if pod_context.sysctls:
         yield "sysctls"
     # A slice is faster to iterate than the repeated field itself.
     for container in spec.initContainers[:] + spec.containers[:]:
-        if not container.HasField("securityContext") and not shared.HasField("runAsUser"):
+        if not container.HasField("securityContext") and not pod_context.HasField("runAsUser"):
             continue
-        own = container.securityContext
-        if own.privileged:
+        container_context = container.securityContext
+        if container_context.privileged:
             yield "privileged"
-        if own.readOnlyRootFilesystem:
+        if container_context.readOnlyRootFilesystem:
             yield "readOnlyRootFilesystem"
-        for context in (own, shared):
+        for context in (container_context, pod_context):
             if context.HasField("runAsUser"):
                 yield f"user {context.runAsUser}"
                 break
 
 
-def unmet(needed: tuple[str, ...], runtime: str, user: str, ids: str = "") -> str:
+def first_unmet_requirement(pod_requirements: tuple[str, ...], runtime: str, user: str, ids: str = "") -> str:
     """Returns the first requirement that a node does not meet, or "".
 
     `runtime`, `user` and `ids` are the node's RUNTIME_LABEL, USER_LABEL and IDS_LABEL, or "" if absent.
     A node without a runtime label is assumed to have Linux namespaces.
     """
-    for requirement in needed:
+    for requirement in pod_requirements:
         if requirement.startswith("user "):
             user_id = requirement.removeprefix("user ")
             is_in_range = ids.isdecimal() and int(user_id) < int(ids)

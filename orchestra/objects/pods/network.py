@@ -5,7 +5,7 @@ Agents write the labels and conditions. The masters, the scheduler and the comma
 
 from typing import Final
 
-from orchestra.objects.pods.path_faults import Trouble
+from orchestra.objects.pods.path_faults import PathFaultType
 from orchestra.pb import core
 
 # The node label for the kind of network that the agent can give to pods. Agents of version 0.3.0 do not set
@@ -36,11 +36,11 @@ POLICY_NOT_ENFORCED: Final = "PolicyNotEnforced"
 ZONE_LABEL: Final = "topology.kubernetes.io/zone"
 
 
-def gives_addresses(node: core.Node) -> bool:
+def gives_pods_addresses(node: core.Node) -> bool:
     """Whether new pods on a node get their own addresses, even if some of their traffic is being dropped."""
     conditions = (each for each in node.status.conditions if each.type == POD_NETWORK)
     return any(
-        each.status == "True" or each.reason in (FIREWALL, *Trouble.__members__) for each in conditions
+        each.status == "True" or each.reason in (FIREWALL, *PathFaultType.__members__) for each in conditions
     )
 
 
@@ -59,12 +59,12 @@ def is_network_sysctl(name: str) -> bool:
     return name.startswith(("net.", "net/"))
 
 
-def lasting_containers(spec: core.PodSpec) -> list[core.Container]:
+def long_running_containers(spec: core.PodSpec) -> list[core.Container]:
     """Returns the containers that run for the pod's whole life: the regular ones, and then the sidecars."""
     # A slice is faster to iterate than the repeated field itself.
     return spec.containers[:] + [each for each in spec.initContainers[:] if each.restartPolicy == "Always"]
 
 
-def lasting_ports(spec: core.PodSpec) -> list[core.ContainerPort]:
+def long_running_ports(spec: core.PodSpec) -> list[core.ContainerPort]:
     """Returns the ports of regular containers and sidecars, in the order in which port names are resolved."""
-    return [port for container in lasting_containers(spec) for port in container.ports[:]]
+    return [port for container in long_running_containers(spec) for port in container.ports[:]]

@@ -15,7 +15,7 @@ _NAMES_SHOWN: Final = 5
 _OTHERS: Final = " and others"
 
 
-class Trouble(Enum):
+class PathFaultType(Enum):
     """The types of fault, most severe first. The name is the condition's reason, the value its message."""
 
     PacketsDoNotArrive = "this node's packets do not arrive at {nodes}, although packets come from there"
@@ -28,26 +28,26 @@ class Trouble(Enum):
     PacketLoss = "the network to {nodes} loses about {percent} % of the probes"
 
 
-class Fault(NamedTuple):
+class PathFault(NamedTuple):
     """A fault that a node has detected on its path to another node."""
 
-    trouble: Trouble
+    trouble: PathFaultType
     # The name of the other node.
     peer: str
     # Only for PacketLoss: the percentage of probes that got no answer.
     percent: int = 0
 
 
-def describe(faults: Iterable[Fault]) -> tuple[str, str]:
+def describe_faults(faults: Iterable[PathFault]) -> tuple[str, str]:
     """Returns the condition's reason and message for one or more faults."""
-    by_trouble: dict[Trouble, list[Fault]] = {}
+    by_type: dict[PathFaultType, list[PathFault]] = {}
     for fault in faults:
-        by_trouble.setdefault(fault.trouble, []).append(fault)
-    found = [trouble for trouble in Trouble if trouble in by_trouble]
-    return found[0].name, "; ".join(_sentence(trouble, by_trouble[trouble]) for trouble in found)
+        by_type.setdefault(fault.trouble, []).append(fault)
+    types = [trouble for trouble in PathFaultType if trouble in by_type]
+    return types[0].name, "; ".join(_sentence(trouble, by_type[trouble]) for trouble in types)
 
 
-def _sentence(trouble: Trouble, faults: list[Fault]) -> str:
+def _sentence(trouble: PathFaultType, faults: list[PathFault]) -> str:
     names = sorted({fault.peer for fault in faults})
     nodes = ", ".join(names[:_NAMES_SHOWN])
     if len(names) > _NAMES_SHOWN:
@@ -55,9 +55,9 @@ def _sentence(trouble: Trouble, faults: list[Fault]) -> str:
     return trouble.value.format(nodes=nodes, percent=max(fault.percent for fault in faults))
 
 
-def faults_in(message: str) -> Iterator[Fault]:
+def faults_in(message: str) -> Iterator[PathFault]:
     """Parses a condition's message, and yields the faults in it."""
-    for trouble in Trouble:
+    for trouble in PathFaultType:
         # The sentences need no escaping, since they have no characters that are special in a regex.
         pattern = trouble.value.format(nodes="(?P<nodes>.+?)", percent="(?P<percent>[0-9]{1,3})")
         for sentence in message.split("; "):
@@ -65,4 +65,4 @@ def faults_in(message: str) -> Iterator[Fault]:
             if match is None:
                 continue
             for peer in match["nodes"].removesuffix(_OTHERS).split(", "):
-                yield Fault(trouble, peer, int(match.groupdict().get("percent", 0)))
+                yield PathFault(trouble, peer, int(match.groupdict().get("percent", 0)))

@@ -12,7 +12,7 @@ from orchestra.pb import core
 NEAREST_NODE = "NearestNode"
 
 
-class Labelled(Protocol):
+class LabelledNode(Protocol):
     """A node's name and labels. Both ObjectMeta and the scheduler's record of a node provide them."""
 
     @property
@@ -31,7 +31,7 @@ def selects_node(spec: core.PodSpec, node: core.Node) -> bool:
     )
 
 
-def affinity_allows(affinity: core.NodeAffinity, node: Labelled) -> bool:
+def affinity_allows(affinity: core.NodeAffinity, node: LabelledNode) -> bool:
     """Whether a node matches one of the affinity's required terms. True if there is no required affinity."""
     if not affinity.HasField("requiredDuringSchedulingIgnoredDuringExecution"):
         return True
@@ -39,7 +39,7 @@ def affinity_allows(affinity: core.NodeAffinity, node: Labelled) -> bool:
     return any(term_matches(term, node) for term in terms)
 
 
-def unplaced_message(pod: core.Pod) -> str:
+def unscheduled_message(pod: core.Pod) -> str:
     """Returns the PodScheduled message of a pod that is unschedulable or gated, and "" for any other pod."""
     if pod.spec.nodeName or pod.metadata.HasField("deletionTimestamp"):
         return ""
@@ -48,7 +48,7 @@ def unplaced_message(pod: core.Pod) -> str:
     )
 
 
-def pin(spec: core.PodSpec, node: str) -> None:
+def pin_to_node(spec: core.PodSpec, node: str) -> None:
     """Replaces the required node affinity with one that matches only the node of this name."""
     terms = spec.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms
     del terms[:]
@@ -66,35 +66,39 @@ def pinned_node(affinity: core.NodeAffinity) -> str:
     return ""
 
 
-def term_matches(term: core.NodeSelectorTerm, node: Labelled) -> bool:
+def term_matches(term: core.NodeSelectorTerm, node: LabelledNode) -> bool:
     """Whether a node matches all expressions and fields of a term. An empty term matches no node."""
     if not term.matchExpressions and not term.matchFields:
         return False
-    return all(_holds(e.operator, e.values, node.labels.get(e.key)) for e in term.matchExpressions) and all(
-        f.key == "metadata.name" and _holds(f.operator, f.values, node.name) for f in term.matchFields
+    for expression in term.matchExpressions:
+        if not _satisfies(expression.operator, expression.values, node.labels.get(expression.key)):
+            return False
+    return all(
+        field.key == "metadata.name" and _satisfies(field.operator, field.values, node.name)
+        for field in term.matchFields
     )
 
 
-def _holds(operator: str, values: Iterable[str], found: str | None) -> bool:
+def _satisfies(operator: str, values: Iterable[str], actual: str | None) -> bool:
     """Whether a node's label or name satisfies a requirement. The value is None if the label is absent."""
     match operator:
         case "In":
-            return found in set(values)
+            return actual in set(values)
         case "NotIn":
-            return found not in set(values)
+            return actual not in set(values)
         case "Exists":
-            return found is not None
+            return actual is not None
         case "DoesNotExist":
-            return found is None
+            return actual is None
         case "Gt" | "Lt":
-            return _compares(operator, found, list(values))
+            return _compare_integers(operator, actual, list(values))
         case _:
             return False
 
 
-def _compares(operator: str, found: str | None, values: list[str]) -> bool:
+def _compare_integers(operator: str, actual: str | None, values: list[str]) -> bool:
     try:
-        left = int(found or "")
+        left = int(actual or "")
         right = int(values[0])
     except (ValueError, IndexError):
         return False

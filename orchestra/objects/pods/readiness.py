@@ -22,12 +22,12 @@ def is_ready(obj: core.Pod | core.Node) -> bool:
     return False
 
 
-def is_doubted(pod: core.Pod) -> bool:
+def is_marked_node_lost(pod: core.Pod) -> bool:
     """Whether the master marked the pod not ready on losing its node, with no report by the agent since."""
     return any(c.type == "Ready" and c.reason == NODE_NOT_READY for c in pod.status.conditions)
 
 
-def gates_of(pod: core.Pod) -> list[tuple[str, str]]:
+def readiness_gate_statuses(pod: core.Pod) -> list[tuple[str, str]]:
     """Returns the type and the status of each condition that one of the pod's readiness gates names."""
-    wanted = {gate.conditionType for gate in pod.spec.readinessGates}
-    return [(c.type, c.status) for c in pod.status.conditions if c.type in wanted]
+    gate_types = {gate.conditionType for gate in pod.spec.readinessGates}
+    return [(c.type, c.status) for c in pod.status.conditions if c.type in gate_types]

@@ -7,9 +7,9 @@ which pods depend on an object. Loops run over slices (`[:]`), which is faster t
 from collections.abc import Iterator
 from typing import Final, TypeAlias
 
-from orchestra.objects.pods.static_pods import mirrored
-from orchestra.objects.pods.token_volume import left_to_agent
-from orchestra.objects.pods.trust_bundles import config_name
+from orchestra.objects.pods.static_pods import mirrored_hash
+from orchestra.objects.pods.token_volume import removable_volume_name
+from orchestra.objects.pods.trust_bundles import bundle_config_map_name
 from orchestra.pb import core
 
 # CONFIG_MAP or SECRET, and the name of the object in the pod's namespace.
@@ -25,21 +25,21 @@ def config_references(pod: core.Pod) -> frozenset[Reference]:
     The pull secrets of a mirror pod are left out. A node writes its mirror pods itself, and could otherwise
     get any Secret by naming it.
     """
-    found = content_references(pod)
-    if not pod.spec.imagePullSecrets or mirrored(pod):
-        return found
-    return found | {(SECRET, each.name) for each in pod.spec.imagePullSecrets if each.name}
+    references = volume_and_env_references(pod)
+    if not pod.spec.imagePullSecrets or mirrored_hash(pod):
+        return references
+    return references | {(SECRET, each.name) for each in pod.spec.imagePullSecrets if each.name}
 
 
-def content_references(pod: core.Pod) -> frozenset[Reference]:
+def volume_and_env_references(pod: core.Pod) -> frozenset[Reference]:
     """Returns the references in the pod's volumes and in its containers' environment variables."""
     spec = pod.spec
-    found = set(_of_volumes(spec))
+    references = set(_references_in_volumes(spec))
     for container in spec.containers[:] + spec.initContainers[:]:
-        found.update(_of_environment(container))
+        references.update(_references_in_environment(container))
     for ephemeral in spec.ephemeralContainers[:]:
-        found.update(_of_environment(ephemeral.ephemeralContainerCommon))
-    return frozenset([(kind, name) for kind, name in found if name])
+        references.update(_references_in_environment(ephemeral.ephemeralContainerCommon))
+    return frozenset([(kind, name) for kind, name in references if name])
 
 
 def volume_references(source: core.VolumeSource) -> Iterator[Reference]:
@@ -56,18 +56,20 @@ def volume_references(source: core.VolumeSource) -> Iterator[Reference]:
                 yield SECRET, part.secret.localObjectReference.name
             if part.HasField("clusterTrustBundle"):
                 # A node receives trust bundles as a synthetic ConfigMap (see `trust_bundles.py`).
-                yield CONFIG_MAP, config_name(part.clusterTrustBundle)
+                yield CONFIG_MAP, bundle_config_map_name(part.clusterTrustBundle)
 
 
-def _of_volumes(spec: core.PodSpec) -> Iterator[Reference]:
+def _references_in_volumes(spec: core.PodSpec) -> Iterator[Reference]:
     # The agent provides the files of the ServiceAccount's token volume without its ConfigMap.
-    provided = left_to_agent(spec)
+    token_volume_name = removable_volume_name(spec)
     for volume in spec.volumes[:]:
-        if volume.name != provided:
+        if volume.name != token_volume_name:
             yield from volume_references(volume.volumeSource)
 
 
-def _of_environment(container: core.Container | core.EphemeralContainerCommon) -> Iterator[Reference]:
+def _references_in_environment(
+    container: core.Container | core.EphemeralContainerCommon,
+) -> Iterator[Reference]:
     for entry in container.env[:]:
         if entry.HasField("valueFrom"):
             if entry.valueFrom.HasField("configMapKeyRef"):

@@ -12,7 +12,7 @@ from typing import Literal
 from orchestra.objects.quantity import as_int, milli, parse_quantity
 from orchestra.pb import core, meta
 
-Which = Literal["requests", "limits"]
+RequestsOrLimits = Literal["requests", "limits"]
 
 
 @lru_cache(maxsize=1024)
@@ -27,36 +27,36 @@ def amounts_of(quantities: Mapping[str, meta.Quantity]) -> dict[str, int]:
     return {name: amount_of(name, quantity.string) for name, quantity in quantities.items()}
 
 
-def pod_amounts(spec: core.PodSpec, which: Which = "requests") -> dict[str, int]:
+def pod_amounts(spec: core.PodSpec, section: RequestsOrLimits = "requests") -> dict[str, int]:
     """Returns the pod's effective requests or limits: the containers' peak total, plus the pod's overhead.
 
     Pod-level resources (spec.resources) take precedence over that total. For limits, prefer `pod_limits`,
     which leaves out the resources that some container may use without limit.
     """
-    total = containers_amounts(spec, which)
+    total = containers_amounts(spec, section)
     if not spec.overhead and not spec.HasField("resources"):
         return total
-    total |= amounts_of(getattr(spec.resources, which))
+    total |= amounts_of(getattr(spec.resources, section))
     for name, amount in amounts_of(spec.overhead).items():
-        if which == "requests" or name in total:
+        if section == "requests" or name in total:
             total[name] = total.get(name, 0) + amount
     return total
 
 
-def containers_amounts(spec: core.PodSpec, which: Which = "requests") -> dict[str, int]:
+def containers_amounts(spec: core.PodSpec, section: RequestsOrLimits = "requests") -> dict[str, int]:
     """Returns for each resource the largest total of the containers that run at the same time."""
     # The total of the sidecars started so far, and finally of the regular containers too.
     running: dict[str, int] = {}
     # The largest total during initialization, when one init container runs beside the earlier sidecars.
-    most: dict[str, int] = {}
+    init_peak: dict[str, int] = {}
     # A slice is much faster to iterate than the repeated field itself.
     for container in spec.initContainers[:]:
-        together = running if container.restartPolicy == "Always" else running.copy()
-        _add(together, getattr(container.resources, which))
-        most |= {name: amount for name, amount in together.items() if amount > most.get(name, 0)}
+        concurrent = running if container.restartPolicy == "Always" else running.copy()
+        _add(concurrent, getattr(container.resources, section))
+        init_peak |= {name: amount for name, amount in concurrent.items() if amount > init_peak.get(name, 0)}
     for container in spec.containers[:]:
-        _add(running, getattr(container.resources, which))
-    return most | {name: amount for name, amount in running.items() if amount > most.get(name, 0)}
+        _add(running, getattr(container.resources, section))
+    return init_peak | {name: amount for name, amount in running.items() if amount > init_peak.get(name, 0)}
 
 
 def _add(total: dict[str, int], quantities: Mapping[str, meta.Quantity]) -> None:

@@ -11,11 +11,11 @@ from orchestra.pb import core
 # The prefix of the deprecated annotation for an AppArmor profile. A container's name follows it.
 APP_ARMOR = "container.apparmor.security.beta.kubernetes.io/"
 _ANNOTATED_TYPES = {"runtime/default": "RuntimeDefault", "unconfined": "Unconfined"}
-_BANDWIDTHS = ("kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth")
+_BANDWIDTH_ANNOTATIONS = ("kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth")
 _NO_SELINUX = "it is ignored: nodes give containers no SELinux label"
 
 
-def has_own_users(spec: core.PodSpec) -> bool:
+def has_user_namespace(spec: core.PodSpec) -> bool:
     """Whether the pod asks for a user namespace."""
     return spec.HasField("hostUsers") and not spec.hostUsers
 
@@ -42,14 +42,14 @@ def needs_apparmor(pod: core.Pod, container: core.Container) -> bool:
 
 def ignored_annotations(template: core.Pod | core.PodTemplateSpec) -> Iterator[tuple[str, str]]:
     """Yields the key and a warning for each annotation that Kubernetes honors and Orchestra ignores."""
-    for key in _BANDWIDTHS:
+    for key in _BANDWIDTH_ANNOTATIONS:
         if key in template.metadata.annotations:
             yield key, "it is ignored: nodes do not limit a pod's traffic"
 
 
 def ignored_in_pod(spec: core.PodSpec) -> Iterator[tuple[str, str]]:
     """Yields the path within the spec, and a warning, for each pod-level field that has no effect."""
-    if _has_label(spec.securityContext.seLinuxOptions):
+    if _has_selinux_label(spec.securityContext.seLinuxOptions):
         yield "securityContext.seLinuxOptions", _NO_SELINUX
     if spec.resourceClaims:
         yield "resourceClaims", "nothing allocates devices: the pod runs without them"
@@ -61,19 +61,19 @@ def ignored_in_pod(spec: core.PodSpec) -> Iterator[tuple[str, str]]:
 
 def ignored_in_container(container: core.Container) -> Iterator[tuple[str, str]]:
     """Yields the path within the container, and a warning, for each of its fields that has no effect."""
-    own = container.securityContext
-    if _has_label(own.seLinuxOptions):
+    context = container.securityContext
+    if _has_selinux_label(context.seLinuxOptions):
         yield "securityContext.seLinuxOptions", _NO_SELINUX
-    if own.privileged:
+    if context.privileged:
         for field, restricts in (
-            ("appArmorProfile", own.appArmorProfile.type == "RuntimeDefault"),
-            ("capabilities.drop", bool(own.capabilities.drop)),
-            ("seccompProfile", own.seccompProfile.type not in ("", "Unconfined")),
+            ("appArmorProfile", context.appArmorProfile.type == "RuntimeDefault"),
+            ("capabilities.drop", bool(context.capabilities.drop)),
+            ("seccompProfile", context.seccompProfile.type not in ("", "Unconfined")),
         ):
             if restricts:
                 yield f"securityContext.{field}", "it is ignored: the container is privileged"
 
 
-def _has_label(options: core.SELinuxOptions) -> bool:
+def _has_selinux_label(options: core.SELinuxOptions) -> bool:
     """Whether the options ask for an SELinux label. Many Helm charts set an empty `seLinuxOptions: {}`."""
     return bool(options.user or options.role or options.type or options.level)

@@ -40,7 +40,7 @@ def proxy_name(kind: str, node: str) -> str:
     return f"{kind}-{node}"[:_NAME_MAX].rstrip(".-")
 
 
-def mirrored(pod: core.Pod) -> str:
+def mirrored_hash(pod: core.Pod) -> str:
     """Returns the static pod's hash if this is a mirror pod, and "" for any other pod."""
     return pod.metadata.annotations.get(MIRROR, "")
 

@@ -19,15 +19,15 @@ from orchestra.pb import core
 PREFIX: Final = "kube-api-access-"
 # The ConfigMap with the cluster's CA certificates.
 ROOT_CA: Final = "kube-root-ca.crt"
-_GENERATED: Final = lazy_pattern(PREFIX + "[a-z0-9]{5}")
+_GENERATED_NAME: Final = lazy_pattern(PREFIX + "[a-z0-9]{5}")
 # It has the length of a generated name, so that it can replace one in an encoded message.
-_ANY_NAME: Final = f"{PREFIX}00000".encode()
+_FIXED_NAME: Final = f"{PREFIX}00000".encode()
 
 
-def _source() -> core.VolumeSource:
-    made = core.VolumeSource()
-    made.projected.defaultMode = 0o644
-    sources = made.projected.sources
+def _default_source() -> core.VolumeSource:
+    result = core.VolumeSource()
+    result.projected.defaultMode = 0o644
+    sources = result.projected.sources
     token = sources.add().serviceAccountToken
     token.path = service_account_files.TOKEN
     # Kubernetes' admission plugin uses this odd lifetime.
@@ -38,23 +38,23 @@ def _source() -> core.VolumeSource:
     namespace = sources.add().downwardAPI.items.add(path=service_account_files.NAMESPACE).fieldRef
     namespace.apiVersion = "v1"
     namespace.fieldPath = "metadata.namespace"
-    return made
+    return result
 
 
 # The source of every token volume that admission adds.
-SOURCE: Final = _source()
+SOURCE: Final = _default_source()
 
 
 def _containers(spec: core.PodSpec) -> list[core.Container | core.EphemeralContainerCommon]:
-    found: list[core.Container | core.EphemeralContainerCommon] = [*spec.containers[:]]
+    containers: list[core.Container | core.EphemeralContainerCommon] = [*spec.containers[:]]
     if spec.initContainers:
-        found += spec.initContainers
+        containers += spec.initContainers
     if spec.ephemeralContainers:
-        found += (each.ephemeralContainerCommon for each in spec.ephemeralContainers)
-    return found
+        containers += (each.ephemeralContainerCommon for each in spec.ephemeralContainers)
+    return containers
 
 
-def named(spec: core.PodSpec) -> core.Volume | None:
+def find_token_volume(spec: core.PodSpec) -> core.Volume | None:
     """Returns the first volume whose name has the token volume's prefix, whatever its source is."""
     for volume in spec.volumes[:]:
         if volume.name.startswith(PREFIX):
@@ -67,36 +67,36 @@ def mount(spec: core.PodSpec, name: str) -> None:
 
     If the pod has no token volume yet and a container needs it, it is added under `name`.
     """
-    present = named(spec)
+    existing = find_token_volume(spec)
     is_used = False
-    if present is not None:
-        name = present.name
+    if existing is not None:
+        name = existing.name
     for container in (*spec.initContainers[:], *spec.containers[:]):
         if all(each.mountPath != service_account_files.MOUNT_PATH for each in container.volumeMounts[:]):
             container.volumeMounts.add(name=name, readOnly=True, mountPath=service_account_files.MOUNT_PATH)
             is_used = True
-    if is_used and present is None:
+    if is_used and existing is None:
         spec.volumes.add(name=name).volumeSource.CopyFrom(SOURCE)
 
 
-def encoded_alike(spec: core.PodSpec) -> bytes:
+def encode_for_cache(spec: core.PodSpec) -> bytes:
     """Encodes a spec for use as a cache key, so that all pods of one template have equal bytes.
 
     The token volume's random name is replaced by a fixed one. The result is valid if and only if the spec is.
     """
     data: bytes = spec.SerializeToString(deterministic=True)
-    volume = named(spec)
-    if volume is None or not _GENERATED.fullmatch(volume.name) or _ANY_NAME in data:
+    volume = find_token_volume(spec)
+    if volume is None or not _GENERATED_NAME.fullmatch(volume.name) or _FIXED_NAME in data:
         return data
-    return data.replace(volume.name.encode(), _ANY_NAME)
+    return data.replace(volume.name.encode(), _FIXED_NAME)
 
 
-def left_to_agent(spec: core.PodSpec) -> str:
+def removable_volume_name(spec: core.PodSpec) -> str:
     """Returns the token volume's name if the agent can provide its files without it, and "" otherwise.
 
     That requires the volume to be exactly as admission adds it, and to be mounted only at the usual path.
     """
-    volume = named(spec)
+    volume = find_token_volume(spec)
     if volume is None or volume.volumeSource != SOURCE:
         return ""
     if spec.HasField("automountServiceAccountToken") and not spec.automountServiceAccountToken:
@@ -116,17 +116,17 @@ def for_agent(pod: core.Pod) -> core.Pod:
 
     The copy has automountServiceAccountToken set instead.
     """
-    name = left_to_agent(pod.spec)
+    name = removable_volume_name(pod.spec)
     if not name:
         return pod
-    made = core.Pod()
-    made.CopyFrom(pod)
-    spec = made.spec
+    result = core.Pod()
+    result.CopyFrom(pod)
+    spec = result.spec
     spec.automountServiceAccountToken = True
     _remove_by_name(spec.volumes, name)
     for container in _containers(spec):
         _remove_by_name(container.volumeMounts, name)
-    return made
+    return result
 
 
 def _remove_by_name(

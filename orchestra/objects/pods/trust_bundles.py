@@ -16,7 +16,7 @@ BUNDLE_BYTES_MAX: Final = 1 << 20
 # The keys of a synthetic ConfigMap: the PEM text, or an error message. It has neither if no bundle matches.
 CERTIFICATES: Final = "certificates"
 PROBLEM: Final = "problem"
-_BLOCK: Final = r"-----BEGIN CERTIFICATE-----([A-Za-z0-9+/=\s]*)-----END CERTIFICATE-----"
+_CERTIFICATE_BLOCK: Final = r"-----BEGIN CERTIFICATE-----([A-Za-z0-9+/=\s]*)-----END CERTIFICATE-----"
 
 
 def projected_bundles(pod: core.Pod) -> Iterator[core.ClusterTrustBundleProjection]:
@@ -31,19 +31,19 @@ def projected_bundles(pod: core.Pod) -> Iterator[core.ClusterTrustBundleProjecti
                 yield part.clusterTrustBundle
 
 
-def config_name(wanted: core.ClusterTrustBundleProjection) -> str:
+def bundle_config_map_name(projection: core.ClusterTrustBundleProjection) -> str:
     """Returns the name of a projection's synthetic ConfigMap. Its space rules out a clash with a real one."""
-    selector = wanted.labelSelector
+    selector = projection.labelSelector
     terms = [f"{key}={value}" for key, value in sorted(selector.matchLabels.items())]
     terms += [" ".join((each.key, each.operator, *each.values)) for each in selector.matchExpressions]
-    chosen = f" [{','.join(terms)}]" if wanted.HasField("labelSelector") else ""
-    return f"clustertrustbundle {wanted.name or wanted.signerName}{chosen}"
+    selector_text = f" [{','.join(terms)}]" if projection.HasField("labelSelector") else ""
+    return f"clustertrustbundle {projection.name or projection.signerName}{selector_text}"
 
 
 def certificates_in(pem: str) -> list[str]:
     """Returns the certificate blocks of a PEM text, normalized so that equal certificates have equal text."""
     blocks = []
-    for body in re.findall(_BLOCK, pem):
+    for body in re.findall(_CERTIFICATE_BLOCK, pem):
         base64_text = "".join(body.split())
         wrapped = "\n".join(re.findall(".{1,64}", base64_text))
         blocks.append(f"-----BEGIN CERTIFICATE-----\n{wrapped}\n-----END CERTIFICATE-----\n")

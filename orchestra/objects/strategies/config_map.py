@@ -6,7 +6,7 @@ from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.config_data import BYTES_MAX, check_frozen, check_keys
+from orchestra.objects.validation.config_data import BYTES_MAX, check_immutable, check_keys
 from orchestra.objects.validation.violations import Findings
 from orchestra.pb import core
 
@@ -41,7 +41,7 @@ class ConfigMapStrategy(Strategy[core.ConfigMap]):
 
     def validate_update(self, found: Findings, new: core.ConfigMap, old: core.ConfigMap) -> None:
         changed = {"data": new.data != old.data, "binaryData": new.binaryData != old.binaryData}
-        check_frozen(found, new, old, changed)
+        check_immutable(found, new, old, changed)
 
     def row(self, obj: core.ConfigMap, now_ns: int) -> list[str]:
         return [obj.metadata.name, str(len(obj.data) + len(obj.binaryData)), age(obj.metadata, now_ns)]

@@ -36,11 +36,11 @@ class CapacityStrategy(Strategy[storage.CSIStorageCapacity]):
             found.immutable("storageClassName", new.storageClassName)
 
     def warnings(self, obj: storage.CSIStorageCapacity) -> Iterator[Violation]:
-        from orchestra.objects.validation.deprecations import NODE_LABELS, expression_warnings
+        from orchestra.objects.validation.deprecations import DEPRECATED_NODE_LABELS, expression_warnings
 
         yield from expression_warnings(obj.nodeTopology.matchExpressions, "nodeTopology")
-        for key in sorted(NODE_LABELS.keys() & obj.nodeTopology.matchLabels):
-            yield Violation(f"nodeTopology.matchLabels.{key}", NODE_LABELS[key])
+        for key in sorted(DEPRECATED_NODE_LABELS.keys() & obj.nodeTopology.matchLabels):
+            yield Violation(f"nodeTopology.matchLabels.{key}", DEPRECATED_NODE_LABELS[key])
 
     def row(self, obj: storage.CSIStorageCapacity, now_ns: int) -> list[str]:
         return [obj.metadata.name, format_time(obj.metadata.creationTimestamp)]

@@ -115,9 +115,9 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
             found.immutable("spec.selector", new.spec.selector)
 
     def validate_status_update(self, found: Findings, new: apps.DaemonSet, old: apps.DaemonSet) -> None:
-        from orchestra.objects.validation.workload.replicated import validate_collisions
+        from orchestra.objects.validation.workload.replicated import validate_collision_count
 
-        validate_collisions(found, new.status, old.status)
+        validate_collision_count(found, new.status, old.status)
         for field, value in new.status.ListFields():
             if isinstance(value, int):
                 found.at_least(f"status.{field.name}", value, 0)
@@ -198,12 +198,12 @@ def _validate_selected_labels(found: Findings, obj: apps.DaemonSet) -> None:
 
 def _validate_rolling(found: Findings, obj: apps.DaemonSet) -> None:
     from orchestra.objects.pods.fencing import AT_MOST_ONE
-    from orchestra.objects.validation.workload.replicated import validate_share
+    from orchestra.objects.validation.workload.replicated import validate_int_or_percent
 
     rolling = obj.spec.updateStrategy.rollingUpdate
     shares = []
     for name, value in (("maxUnavailable", rolling.maxUnavailable), ("maxSurge", rolling.maxSurge)):
-        shares.append(validate_share(found, value, f"{_ROLLING}.{name}"))
+        shares.append(validate_int_or_percent(found, value, f"{_ROLLING}.{name}"))
         if (intstr.percent(value) or 0) > 100:
             found.invalid(f"{_ROLLING}.{name}", value.strVal, "must not be greater than 100%")
     if shares == [0, 0]:

@@ -117,9 +117,9 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
             found.immutable("spec.selector", new.spec.selector)
 
     def validate_status_update(self, found: Findings, new: apps.Deployment, old: apps.Deployment) -> None:
-        from orchestra.objects.validation.workload.replicated import validate_counts
+        from orchestra.objects.validation.workload.replicated import validate_status_counts
 
-        validate_counts(found, new.status, old.status)
+        validate_status_counts(found, new.status, old.status)
 
     def row(self, obj: apps.Deployment, now_ns: int) -> list[str]:
         return [
@@ -165,7 +165,7 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
 
 
 def _validate_rollout(found: Findings, strategy: apps.DeploymentStrategy) -> None:
-    from orchestra.objects.validation.workload.replicated import validate_share
+    from orchestra.objects.validation.workload.replicated import validate_int_or_percent
 
     path = "spec.strategy"
     at_strategy = found.with_kubernetes_path(f"{path}.type", path)
@@ -178,8 +178,10 @@ def _validate_rollout(found: Findings, strategy: apps.DeploymentStrategy) -> Non
             )
         return
     rolling = strategy.rollingUpdate
-    unavailable = validate_share(found, rolling.maxUnavailable, f"{path}.rollingUpdate.maxUnavailable")
-    surge = validate_share(found, rolling.maxSurge, f"{path}.rollingUpdate.maxSurge")
+    unavailable = validate_int_or_percent(
+        found, rolling.maxUnavailable, f"{path}.rollingUpdate.maxUnavailable"
+    )
+    surge = validate_int_or_percent(found, rolling.maxSurge, f"{path}.rollingUpdate.maxSurge")
     if unavailable == 0 and surge == 0:
         found.invalid(
             f"{path}.rollingUpdate.maxUnavailable",

@@ -14,7 +14,7 @@ from orchestra.objects.validation.addresses import (
     ip_warnings,
     ipv4_problem,
     ipv6_problem,
-    is_usual_endpoint,
+    is_plain_ipv4_endpoint,
 )
 from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
 from orchestra.objects.validation.violations import Check, Findings
@@ -153,7 +153,7 @@ def _is_usual(endpoint: discovery.Endpoint) -> bool:
     addresses = endpoint.addresses
     return (
         len(addresses) == 1
-        and is_usual_endpoint(addresses[0])
+        and is_plain_ipv4_endpoint(addresses[0])
         and not (endpoint.HasField("hostname") or endpoint.HasField("hints"))
         and not names.dns_subdomain(endpoint.nodeName)
     )

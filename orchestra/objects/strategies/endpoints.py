@@ -15,7 +15,7 @@ from orchestra.objects.validation.addresses import (
     endpoint_problem,
     ip_problem,
     ip_warnings,
-    is_usual_endpoint,
+    is_plain_ipv4_endpoint,
 )
 from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
 from orchestra.objects.validation.violations import Findings
@@ -99,7 +99,7 @@ class EndpointsStrategy(Strategy[core.Endpoints]):
 
 def _is_usual(address: core.EndpointAddress) -> bool:
     """Whether an address is plainly valid. Each write checks up to a thousand."""
-    is_plain = is_usual_endpoint(address.ip) and not address.HasField("hostname")
+    is_plain = is_plain_ipv4_endpoint(address.ip) and not address.HasField("hostname")
     return is_plain and not names.dns_subdomain(address.nodeName)
 
 

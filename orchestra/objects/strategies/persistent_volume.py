@@ -157,7 +157,10 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
             found.lenient.forbidden("spec.volumeAttributesClassName", why)
 
     def warnings(self, obj: storage.PersistentVolume) -> Iterator[Violation]:
-        from orchestra.objects.validation.deprecations import node_selector_warnings, unavailable_volume
+        from orchestra.objects.validation.deprecations import (
+            node_selector_warnings,
+            unavailable_volume_warning,
+        )
         from orchestra.objects.validation.storage import class_annotation_warnings
 
         yield from class_annotation_warnings(obj.metadata)
@@ -167,7 +170,7 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
         yield from node_selector_warnings(obj.spec.nodeAffinity.required, "spec.nodeAffinity.required")
         for field, _ in obj.spec.persistentVolumeSource.ListFields():
             if field.name not in _MOUNTED:
-                yield unavailable_volume("spec", field.name)
+                yield unavailable_volume_warning("spec", field.name)
         if obj.spec.persistentVolumeReclaimPolicy == "Recycle":
             path = "spec.persistentVolumeReclaimPolicy"
             advice = "Instead, the recommended approach is to use dynamic provisioning."
@@ -219,7 +222,7 @@ def _validate_source(found: Findings, spec: storage.PersistentVolumeSpec) -> Non
     from orchestra.objects.validation.volume_sources import validate_source
 
     source = spec.persistentVolumeSource
-    if validate_source(found, source, "spec", has_run=True) == "csi":
+    if validate_source(found, source, "spec", ran_in_0_4=True) == "csi":
         found.needs("spec.csi", source.csi, "volumeHandle")
     if source.HasField("local") and not spec.nodeAffinity.required.nodeSelectorTerms:
         found.required("spec.nodeAffinity", "Local volume requires node affinity")

@@ -115,11 +115,11 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
                 found.lenient.quantity(f"status.{field}[{name}]", quantity.string)
 
     def warnings(self, obj: storage.PersistentVolumeClaim) -> Iterator[Violation]:
-        from orchestra.objects.validation.pod.warnings import fractional_bytes
+        from orchestra.objects.validation.pod.warnings import fractional_byte_warnings
         from orchestra.objects.validation.storage import class_annotation_warnings
 
         yield from class_annotation_warnings(obj.metadata)
-        yield from fractional_bytes(obj.spec.resources, "spec.resources")
+        yield from fractional_byte_warnings(obj.spec.resources, "spec.resources")
 
     def row(self, obj: storage.PersistentVolumeClaim, now_ns: int) -> list[str]:
         spec = obj.spec

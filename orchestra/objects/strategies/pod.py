@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from orchestra.objects.kinds import ApiObject
-from orchestra.objects.pods.fencing import own_grace_seconds
+from orchestra.objects.pods.fencing import default_grace_seconds
 from orchestra.objects.pods.isolation import CONFINED, is_confined
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.printers.ages import age, since, since_ns, time_ns
@@ -138,7 +138,9 @@ class PodStrategy(Strategy[core.Pod]):
         if not obj.spec.nodeName or obj.status.phase in FINISHED:
             return 0
         grace = (
-            options.gracePeriodSeconds if options.HasField("gracePeriodSeconds") else own_grace_seconds(obj)
+            options.gracePeriodSeconds
+            if options.HasField("gracePeriodSeconds")
+            else default_grace_seconds(obj)
         )
         return 1 if grace < 0 else min(int(grace), GRACE_SECONDS_MAX)
 

@@ -36,7 +36,7 @@ class PriorityClassStrategy(Strategy[scheduling.PriorityClass]):
             found.required("preemptionPolicy", "leave the field out for its default")
 
     def validate(self, found: Findings, obj: scheduling.PriorityClass) -> None:
-        system = priorities.SYSTEM.get(obj.metadata.name)
+        system = priorities.SYSTEM_CLASSES.get(obj.metadata.name)
         if system is not None and (obj.value, obj.globalDefault) == (system.value, False):
             return
         if obj.metadata.name.startswith("system-"):
@@ -44,9 +44,9 @@ class PriorityClassStrategy(Strategy[scheduling.PriorityClass]):
                 "metadata.name",
                 "priority class names with 'system-' prefix are reserved for system use only",
             )
-        if obj.value > priorities.HIGHEST:
+        if obj.value > priorities.USER_PRIORITY_MAX:
             found.forbidden(
-                "value", f"maximum allowed value of a user defined priority is {priorities.HIGHEST}"
+                "value", f"maximum allowed value of a user defined priority is {priorities.USER_PRIORITY_MAX}"
             )
         found.one_of("preemptionPolicy", obj.preemptionPolicy, ("PreemptLowerPriority", "Never"))
 

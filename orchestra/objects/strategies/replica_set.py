@@ -54,9 +54,9 @@ class ReplicasStrategy(WorkloadStrategy[ReplicasT]):
     wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")
 
     def validate_status_update(self, found: Findings, new: ReplicasT, old: ReplicasT) -> None:
-        from orchestra.objects.validation.workload.replicated import validate_counts
+        from orchestra.objects.validation.workload.replicated import validate_status_counts
 
-        validate_counts(found, new.status, old.status)
+        validate_status_counts(found, new.status, old.status)
 
     def row(self, obj: ReplicasT, now_ns: int) -> list[str]:
         return [

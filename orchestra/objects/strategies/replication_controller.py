@@ -42,7 +42,7 @@ class ReplicationControllerStrategy(ReplicasStrategy[core.ReplicationController]
     def validate(self, found: Findings, obj: core.ReplicationController) -> None:
         from orchestra.objects.validation.metadata import validate_labels
         from orchestra.objects.validation.workload.replicated import (
-            MISMATCH,
+            SELECTOR_MISMATCH,
             validate_replicas,
             validate_template,
         )
@@ -56,7 +56,7 @@ class ReplicationControllerStrategy(ReplicasStrategy[core.ReplicationController]
         else:
             labels = spec.template.metadata.labels
             if any(labels.get(key) != value for key, value in spec.selector.items()):
-                found.invalid("spec.template.metadata.labels", dict(labels), MISMATCH)
+                found.invalid("spec.template.metadata.labels", dict(labels), SELECTOR_MISMATCH)
             validate_template(found, spec.template)
         validate_replicas(found, spec)
 

@@ -59,10 +59,10 @@ class RuntimeClassStrategy(Strategy[node.RuntimeClass]):
             found.immutable("handler", new.handler)
 
     def warnings(self, obj: node.RuntimeClass) -> Iterator[Violation]:
-        from orchestra.objects.validation.deprecations import NODE_LABELS
+        from orchestra.objects.validation.deprecations import DEPRECATED_NODE_LABELS
 
-        for key in sorted(NODE_LABELS.keys() & obj.scheduling.nodeSelector):
-            yield Violation("scheduling.nodeSelector", NODE_LABELS[key])
+        for key in sorted(DEPRECATED_NODE_LABELS.keys() & obj.scheduling.nodeSelector):
+            yield Violation("scheduling.nodeSelector", DEPRECATED_NODE_LABELS[key])
         if warning := handler_warning(obj.handler):
             yield Violation("handler", warning)
 

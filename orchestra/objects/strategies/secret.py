@@ -9,7 +9,7 @@ from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.config_data import BYTES_MAX, check_frozen, check_keys
+from orchestra.objects.validation.config_data import BYTES_MAX, check_immutable, check_keys
 from orchestra.objects.validation.violations import Findings, WholeSentence
 from orchestra.pb import core
 
@@ -62,7 +62,7 @@ class SecretStrategy(Strategy[core.Secret]):
     def validate_update(self, found: Findings, new: core.Secret, old: core.Secret) -> None:
         if new.type != old.type:
             found.immutable("type", new.type)
-        check_frozen(found, new, old, {"data": new.data != old.data})
+        check_immutable(found, new, old, {"data": new.data != old.data})
 
     def warnings(self, obj: core.Secret) -> Iterator[Violation]:
         if obj.type != _TLS:

@@ -141,9 +141,9 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
             )
 
     def validate_status_update(self, found: Findings, new: apps.StatefulSet, old: apps.StatefulSet) -> None:
-        from orchestra.objects.validation.workload.replicated import validate_counts
+        from orchestra.objects.validation.workload.replicated import validate_status_counts
 
-        validate_counts(found, new.status, old.status)
+        validate_status_counts(found, new.status, old.status)
 
     def warnings(self, obj: apps.StatefulSet) -> Iterator[Violation]:
         if len(obj.metadata.name) > _NAME_LENGTH_MAX:
@@ -159,11 +159,11 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
         yield from self._claim_and_history_warnings(new, "Spec.resources")
 
     def _claim_and_history_warnings(self, obj: apps.StatefulSet, resources_path: str) -> Iterator[Violation]:
-        from orchestra.objects.validation.pod.warnings import fractional_bytes
+        from orchestra.objects.validation.pod.warnings import fractional_byte_warnings
 
         for index, claim in enumerate(obj.spec.volumeClaimTemplates):
             path = f"spec.volumeClaimTemplates[{index}].{resources_path}"
-            yield from fractional_bytes(claim.spec.resources, path)
+            yield from fractional_byte_warnings(claim.spec.resources, path)
         if obj.spec.revisionHistoryLimit < 0:
             message = "a negative value retains all historical revisions; a value >= 0 is recommended"
             yield Violation("spec.revisionHistoryLimit", message)

@@ -73,13 +73,13 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
             found.immutable("volumeBindingMode", new.volumeBindingMode)
 
     def warnings(self, obj: storage.StorageClass) -> Iterator[Violation]:
-        from orchestra.objects.validation.deprecations import NODE_LABELS
+        from orchestra.objects.validation.deprecations import DEPRECATED_NODE_LABELS
 
         for index, term in enumerate(obj.allowedTopologies):
             for number, expression in enumerate(term.matchLabelExpressions):
-                if expression.key in NODE_LABELS:
+                if expression.key in DEPRECATED_NODE_LABELS:
                     path = f"allowedTopologies[{index}].matchLabelExpressions[{number}].key"
-                    yield Violation(path, NODE_LABELS[expression.key])
+                    yield Violation(path, DEPRECATED_NODE_LABELS[expression.key])
 
     def row(self, obj: storage.StorageClass, now_ns: int) -> list[str]:
         return [

@@ -55,7 +55,7 @@ class PolicyStrategy(Strategy[Policy]):
     docs = ADMISSION_DOCS
 
     def set_defaults(self, obj: Policy) -> None:
-        webhooks.default_absent(obj.spec, "failurePolicy", "Fail")
+        webhooks.default_if_unset(obj.spec, "failurePolicy", "Fail")
         if obj.spec.HasField("matchConstraints"):
             webhooks.set_resources_defaults(obj.spec.matchConstraints)
 

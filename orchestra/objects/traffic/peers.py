@@ -8,7 +8,7 @@ from typing import Final
 
 from orchestra.base.records import dataclass
 from orchestra.objects.network.proxy_source import proxy_address
-from orchestra.objects.pods.network import lasting_ports
+from orchestra.objects.pods.network import long_running_ports
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.pb import core
 
@@ -80,7 +80,7 @@ def shortest(address: str) -> str:
 def named_ports(pod: core.Pod) -> dict[PortName, int]:
     """Returns the named ports of a pod's containers and sidecars. The first one of a name counts."""
     found: dict[PortName, int] = {}
-    for port in lasting_ports(pod.spec):
+    for port in long_running_ports(pod.spec):
         if port.name:
             found.setdefault((port.protocol or "TCP", port.name), port.containerPort)
     return found

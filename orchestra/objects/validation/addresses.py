@@ -14,7 +14,7 @@ FAMILIES = ("IPv4", "IPv6")
 # A fast path. Every pod and endpoint has an address, and `ipaddress` takes ten times as long to parse it.
 _IPV4 = lazy_pattern(r"\.".join(["(?:25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"] * 4))
 # Only addresses with these prefixes can be unspecified, loopback, link-local or link-local multicast.
-_DOUBTFUL = ("0", "127.", "169.254.", "224.0.0.", ":", "f")
+_SPECIAL_PREFIXES = ("0", "127.", "169.254.", "224.0.0.", ":", "f")
 _SOON_INVALID = "will be considered invalid in a future Kubernetes release"
 
 
@@ -25,27 +25,27 @@ def family_of(address: str) -> str:
 
 def ip_problem(text: str) -> str | None:
     """Checks for an IPv4 or IPv6 address."""
-    return None if _version(text) else "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)"
+    return None if _ip_version(text) else "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)"
 
 
 def ipv4_problem(text: str) -> str | None:
     """Checks for an IPv4 address."""
-    return None if _version(text) == 4 else "must be a valid IPv4 address, (e.g. 10.9.8.7)"
+    return None if _ip_version(text) == 4 else "must be a valid IPv4 address, (e.g. 10.9.8.7)"
 
 
 def ipv6_problem(text: str) -> str | None:
     """Checks for an IPv6 address."""
-    return None if _version(text) == 6 else "must be a valid IPv6 address, (e.g. 2001:db8::ffff)"
+    return None if _ip_version(text) == 6 else "must be a valid IPv6 address, (e.g. 2001:db8::ffff)"
 
 
-def is_usual_endpoint(text: str) -> bool:
+def is_plain_ipv4_endpoint(text: str) -> bool:
     """Whether the text is an IPv4 address that is certainly valid for an endpoint. False means unknown."""
-    return _IPV4.fullmatch(text) is not None and not text.startswith(_DOUBTFUL)
+    return _IPV4.fullmatch(text) is not None and not text.startswith(_SPECIAL_PREFIXES)
 
 
 def endpoint_problem(text: str) -> str | None:
     """Checks that a valid address is one at which other machines can reach an endpoint."""
-    if not text.lower().startswith(_DOUBTFUL):
+    if not text.lower().startswith(_SPECIAL_PREFIXES):
         return None
     address = ip_address(text)
     address = getattr(address, "ipv4_mapped", None) or address
@@ -61,7 +61,7 @@ def endpoint_problem(text: str) -> str | None:
     return None
 
 
-def _version(text: str) -> int:
+def _ip_version(text: str) -> int:
     """Returns 4 or 6, or 0 if the text is not an address. An IPv6 zone (`%eth0`) is not allowed."""
     if _IPV4.fullmatch(text):
         return 4
@@ -98,15 +98,15 @@ def cidr_warnings(text: str, path: str) -> Iterator[Violation]:
     """Warns of a valid CIDR block that has host bits set, or is not in its canonical form."""
     if cidr_problem(text):
         return
-    written = ip_interface(text)
-    block = written.network
-    is_ambiguous = written.ip != block.network_address
+    interface = ip_interface(text)
+    block = interface.network
+    is_ambiguous = interface.ip != block.network_address
     if is_ambiguous:
-        one = f"{written.ip}/{written.max_prefixlen}"
-        advice = f'should be "{block}" or "{one}"?'
+        single_address = f"{interface.ip}/{interface.max_prefixlen}"
+        advice = f'should be "{block}" or "{single_address}"?'
         yield Violation(path, f'CIDR value "{text}" is ambiguous in this context ({advice})')
     if (mapped := getattr(block.network_address, "ipv4_mapped", None)) is not None:
-        meant = f"{mapped}/{block.prefixlen - 96}"
-        yield Violation(path, f'non-standard CIDR value "{text}" {_SOON_INVALID}: use "{meant}"')
-    elif written.version == 6 and not is_ambiguous and str(block) != text:
+        ipv4_block = f"{mapped}/{block.prefixlen - 96}"
+        yield Violation(path, f'non-standard CIDR value "{text}" {_SOON_INVALID}: use "{ipv4_block}"')
+    elif interface.version == 6 and not is_ambiguous and str(block) != text:
         yield Violation(path, f'IPv6 CIDR value "{text}" should be in RFC 5952 canonical format ("{block}")')

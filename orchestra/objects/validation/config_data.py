@@ -11,8 +11,8 @@ from orchestra.pb import core
 
 # The limit on the total size of an object's values.
 BYTES_MAX = 1 << 20
-_FROZEN = "field is immutable when `immutable` is set"
-_Config = core.ConfigMap | core.Secret
+_IMMUTABLE_ERROR = "field is immutable when `immutable` is set"
+_ConfigMapOrSecret = core.ConfigMap | core.Secret
 
 
 def check_keys(found: Findings, path: str, keys: Collection[str]) -> None:
@@ -21,7 +21,9 @@ def check_keys(found: Findings, path: str, keys: Collection[str]) -> None:
         found.check(f"{path}[{key}]", key, names.config_key)
 
 
-def check_frozen(found: Findings, new: _Config, old: _Config, changed: Mapping[str, bool]) -> None:
+def check_immutable(
+    found: Findings, new: _ConfigMapOrSecret, old: _ConfigMapOrSecret, changed: Mapping[str, bool]
+) -> None:
     """Checks that an immutable object keeps its content and stays immutable.
 
     `changed` maps the path of each content field to whether the update changes it.
@@ -29,7 +31,7 @@ def check_frozen(found: Findings, new: _Config, old: _Config, changed: Mapping[s
     if not old.immutable:
         return
     if not new.immutable:
-        found.forbidden("immutable", _FROZEN)
+        found.forbidden("immutable", _IMMUTABLE_ERROR)
     for path, differs in changed.items():
         if differs:
-            found.forbidden(path, _FROZEN)
+            found.forbidden(path, _IMMUTABLE_ERROR)

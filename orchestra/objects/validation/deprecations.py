@@ -9,11 +9,11 @@ from collections.abc import Iterable, Iterator
 from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.pods.restrictions import APP_ARMOR
-from orchestra.objects.validation.pod.known_annotations import POD_SECCOMP, SECCOMP
+from orchestra.objects.validation.pod.known_annotations import CONTAINER_SECCOMP_PREFIX, POD_SECCOMP
 from orchestra.pb import core, meta
 
 # The warning for each deprecated label of nodes.
-NODE_LABELS = {
+DEPRECATED_NODE_LABELS = {
     "beta.kubernetes.io/arch": 'deprecated since v1.14; use "kubernetes.io/arch" instead',
     "beta.kubernetes.io/os": 'deprecated since v1.14; use "kubernetes.io/os" instead',
     "beta.kubernetes.io/instance-type": (
@@ -33,12 +33,12 @@ NODE_LABELS = {
 }
 # Deprecated pod annotations, each with its status and the field that replaces it. A key that ends in a slash
 # is a prefix, which a container's name follows.
-_ANNOTATIONS = {
+_DEPRECATED_ANNOTATIONS = {
     "scheduler.alpha.kubernetes.io/critical-pod": ("non-functional in v1.16+", "priorityClassName"),
     "security.alpha.kubernetes.io/sysctls": ("non-functional in v1.11+", "sysctls"),
     "security.alpha.kubernetes.io/unsafe-sysctls": ("non-functional in v1.11+", "sysctls"),
     POD_SECCOMP: ("non-functional in v1.27+", "seccompProfile"),
-    SECCOMP: ("non-functional in v1.27+", "seccompProfile"),
+    CONTAINER_SECCOMP_PREFIX: ("non-functional in v1.27+", "seccompProfile"),
     APP_ARMOR: ("deprecated since v1.30", "appArmorProfile"),
 }
 # The warning for each volume type that Kubernetes has removed.
@@ -55,7 +55,7 @@ _REMOVED_VOLUMES = {
 }
 
 
-def unavailable_volume(path: str, field: str) -> Violation:
+def unavailable_volume_warning(path: str, field: str) -> Violation:
     """Returns the warning about a volume type that no node provides. `field` is the type's name."""
     if field not in _REMOVED_VOLUMES:
         return Violation(
@@ -70,7 +70,7 @@ def annotation_warnings(template: core.Pod | core.PodTemplateSpec, path: str) ->
     contexts = {each.name: each.securityContext for each in (*spec.initContainers, *spec.containers)}
     for key in sorted(template.metadata.annotations):
         domain, _, container = key.partition("/")
-        deprecation = _ANNOTATIONS.get(key) or _ANNOTATIONS.get(f"{domain}/")
+        deprecation = _DEPRECATED_ANNOTATIONS.get(key) or _DEPRECATED_ANNOTATIONS.get(f"{domain}/")
         if deprecation is None:
             continue
         status, field = deprecation
@@ -84,8 +84,8 @@ def annotation_warnings(template: core.Pod | core.PodTemplateSpec, path: str) ->
 def node_label_warnings(spec: core.PodSpec, path: str) -> Iterator[Violation]:
     """Warns of each deprecated label by which a pod chooses its nodes, and of invalid label values."""
     for key in sorted(spec.nodeSelector):
-        if key in NODE_LABELS:
-            yield Violation(f"{path}.nodeSelector[{key}]", NODE_LABELS[key])
+        if key in DEPRECATED_NODE_LABELS:
+            yield Violation(f"{path}.nodeSelector[{key}]", DEPRECATED_NODE_LABELS[key])
     affinity = spec.affinity.nodeAffinity
     affinity_path = f"{path}.affinity.nodeAffinity"
     yield from node_selector_warnings(
@@ -95,7 +95,7 @@ def node_label_warnings(spec: core.PodSpec, path: str) -> Iterator[Violation]:
     for index, term in enumerate(affinity.preferredDuringSchedulingIgnoredDuringExecution):
         term_path = f"{affinity_path}.preferredDuringSchedulingIgnoredDuringExecution[{index}].preference"
         yield from expression_warnings(term.preference.matchExpressions, term_path)
-        yield from _invalid_values(term.preference, term_path)
+        yield from _invalid_value_warnings(term.preference, term_path)
     for index, constraint in enumerate(spec.topologySpreadConstraints):
         yield from _key_warning(
             constraint.topologyKey, f"{path}.topologySpreadConstraints[{index}].topologyKey"
@@ -117,11 +117,11 @@ def expression_warnings(
 
 
 def _key_warning(key: str, path: str) -> Iterator[Violation]:
-    if key in NODE_LABELS:
-        yield Violation(path, f"{key} is {NODE_LABELS[key]}")
+    if key in DEPRECATED_NODE_LABELS:
+        yield Violation(path, f"{key} is {DEPRECATED_NODE_LABELS[key]}")
 
 
-def _invalid_values(term: core.NodeSelectorTerm, path: str) -> Iterator[Violation]:
+def _invalid_value_warnings(term: core.NodeSelectorTerm, path: str) -> Iterator[Violation]:
     for index, expression in enumerate(term.matchExpressions):
         for number, value in enumerate(expression.values):
             if problem := names.label_value(value):

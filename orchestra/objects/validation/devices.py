@@ -23,8 +23,8 @@ _VALUE_LENGTH_MAX = 64
 _IDENTIFIER = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,31}")
 _VERSION = re.compile(r"(0|[1-9][0-9]*)(\.(0|[1-9][0-9]*)){2}(-[-.0-9A-Za-z]+)?(\+[-.0-9A-Za-z]+)?")
 _EFFECTS = ("NoExecute", "NoSchedule", "None")
-_ONE_REQUEST = "exactly one of `exactly` or `firstAvailable` is required"
-_NO_REQUEST = (
+_ONE_REQUEST_TYPE_ERROR = "exactly one of `exactly` or `firstAvailable` is required"
+_UNKNOWN_REQUEST_ERROR = (
     "must be the name of a request in the claim or the name of a request and a subrequest separated by '/'"
 )
 
@@ -44,53 +44,55 @@ def validate_claim_spec(found: Findings, spec: resource.ResourceClaimSpec, path:
         found.too_many(f"{devices_path}.requests", len(devices.requests), _REQUESTS_MAX)
     for field in ("constraints", "config"):
         found.lenient.at_most(f"{devices_path}.{field}", len(getattr(devices, field)), _REQUESTS_MAX)
-    known = set[str]()
+    request_names = set[str]()
     for index, request in enumerate(devices.requests):
         item_path = f"{devices_path}.requests[{index}]"
         if found.check(f"{item_path}.name", request.name, names.dns_label):
-            found.unique(f"{item_path}.name", request.name, known)
-        _request(found, request, item_path)
-        known |= {f"{request.name}/{one.name}" for one in request.firstAvailable}
+            found.unique(f"{item_path}.name", request.name, request_names)
+        _validate_request(found, request, item_path)
+        request_names |= {f"{request.name}/{subrequest.name}" for subrequest in request.firstAvailable}
     for index, constraint in enumerate(devices.constraints):
         item_path = f"{devices_path}.constraints[{index}]"
-        _references(found, constraint.requests, known, item_path)
+        _validate_request_references(found, constraint.requests, request_names, item_path)
         if constraint.HasField("matchAttribute") == constraint.HasField("distinctAttribute"):
             found.required(item_path, 'exactly one of "matchAttribute" or "distinctAttribute" is required')
         for field in ("matchAttribute", "distinctAttribute"):
-            found.lenient.optional(item_path, constraint, field, _full_attribute_name)
+            found.lenient.optional(item_path, constraint, field, _qualified_attribute_name_problem)
     for index, config in enumerate(devices.config):
         item_path = f"{devices_path}.config[{index}]"
-        _references(found, config.requests, known, item_path)
+        _validate_request_references(found, config.requests, request_names, item_path)
         validate_configuration(found, config.deviceConfiguration, item_path)
 
 
-def _references(found: Findings, requests: Sequence[str], known: set[str], path: str) -> None:
+def _validate_request_references(
+    found: Findings, requests: Sequence[str], request_names: set[str], path: str
+) -> None:
     """Checks that a constraint or a configuration refers only to requests of its claim, and once to each."""
     seen = set[str]()
     for index, name in enumerate(requests):
         found.lenient.unique(f"{path}.requests[{index}]", name, seen)
-        if name not in known:
-            found.invalid(f"{path}.requests[{index}]", name, _NO_REQUEST)
+        if name not in request_names:
+            found.invalid(f"{path}.requests[{index}]", name, _UNKNOWN_REQUEST_ERROR)
 
 
-def _request(found: Findings, request: resource.DeviceRequest, path: str) -> None:
+def _validate_request(found: Findings, request: resource.DeviceRequest, path: str) -> None:
     if request.HasField("exactly") and request.firstAvailable:
-        found.invalid(path, request.name, f"{_ONE_REQUEST}, but multiple fields are set")
+        found.invalid(path, request.name, f"{_ONE_REQUEST_TYPE_ERROR}, but multiple fields are set")
     elif request.HasField("exactly"):
-        _wanted(found, request.exactly, f"{path}.exactly")
+        _validate_device_selection(found, request.exactly, f"{path}.exactly")
     elif not request.firstAvailable:
-        found.required(path, _ONE_REQUEST)
+        found.required(path, _ONE_REQUEST_TYPE_ERROR)
     if len(request.firstAvailable) > _SUBREQUESTS_MAX:
         found.too_many(f"{path}.firstAvailable", len(request.firstAvailable), _SUBREQUESTS_MAX)
     seen = set[str]()
-    for index, one in enumerate(request.firstAvailable):
+    for index, subrequest in enumerate(request.firstAvailable):
         item_path = f"{path}.firstAvailable[{index}]"
-        if found.check(f"{item_path}.name", one.name, names.dns_label):
-            found.unique(f"{item_path}.name", one.name, seen)
-        _wanted(found, one, item_path)
+        if found.check(f"{item_path}.name", subrequest.name, names.dns_label):
+            found.unique(f"{item_path}.name", subrequest.name, seen)
+        _validate_device_selection(found, subrequest, item_path)
 
 
-def _wanted(
+def _validate_device_selection(
     found: Findings, request: resource.ExactDeviceRequest | resource.DeviceSubRequest, path: str
 ) -> None:
     found.check_required(f"{path}.deviceClassName", request.deviceClassName, names.dns_subdomain)
@@ -142,27 +144,29 @@ def validate_device(found: Findings, device: resource.Device, path: str) -> None
         )
     for field in ("attributes", "capacity"):
         for name in sorted(getattr(device, field)):
-            found.check(f"{path}.{field}[{name}]", name, _attribute_name)
+            found.check(f"{path}.{field}[{name}]", name, _attribute_name_problem)
     for name, attribute in sorted(device.attributes.items()):
-        at = f"{path}.attributes[{name}]"
-        given = attribute.ListFields()
-        if not given:
-            found.required(at, "exactly one value must be specified")
-        elif len(given) > 1:
-            found.invalid(at, attribute, "exactly one value must be specified")
+        attribute_path = f"{path}.attributes[{name}]"
+        set_fields = attribute.ListFields()
+        if not set_fields:
+            found.required(attribute_path, "exactly one value must be specified")
+        elif len(set_fields) > 1:
+            found.invalid(attribute_path, attribute, "exactly one value must be specified")
         for field in ("string", "version"):
             if len(getattr(attribute, field)) > _VALUE_LENGTH_MAX:
-                found.too_long(f"{at}.{field}", _VALUE_LENGTH_MAX)
+                found.too_long(f"{attribute_path}.{field}", _VALUE_LENGTH_MAX)
         if attribute.HasField("version") and not _VERSION.fullmatch(attribute.version):
-            found.invalid(f"{at}.version", attribute.version, "must be a semantic version, such as 1.2.3")
+            found.invalid(
+                f"{attribute_path}.version", attribute.version, "must be a semantic version, such as 1.2.3"
+            )
 
 
-def _attribute_name(text: str) -> str | None:
+def _attribute_name_problem(text: str) -> str | None:
     domain, slash, name = text.rpartition("/")
     if not _IDENTIFIER.fullmatch(name):
         return "must end in a C identifier of at most 32 characters"
     return names.driver_name(domain) if slash else None
 
 
-def _full_attribute_name(text: str) -> str | None:
-    return _attribute_name(text) if "/" in text else "must include a domain"
+def _qualified_attribute_name_problem(text: str) -> str | None:
+    return _attribute_name_problem(text) if "/" in text else "must include a domain"

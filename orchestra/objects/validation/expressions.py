@@ -10,7 +10,7 @@ from orchestra.objects.expressions.compiling import Expression, TooMuch, compile
 from orchestra.objects.validation.violations import Findings
 
 
-def report_problems(found: Findings, obj: Any) -> None:
+def validate_cel_expressions(found: Findings, obj: Any) -> None:
     """Compiles the expressions of a ValidatingAdmissionPolicy or of a webhook configuration."""
     is_policy = not hasattr(obj, "webhooks")
     try:
@@ -20,16 +20,16 @@ def report_problems(found: Findings, obj: Any) -> None:
         found.forbidden("spec" if is_policy else "webhooks", f"{error}: split it up")
         return
     # A policy has one set of compiled expressions, and a webhook configuration has one for each webhook.
-    for index, each in programs.items():
+    for index, compiled in programs.items():
         path = "spec" if is_policy else f"webhooks[{index}]"
-        _report(found, each.conditions, f"{path}.matchConditions", "expression")
-        _report(found, each.variables, f"{path}.variables", "expression")
-        _report(found, each.validations, f"{path}.validations", "expression")
-        _report(found, each.messages, f"{path}.validations", "messageExpression")
-        _report(found, each.annotations, f"{path}.auditAnnotations", "valueExpression")
+        _report_compile_errors(found, compiled.conditions, f"{path}.matchConditions", "expression")
+        _report_compile_errors(found, compiled.variables, f"{path}.variables", "expression")
+        _report_compile_errors(found, compiled.validations, f"{path}.validations", "expression")
+        _report_compile_errors(found, compiled.messages, f"{path}.validations", "messageExpression")
+        _report_compile_errors(found, compiled.annotations, f"{path}.auditAnnotations", "valueExpression")
 
 
-def _report(found: Findings, expressions: Sequence[Expression], path: str, field: str) -> None:
-    for index, each in enumerate(expressions):
-        if each.problem:
-            found.invalid(f"{path}[{index}].{field}", each.text, each.problem)
+def _report_compile_errors(found: Findings, expressions: Sequence[Expression], path: str, field: str) -> None:
+    for index, compiled in enumerate(expressions):
+        if compiled.problem:
+            found.invalid(f"{path}[{index}].{field}", compiled.text, compiled.problem)

@@ -28,7 +28,11 @@ def validate_metadata(found: Findings, metadata: meta.ObjectMeta, kind: Kind, na
     """Checks the metadata of an object. `name_check` is the kind's rule for the syntax of names."""
     path = "metadata"
     if metadata.generateName:
-        found.check(f"{path}.generateName", metadata.generateName, lambda text: name_check(_as_prefix(text)))
+        found.check(
+            f"{path}.generateName",
+            metadata.generateName,
+            lambda text: name_check(_complete_generate_name(text)),
+        )
     if metadata.name:
         found.check(f"{path}.name", metadata.name, name_check)
     elif not metadata.generateName:
@@ -46,7 +50,7 @@ def validate_metadata(found: Findings, metadata: meta.ObjectMeta, kind: Kind, na
     validate_finalizers(found, list(metadata.finalizers), f"{path}.finalizers", needs_domain=kind.is_built_in)
 
 
-def _as_prefix(text: str) -> str:
+def _complete_generate_name(text: str) -> str:
     """Turns a generateName, which may end in a dash or a dot, into a name that can be checked."""
     return text[:-1] + "a" if text.endswith(("-", ".")) else text
 
@@ -167,8 +171,8 @@ def validate_metadata_update(found: Findings, new: meta.ObjectMeta, old: meta.Ob
     if new.creationTimestamp != old.creationTimestamp:
         found.immutable("metadata.creationTimestamp", new.creationTimestamp.seconds)
     if old.HasField("deletionTimestamp"):
-        before = set(old.finalizers)
-        added = [name for name in new.finalizers if name not in before]
+        old_finalizers = set(old.finalizers)
+        added = [name for name in new.finalizers if name not in old_finalizers]
         if added:
             new_names = ", ".join(f'"{name}"' for name in added)
             found.forbidden(
@@ -190,11 +194,13 @@ def validate_label_selector(found: Findings, selector: meta.LabelSelector, path:
 
 
 def validate_operator(
-    found: Findings, operator: str, values: Sequence[str], path: str, known: Sequence[str]
+    found: Findings, operator: str, values: Sequence[str], path: str, supported: Sequence[str]
 ) -> None:
     """Checks the operator of a selector's requirement, and that the values suit it."""
-    if operator not in known:
-        found.invalid(f"{path}.operator", operator, f"not a valid selector operator: use {', '.join(known)}")
+    if operator not in supported:
+        found.invalid(
+            f"{path}.operator", operator, f"not a valid selector operator: use {', '.join(supported)}"
+        )
     elif operator in ("In", "NotIn") and not values:
         found.required(f"{path}.values", "must be specified when `operator` is 'In' or 'NotIn'")
     elif operator in ("Exists", "DoesNotExist") and values:

@@ -56,9 +56,9 @@ def keep_addresses(new: core.ServiceSpec, old: core.ServiceSpec) -> None:
     if new.ipFamilyPolicy == old.ipFamilyPolicy == PREFER_DUAL and set(new.ipFamilies) > set(old.ipFamilies):
         # The manifest lists a family that the Service was not allocated. Reapplying it must change nothing.
         new.ipFamilies[:] = old.ipFamilies
-    for values, before in ((new.clusterIPs, old.clusterIPs), (new.ipFamilies, old.ipFamilies)):
-        if values[:] == before[: len(values)]:
-            values[:] = before[: 1 if new.ipFamilyPolicy == SINGLE else 2]
+    for values, old_value in ((new.clusterIPs, old.clusterIPs), (new.ipFamilies, old.ipFamilies)):
+        if values[:] == old_value[: len(values)]:
+            values[:] = old_value[: 1 if new.ipFamilyPolicy == SINGLE else 2]
 
 
 def validate_addresses(found: Findings, spec: core.ServiceSpec) -> None:
@@ -121,6 +121,6 @@ def validate_addresses_update(found: Findings, new: core.ServiceSpec, old: core.
     if "ExternalName" in (new.type, old.type) or not old.clusterIP:
         return
     pairs = zip((new.clusterIP, *new.clusterIPs[1:]), (old.clusterIP, *old.clusterIPs[1:]), strict=False)
-    for index, (address, before) in enumerate(pairs):
-        if address != _canonical(before):
+    for index, (address, old_value) in enumerate(pairs):
+        if address != _canonical(old_value):
             _invalid_address(found, index, address, "field is immutable: it may not change once set")

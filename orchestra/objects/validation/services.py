@@ -29,7 +29,7 @@ _TRAFFIC_POLICIES = ("Cluster", "Local")
 _NODE_PORT_MIN = 30_000
 _NODE_PORT_MAX = 32_767
 _AFFINITY_SECONDS_MAX = 86_400
-_DISTRIBUTIONS = ("PreferClose", "PreferSameNode", "PreferSameZone")
+_TRAFFIC_DISTRIBUTIONS = ("PreferClose", "PreferSameNode", "PreferSameZone")
 _ONLY_LOAD_BALANCER = "may only be used when `type` is 'LoadBalancer'"
 _SOURCE_RANGES = "service.beta.kubernetes.io/load-balancer-source-ranges"
 _TOPOLOGY_HINTS = "service.kubernetes.io/topology-aware-hints"
@@ -54,16 +54,16 @@ def validate_service(found: Findings, service: core.Service) -> None:
         found.required("spec.ports", "a service needs at least one port")
     validate_addresses(found, spec)
     _validate_load_balancer(found, spec)
-    found.choice("spec", spec, "trafficDistribution", _DISTRIBUTIONS)
+    found.choice("spec", spec, "trafficDistribution", _TRAFFIC_DISTRIBUTIONS)
     _validate_ports(found, spec)
     validate_labels(found, spec.selector, "spec.selector")
-    _validate_affinity(found, spec)
+    _validate_session_affinity(found, spec)
     found.one_of("spec.internalTrafficPolicy", spec.internalTrafficPolicy, _TRAFFIC_POLICIES)
     found.one_of("spec.externalTrafficPolicy", spec.externalTrafficPolicy, _TRAFFIC_POLICIES)
     if spec.externalTrafficPolicy and not is_external(spec):
         why = "may only be set for externally-accessible services (type NodePort or LoadBalancer)"
-        judged = found.lenient if spec.externalIPs else found
-        judged.invalid("spec.externalTrafficPolicy", spec.externalTrafficPolicy, why)
+        policy_errors = found.lenient if spec.externalIPs else found
+        policy_errors.invalid("spec.externalTrafficPolicy", spec.externalTrafficPolicy, why)
     for index, address in enumerate(spec.externalIPs):
         if found.check(f"spec.externalIPs[{index}]", address, ip_problem):
             found.lenient.check(f"spec.externalIPs[{index}]", address, endpoint_problem)
@@ -110,7 +110,7 @@ def _validate_annotations(found: Findings, service: core.Service) -> None:
                 found.check(path, block.strip(), cidr_problem)
 
 
-def _validate_affinity(found: Findings, spec: core.ServiceSpec) -> None:
+def _validate_session_affinity(found: Findings, spec: core.ServiceSpec) -> None:
     found.one_of("spec.sessionAffinity", spec.sessionAffinity, ("ClientIP", "None"))
     timeout = spec.sessionAffinityConfig.clientIP
     if timeout.HasField("timeoutSeconds") and not 1 <= timeout.timeoutSeconds <= _AFFINITY_SECONDS_MAX:
@@ -166,23 +166,25 @@ def _validate_node_port(
 
 def validate_service_status(found: Findings, new: core.Service, old: core.Service) -> None:
     """Checks the new entries in status.loadBalancer.ingress."""
-    points = new.status.loadBalancer.ingress
+    ingress_points = new.status.loadBalancer.ingress
     path = "status.loadBalancer.ingress"
-    if points and new.spec.type != "LoadBalancer":
+    if ingress_points and new.spec.type != "LoadBalancer":
         found.lenient.forbidden(path, "may only be used when `spec.type` is 'LoadBalancer'")
-    for index, ingress in enumerate(points):
-        at = f"{path}[{index}]"
+    for index, ingress in enumerate(ingress_points):
+        item_path = f"{path}[{index}]"
         if ingress in old.status.loadBalancer.ingress:
             continue
         if ingress.ip:
-            found.check(f"{at}.ip", ingress.ip, ip_problem)
-            found.lenient.choice(at, ingress, "ipMode", ("Proxy", "VIP"))
+            found.check(f"{item_path}.ip", ingress.ip, ip_problem)
+            found.lenient.choice(item_path, ingress, "ipMode", ("Proxy", "VIP"))
         elif ingress.HasField("ipMode"):
-            found.lenient.forbidden(f"{at}.ipMode", "may not be specified when `ip` is not set")
+            found.lenient.forbidden(f"{item_path}.ipMode", "may not be specified when `ip` is not set")
         if ingress.hostname and not ip_problem(ingress.hostname):
-            found.lenient.invalid(f"{at}.hostname", ingress.hostname, "must be a DNS name, not an IP address")
+            found.lenient.invalid(
+                f"{item_path}.hostname", ingress.hostname, "must be a DNS name, not an IP address"
+            )
         elif ingress.hostname:
-            found.lenient.check(f"{at}.hostname", ingress.hostname, names.dns_subdomain)
+            found.lenient.check(f"{item_path}.hostname", ingress.hostname, names.dns_subdomain)
 
 
 def service_warnings(service: core.Service) -> Iterator[Violation]:

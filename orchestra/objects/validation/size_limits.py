@@ -91,9 +91,9 @@ _SKIPPED: Final = ("NetworkPolicyPeer", "JSONSchemaProps")
 
 def exceeded_size(new: ApiObject, old: ApiObject | None) -> SizeLimit | None:
     """Returns a limit that a write exceeds, or None. An object already over a limit may keep its size."""
-    over = {limit: count for limit, count in _sizes(new).items() if count > limit.most}
-    before = _sizes(old) if over and old is not None else Counter()
-    return next((limit for limit, count in over.items() if count > before[limit]), None)
+    exceeded = {limit: count for limit, count in _sizes(new).items() if count > limit.most}
+    old_sizes = _sizes(old) if exceeded and old is not None else Counter()
+    return next((limit for limit, count in exceeded.items() if count > old_sizes[limit]), None)
 
 
 def _sizes(obj: Message) -> Counter[SizeLimit]:

@@ -16,8 +16,8 @@ _TYPES_SHOWN_MAX = 10
 
 def key_pair_problem(chain: bytes, key: bytes) -> str | None:
     """Returns why the PEM texts are not a certificate chain and its private key, or None if they are."""
-    chain_blocks = _blocks(chain)
-    key_blocks = _blocks(key)
+    chain_blocks = _pem_blocks(chain)
+    key_blocks = _pem_blocks(key)
     if not chain_blocks:
         return "tls: failed to find any PEM data in certificate input"
     certificate = next((data for name, data in chain_blocks if name == "CERTIFICATE"), None)
@@ -27,7 +27,8 @@ def key_pair_problem(chain: bytes, key: bytes) -> str | None:
                 "tls: failed to find certificate PEM data in certificate input, but did find a private key; "
                 "PEM inputs may have been switched"
             )
-        return f'tls: failed to find "CERTIFICATE" PEM block in certificate input {_skipped(chain_blocks)}'
+        skipped = _describe_skipped(chain_blocks)
+        return f'tls: failed to find "CERTIFICATE" PEM block in certificate input {skipped}'
     if not key_blocks:
         return "tls: failed to find any PEM data in key input"
     private = next((data for name, data in key_blocks if name.endswith(_PRIVATE_KEY)), None)
@@ -36,15 +37,15 @@ def key_pair_problem(chain: bytes, key: bytes) -> str | None:
             return "tls: found a certificate rather than a key in the PEM for the private key"
         return (
             f'tls: failed to find PEM block with type ending in "{_PRIVATE_KEY}" in key input '
-            f"{_skipped(key_blocks)}"
+            f"{_describe_skipped(key_blocks)}"
         )
-    return _mismatch(certificate, private)
+    return _key_mismatch(certificate, private)
 
 
-def _blocks(pem: bytes) -> list[tuple[str, bytes]]:
+def _pem_blocks(pem: bytes) -> list[tuple[str, bytes]]:
     """Returns the type and the decoded content of each well-formed PEM block."""
     text = pem.decode("latin-1")
-    found = []
+    decoded = []
     begin = None
     for boundary in _BOUNDARY.finditer(text):
         if boundary[1] == "END" and begin is not None and begin[2] == boundary[2]:
@@ -52,24 +53,24 @@ def _blocks(pem: bytes) -> list[tuple[str, bytes]]:
             lines = [line for line in text[begin.end() : boundary.start()].split("\n") if ":" not in line]
             # Go skips a block that is not valid base64.
             with suppress(ValueError):
-                found.append((boundary[2], b64decode("".join("".join(lines).split()), validate=True)))
+                decoded.append((boundary[2], b64decode("".join("".join(lines).split()), validate=True)))
         begin = boundary if boundary[1] == "BEGIN" else None
-    return found
+    return decoded
 
 
-def _skipped(blocks: list[tuple[str, bytes]]) -> str:
+def _describe_skipped(blocks: list[tuple[str, bytes]]) -> str:
     types = " ".join(name for name, _ in blocks[:_TYPES_SHOWN_MAX])
     return f"after skipping PEM blocks of the following types: [{types}]"
 
 
-def _mismatch(certificate: bytes, private: bytes) -> str | None:
+def _key_mismatch(certificate: bytes, private: bytes) -> str | None:
     """Returns why the DER certificate and the DER private key do not form a pair, or None if they do."""
     from cryptography import x509
     from cryptography.exceptions import UnsupportedAlgorithm
     from cryptography.hazmat.primitives.serialization import load_der_private_key
 
     try:
-        certified = x509.load_der_x509_certificate(certificate).public_key()
+        certificate_key = x509.load_der_x509_certificate(certificate).public_key()
     except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
         return "x509: malformed certificate"
     try:
@@ -77,6 +78,6 @@ def _mismatch(certificate: bytes, private: bytes) -> str | None:
         public = load_der_private_key(private, None, unsafe_skip_rsa_key_validation=True).public_key()
     except (ValueError, TypeError, UnsupportedAlgorithm):
         return "tls: failed to parse private key"
-    if type(public) is not type(certified):
+    if type(public) is not type(certificate_key):
         return "tls: private key type does not match public key type"
-    return None if public == certified else "tls: private key does not match public key"
+    return None if public == certificate_key else "tls: private key does not match public key"

@@ -18,7 +18,7 @@ from orchestra.objects.validation.violations import Findings
 from orchestra.pb import core, storage
 
 # The required fields of each volume type.
-_NEEDED: Final[Mapping[str, tuple[str, ...]]] = {
+_REQUIRED_FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
     "hostPath": ("path",),
     "local": ("path",),
     "secret": ("secretName",),
@@ -37,7 +37,7 @@ _NEEDED: Final[Mapping[str, tuple[str, ...]]] = {
     "vsphereVolume": ("volumePath",),
 }
 # The required fields of the types for which Orchestra 0.4.0 required none. Their errors may be lenient.
-_ALSO_NEEDED: Final[Mapping[str, tuple[str, ...]]] = {
+_NEWLY_REQUIRED_FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
     "cephfs": ("monitors",),
     "rbd": ("monitors", "image"),
     "quobyte": ("registry", "volume"),
@@ -61,49 +61,53 @@ _SourceWithSecret = core.CinderVolumeSource | storage.CinderPersistentVolumeSour
 
 
 def validate_source(
-    found: Findings, holder: core.VolumeSource | storage.PersistentVolumeSource, path: str, *, has_run: bool
+    found: Findings,
+    volume_source: core.VolumeSource | storage.PersistentVolumeSource,
+    path: str,
+    *,
+    ran_in_0_4: bool,
 ) -> str:
     """Checks that exactly one volume type is set, and checks its fields. Returns the type's name, or "".
 
-    `has_run` says that Orchestra 0.4.0 could use the pod or PersistentVolume although this source is
+    `ran_in_0_4` says that Orchestra 0.4.0 could use the pod or PersistentVolume although this source is
     invalid. Errors that 0.4.0 did not report are then lenient.
     """
-    given = [(field.name, source) for field, source in holder.ListFields()]
-    if not given:
+    sources = [(field.name, source) for field, source in volume_source.ListFields()]
+    if not sources:
         found.required(path, "must specify a volume type")
         return ""
-    for name, _ in given[1:]:
-        found.forbidden(f"{path}.{name}", f"may not specify more than 1 volume type ({given[0][0]} is set)")
-    for name, source in given:
+    for name, _ in sources[1:]:
+        found.forbidden(f"{path}.{name}", f"may not specify more than 1 volume type ({sources[0][0]} is set)")
+    for name, source in sources:
         item_path = f"{path}.{name}"
         source_errors = found
         if name == "gcePersistentDisk":
             source_errors = found.with_kubernetes_path(item_path, f"{path}.persistentDisk")
-        source_errors.needs(item_path, source, *_NEEDED.get(name, ()))
+        source_errors.needs(item_path, source, *_REQUIRED_FIELDS.get(name, ()))
         if name in ("hostPath", "local"):
             source_errors.check(f"{item_path}.path", source.path, names.no_backsteps)
-        elif name in _ALSO_NEEDED or name in _DETAILS:
-            judged = source_errors.lenient if has_run or name == "nfs" else source_errors
-            judged.needs(item_path, source, *_ALSO_NEEDED.get(name, ()))
-            if name in _DETAILS:
-                _DETAILS[name](judged, source, item_path)
-    if holder.hostPath.type:
-        judged = found if isinstance(holder, core.VolumeSource) else found.lenient
-        judged.one_of(f"{path}.hostPath.type", holder.hostPath.type, _HOST_PATH_TYPES)
-    return str(given[0][0])
+        elif name in _NEWLY_REQUIRED_FIELDS or name in _VALIDATORS:
+            rule_errors = source_errors.lenient if ran_in_0_4 or name == "nfs" else source_errors
+            rule_errors.needs(item_path, source, *_NEWLY_REQUIRED_FIELDS.get(name, ()))
+            if name in _VALIDATORS:
+                _VALIDATORS[name](rule_errors, source, item_path)
+    if volume_source.hostPath.type:
+        rule_errors = found if isinstance(volume_source, core.VolumeSource) else found.lenient
+        rule_errors.one_of(f"{path}.hostPath.type", volume_source.hostPath.type, _HOST_PATH_TYPES)
+    return str(sources[0][0])
 
 
-def _nfs(found: Findings, source: core.NFSVolumeSource, path: str) -> None:
+def _validate_nfs(found: Findings, source: core.NFSVolumeSource, path: str) -> None:
     if source.path and not source.path.startswith("/"):
         found.invalid(f"{path}.path", source.path, "must be an absolute path")
 
 
-def _iscsi(
+def _validate_iscsi(
     found: Findings, source: core.ISCSIVolumeSource | storage.ISCSIPersistentVolumeSource, path: str
 ) -> None:
     if source.iqn:
-        found.check(f"{path}.iqn", source.iqn, _iscsi_name)
-    found.optional(path, source, "initiatorName", _iscsi_name)
+        found.check(f"{path}.iqn", source.iqn, _iscsi_name_problem)
+    found.optional(path, source, "initiatorName", _iscsi_name_problem)
     found.between(f"{path}.lun", source.lun, 0, _NUMBER_MAX)
     if (source.chapAuthDiscovery or source.chapAuthSession) and not source.HasField("secretRef"):
         found.required(f"{path}.secretRef")
@@ -111,11 +115,11 @@ def _iscsi(
         found.needs(f"{path}.secretRef", source.secretRef, "name")
 
 
-def _iscsi_name(text: str) -> str | None:
+def _iscsi_name_problem(text: str) -> str | None:
     return None if _ISCSI_NAME.fullmatch(text) else "must be valid format starting with iqn, eui, or naa"
 
 
-def _fibre_channel(found: Findings, source: core.FCVolumeSource, path: str) -> None:
+def _validate_fibre_channel(found: Findings, source: core.FCVolumeSource, path: str) -> None:
     if not source.targetWWNs and not source.wwids:
         found.required(f"{path}.targetWWNs", "must specify either targetWWNs or wwids, but not both")
     elif source.targetWWNs and source.wwids:
@@ -126,7 +130,7 @@ def _fibre_channel(found: Findings, source: core.FCVolumeSource, path: str) -> N
         found.between(f"{path}.lun", source.lun, 0, _NUMBER_MAX)
 
 
-def _disk(
+def _validate_partition(
     found: Findings,
     source: core.GCEPersistentDiskVolumeSource | core.AWSElasticBlockStoreVolumeSource,
     path: str,
@@ -134,7 +138,7 @@ def _disk(
     found.between(f"{path}.partition", source.partition, 0, _NUMBER_MAX)
 
 
-def _azure_disk(found: Findings, source: core.AzureDiskVolumeSource, path: str) -> None:
+def _validate_azure_disk(found: Findings, source: core.AzureDiskVolumeSource, path: str) -> None:
     found.choice(path, source, "cachingMode", ("None", "ReadOnly", "ReadWrite"))
     found.choice(path, source, "kind", ("Dedicated", "Managed", "Shared"))
     start = "/subscriptions/" if source.kind == "Managed" else "https://"
@@ -142,7 +146,7 @@ def _azure_disk(found: Findings, source: core.AzureDiskVolumeSource, path: str) 
         found.not_supported(f"{path}.diskURI", source.diskURI, (f"{start}…",))
 
 
-def _quobyte(found: Findings, source: core.QuobyteVolumeSource, path: str) -> None:
+def _validate_quobyte(found: Findings, source: core.QuobyteVolumeSource, path: str) -> None:
     if source.registry and not all(map(_HOST_PORT.fullmatch, source.registry.split(","))):
         why = "must be a host:port pair or multiple pairs separated by commas"
         found.invalid(f"{path}.registry", source.registry, why)
@@ -150,7 +154,7 @@ def _quobyte(found: Findings, source: core.QuobyteVolumeSource, path: str) -> No
         found.required(f"{path}.tenant", "must be a UUID and may not exceed a length of 64 characters")
 
 
-def _flocker(found: Findings, source: core.FlockerVolumeSource, path: str) -> None:
+def _validate_flocker(found: Findings, source: core.FlockerVolumeSource, path: str) -> None:
     if not source.datasetName and not source.datasetUUID:
         found.required(path, "one of datasetName and datasetUUID is required")
     elif source.datasetName and source.datasetUUID:
@@ -159,7 +163,7 @@ def _flocker(found: Findings, source: core.FlockerVolumeSource, path: str) -> No
         found.invalid(f"{path}.datasetName", source.datasetName, "must not contain '/'")
 
 
-def _flex(
+def _validate_flex_volume(
     found: Findings, source: core.FlexVolumeSource | storage.FlexPersistentVolumeSource, path: str
 ) -> None:
     for key in sorted(source.options):
@@ -167,7 +171,7 @@ def _flex(
             found.invalid(f"{path}.options[{key}]", key, "kubernetes.io and k8s.io namespaces are reserved")
 
 
-def _secret_reference(found: Findings, source: _SourceWithSecret, path: str) -> None:
+def _validate_secret_reference(found: Findings, source: _SourceWithSecret, path: str) -> None:
     if source.HasField("secretRef"):
         # A pod's volume refers to a Secret in its own namespace, but a PersistentVolume has to name one.
         is_local = isinstance(source.secretRef, core.LocalObjectReference)
@@ -175,14 +179,14 @@ def _secret_reference(found: Findings, source: _SourceWithSecret, path: str) -> 
         found.needs(f"{path}.secretRef", source.secretRef, *fields)
 
 
-def _storage_os(found: Findings, source: _StorageOSSource, path: str) -> None:
+def _validate_storage_os(found: Findings, source: _StorageOSSource, path: str) -> None:
     for field in ("volumeName", "volumeNamespace"):
         if value := getattr(source, field):
             found.check(f"{path}.{field}", value, names.dns_label)
-    _secret_reference(found, source, path)
+    _validate_secret_reference(found, source, path)
 
 
-def _csi(
+def _validate_csi(
     found: Findings, source: core.CSIVolumeSource | storage.CSIPersistentVolumeSource, path: str
 ) -> None:
     if source.driver:
@@ -195,11 +199,11 @@ def _csi(
                 found.check_required(f"{path}.{field.name}.namespace", secret.namespace, names.dns_label)
 
 
-def _git(found: Findings, source: core.GitRepoVolumeSource, path: str) -> None:
+def _validate_git_repo(found: Findings, source: core.GitRepoVolumeSource, path: str) -> None:
     found.check(f"{path}.directory", source.directory, names.local_path)
 
 
-def _other_namespace(found: Findings, source: Message, path: str) -> None:
+def _validate_referenced_namespace(found: Findings, source: Message, path: str) -> None:
     """Checks the namespace that a PersistentVolume may give for its Endpoints or its Secret."""
     for field, value in source.ListFields():
         if field.name == "endpointsNamespace":
@@ -209,20 +213,20 @@ def _other_namespace(found: Findings, source: Message, path: str) -> None:
 
 
 # The function with the further checks of each volume type. It takes that type's message.
-_DETAILS: Final[Mapping[str, Callable[[Findings, Any, str], None]]] = {
-    "nfs": _nfs,
-    "iscsi": _iscsi,
-    "fc": _fibre_channel,
-    "gcePersistentDisk": _disk,
-    "awsElasticBlockStore": _disk,
-    "azureDisk": _azure_disk,
-    "azureFile": _other_namespace,
-    "glusterfs": _other_namespace,
-    "quobyte": _quobyte,
-    "flocker": _flocker,
-    "flexVolume": _flex,
-    "cinder": _secret_reference,
-    "storageos": _storage_os,
-    "csi": _csi,
-    "gitRepo": _git,
+_VALIDATORS: Final[Mapping[str, Callable[[Findings, Any, str], None]]] = {
+    "nfs": _validate_nfs,
+    "iscsi": _validate_iscsi,
+    "fc": _validate_fibre_channel,
+    "gcePersistentDisk": _validate_partition,
+    "awsElasticBlockStore": _validate_partition,
+    "azureDisk": _validate_azure_disk,
+    "azureFile": _validate_referenced_namespace,
+    "glusterfs": _validate_referenced_namespace,
+    "quobyte": _validate_quobyte,
+    "flocker": _validate_flocker,
+    "flexVolume": _validate_flex_volume,
+    "cinder": _validate_secret_reference,
+    "storageos": _validate_storage_os,
+    "csi": _validate_csi,
+    "gitRepo": _validate_git_repo,
 }

@@ -21,11 +21,11 @@ FAILURE_POLICIES = ("Fail", "Ignore")
 _SELECTORS = ("namespaceSelector", "objectSelector")
 _REVIEW_VERSIONS = ("v1", "v1beta1")
 _CONDITIONS_MAX = 64
-_URL_FORM = "; desired format: https://host[/path]"
+_URL_FORMAT_HINT = "; desired format: https://host[/path]"
 _Webhook = admission.MutatingWebhook | admission.ValidatingWebhook
 
 
-def default_absent(message: Message, field: str, value: str) -> None:
+def default_if_unset(message: Message, field: str, value: str) -> None:
     """Gives an unset string field a default. An explicit "" is kept, so that validation rejects it."""
     if not message.HasField(field):
         setattr(message, field, value)
@@ -35,11 +35,11 @@ def set_match_defaults(
     match: _Webhook | admission.MatchResources, rules: Iterable[admission.RuleWithOperations]
 ) -> None:
     """Sets the defaults of the fields by which a webhook or a MatchResources selects requests."""
-    default_absent(match, "matchPolicy", "Equivalent")
+    default_if_unset(match, "matchPolicy", "Equivalent")
     for field in _SELECTORS:
         getattr(match, field).SetInParent()
     for rule in rules:
-        default_absent(rule.rule, "scope", "*")
+        default_if_unset(rule.rule, "scope", "*")
 
 
 def set_resources_defaults(match: admission.MatchResources) -> None:
@@ -62,9 +62,9 @@ def validate_webhook(found: Findings, hook: _Webhook, path: str) -> None:
             name_path, hook.name, "should be a domain with at least three segments separated by dots"
         )
     for rule_path, rule in each(f"{path}.rules", hook.rules):
-        _rule(found, rule, rule_path)
+        _validate_rule(found, rule, rule_path)
     found.choice(path, hook, "failurePolicy", FAILURE_POLICIES)
-    _match(found, hook, path)
+    _validate_match_fields(found, hook, path)
     if hook.HasField("sideEffects"):
         choice(found, f"{path}.sideEffects", hook.sideEffects, ("None", "NoneOnDryRun"))
     else:
@@ -81,8 +81,8 @@ def validate_webhook(found: Findings, hook: _Webhook, path: str) -> None:
 
 def validate_review_versions(found: Findings, versions: Sequence[str], path: str) -> None:
     """Checks the AdmissionReview or ConversionReview versions that a webhook accepts."""
-    known = ", ".join(_REVIEW_VERSIONS)
-    if not present(found, path, versions, f"must specify one of {known}"):
+    supported = ", ".join(_REVIEW_VERSIONS)
+    if not present(found, path, versions, f"must specify one of {supported}"):
         return
     seen = set[str]()
     for item_path, version in each(path, versions):
@@ -92,7 +92,7 @@ def validate_review_versions(found: Findings, versions: Sequence[str], path: str
             found.check(item_path, version, names.dns_1035_label)
         seen.add(version)
     if seen.isdisjoint(_REVIEW_VERSIONS):
-        found.invalid(path, list(versions), f"must include at least one of {known}")
+        found.invalid(path, list(versions), f"must include at least one of {supported}")
 
 
 def validate_client(found: Findings, client: Any, path: str) -> None:
@@ -100,10 +100,10 @@ def validate_client(found: Findings, client: Any, path: str) -> None:
     if client.HasField("url") == client.HasField("service"):
         found.required(path, "exactly one of url or service is required")
     elif client.HasField("url"):
-        _url(found, client.url, f"{path}.url")
+        _validate_url(found, client.url, f"{path}.url")
     else:
         validate_service(found, client.service, f"{path}.service")
-        _service_path(found, client.service.path, f"{path}.service.path")
+        _validate_service_path(found, client.service.path, f"{path}.service.path")
 
 
 def validate_service(found: Findings, service: Any, path: str) -> None:
@@ -114,18 +114,18 @@ def validate_service(found: Findings, service: Any, path: str) -> None:
         found.invalid(f"{path}.port", service.port, f"port is not valid: {problem}")
 
 
-def _url(found: Findings, text: str, path: str) -> None:
+def _validate_url(found: Findings, text: str, path: str) -> None:
     try:
         url = urlsplit(text)
     except ValueError as problem:
-        found.required(path, f"url must be a valid URL: {problem}{_URL_FORM}")
+        found.required(path, f"url must be a valid URL: {problem}{_URL_FORMAT_HINT}")
         return
     if url.scheme != "https":
-        found.invalid(path, url.scheme, f"'https' is the only allowed URL scheme{_URL_FORM}")
+        found.invalid(path, url.scheme, f"'https' is the only allowed URL scheme{_URL_FORMAT_HINT}")
     if not url.netloc:
-        found.invalid(path, "", f"host must be specified{_URL_FORM}")
+        found.invalid(path, "", f"host must be specified{_URL_FORMAT_HINT}")
     elif any(character <= " " for character in url.netloc):
-        found.required(path, f"url must be a valid URL: the host has a space{_URL_FORM}")
+        found.required(path, f"url must be a valid URL: the host has a space{_URL_FORMAT_HINT}")
     if url.username is not None:
         found.invalid(path, url.username, "user information is not permitted in the URL")
     if url.fragment:
@@ -134,7 +134,7 @@ def _url(found: Findings, text: str, path: str) -> None:
         found.invalid(path, url.query, "query parameters are not permitted in the URL")
 
 
-def _service_path(found: Findings, text: str, path: str) -> None:
+def _validate_service_path(found: Findings, text: str, path: str) -> None:
     if text in ("", "/"):
         return
     if not text.startswith("/"):
@@ -163,30 +163,30 @@ def validate_expressions(found: Findings, obj: Any) -> None:
     """Compiles the CEL expressions of a policy or a webhook configuration. CEL is loaded only if needed."""
     has_expressions = not hasattr(obj, "webhooks") or any(hook.matchConditions for hook in obj.webhooks)
     if found.compiles and has_expressions:
-        from orchestra.objects.validation.expressions import report_problems
+        from orchestra.objects.validation.expressions import validate_cel_expressions
 
-        report_problems(found, obj)
+        validate_cel_expressions(found, obj)
 
 
 def validate_match_resources(found: Findings, match: admission.MatchResources, path: str) -> None:
     """Checks the MatchResources of an admission policy or its binding."""
-    _match(found, match, path)
+    _validate_match_fields(found, match, path)
     for field in ("resourceRules", "excludeResourceRules"):
         for rule_path, rule in each(f"{path}.{field}", getattr(match, field)):
             seen = set[str]()
             for name_path, name in each(f"{rule_path}.resourceNames", rule.resourceNames):
                 found.check(name_path, name, names.path_segment)
                 found.unique(name_path, name, seen)
-            _rule(found, rule.ruleWithOperations, rule_path)
+            _validate_rule(found, rule.ruleWithOperations, rule_path)
 
 
-def _match(found: Findings, match: _Webhook | admission.MatchResources, path: str) -> None:
+def _validate_match_fields(found: Findings, match: _Webhook | admission.MatchResources, path: str) -> None:
     found.choice(path, match, "matchPolicy", ("Equivalent", "Exact"))
     for field in _SELECTORS:
         validate_label_selector(found, getattr(match, field), f"{path}.{field}")
 
 
-def _rule(found: Findings, rule: admission.RuleWithOperations, path: str) -> None:
+def _validate_rule(found: Findings, rule: admission.RuleWithOperations, path: str) -> None:
     wildcard_alone(found, f"{path}.operations", rule.operations, "operations")
     for item_path, operation in each(f"{path}.operations", rule.operations):
         choice(found, item_path, operation, ("*", "CONNECT", "CREATE", "DELETE", "UPDATE"))
@@ -194,25 +194,25 @@ def _rule(found: Findings, rule: admission.RuleWithOperations, path: str) -> Non
     wildcard_alone(found, f"{path}.apiVersions", rule.rule.apiVersions, "API versions")
     for item_path, version in each(f"{path}.apiVersions", rule.rule.apiVersions):
         present(found, item_path, version)
-    _resources(found, rule.rule.resources, f"{path}.resources")
+    _validate_rule_resources(found, rule.rule.resources, f"{path}.resources")
     found.choice(path, rule.rule, "scope", ("*", "Cluster", "Namespaced"))
 
 
-def _resources(found: Findings, resources: Sequence[str], path: str) -> None:
+def _validate_rule_resources(found: Findings, resources: Sequence[str], path: str) -> None:
     """Checks a rule's `resources`, in which no entry may be covered by a wildcard entry."""
     present(found, path, resources)
     earlier = set[str]()
     for item_path, text in each(path, resources):
-        resource, slash, part = text.partition("/")
+        resource, slash, subresource = text.partition("/")
         if present(found, item_path, text) and slash:
-            for wider in (f"{resource}/*", f"*/{part}"):
-                if wider in earlier:
-                    found.invalid(item_path, text, f"if '{wider}' is present, must not specify {text}")
+            for wildcard in (f"{resource}/*", f"*/{subresource}"):
+                if wildcard in earlier:
+                    found.invalid(item_path, text, f"if '{wildcard}' is present, must not specify {text}")
         earlier.add(text)
     if "*/*" in earlier and len(resources) > 1:
         found.invalid(path, list(resources), "if '*/*' is present, must not specify other resources")
     # Kubernetes looks only at the last name without a subresource, and manifests rely on that.
-    whole = [text for text in resources if text and "/" not in text]
-    if "*" in earlier and whole[-1] != "*":
+    without_subresource = [text for text in resources if text and "/" not in text]
+    if "*" in earlier and without_subresource[-1] != "*":
         detail = "if '*' is present, must not specify other resources without subresources"
         found.invalid(path, list(resources), detail)

@@ -4,8 +4,8 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from orchestra.objects import volumes
-from orchestra.objects.pods.placement import Labelled, term_matches
-from orchestra.objects.pods.static_pods import mirrored
+from orchestra.objects.pods.placement import LabelledNode, term_matches
+from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.objects.selectors import selector_from
 from orchestra.objects.times import ns_of
 from orchestra.pb import core, storage
@@ -21,7 +21,7 @@ def claim_key(claim: storage.PersistentVolumeClaim) -> str:
 
 def claim_keys(pod: core.Pod) -> list[str]:
     """Returns the keys of the claims that a pod uses. A mirror pod gets none: its node writes it itself."""
-    return [f"{pod.metadata.namespace}/{name}" for name in volumes.claim_names(pod) if not mirrored(pod)]
+    return [f"{pod.metadata.namespace}/{name}" for name in volumes.claim_names(pod) if not mirrored_hash(pod)]
 
 
 def reservation_key(volume: storage.PersistentVolume) -> str:
@@ -95,7 +95,7 @@ def suitable(
     )
 
 
-def is_reachable(volume: storage.PersistentVolume, node: Labelled) -> bool:
+def is_reachable(volume: storage.PersistentVolume, node: LabelledNode) -> bool:
     """Whether a node can use a volume."""
     terms = volume.spec.nodeAffinity.required.nodeSelectorTerms
     return not terms or any(term_matches(term, node) for term in terms)

@@ -3,7 +3,7 @@
 import asyncio
 from typing import TYPE_CHECKING
 
-from orchestra.objects.pods.fencing import at_most_one
+from orchestra.objects.pods.fencing import needs_lease
 from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.masters.session.registration import Registration
 from orchestra_agent.pod_model.lifecycle import events
@@ -52,7 +52,7 @@ class Lease:
                     pod.do(pod.machine.begin(pod.now()))
             else:
                 for pod in list(self._node.pods.values()):
-                    if at_most_one(pod.pod) and pod not in self._waiting:
+                    if needs_lease(pod.pod) and pod not in self._waiting:
                         self._end(pod)
             await asyncio.sleep(LOOK_SECONDS)
 

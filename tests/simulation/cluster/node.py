@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from orchestra.objects.pods.fencing import at_most_one
+from orchestra.objects.pods.fencing import needs_lease
 from orchestra.objects.pods.network import NETWORK_LABEL, PODS
-from orchestra.objects.pods.readiness import is_doubted, is_ready
+from orchestra.objects.pods.readiness import is_marked_node_lost, is_ready
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.masters.session.master_session import MasterSession
@@ -310,7 +310,7 @@ class Node:
         if pod.metadata.HasField("deletionTimestamp"):
             grace_ns = pod.metadata.deletionGracePeriodSeconds * NS
             known.step(events.Delete(grace_ns, not self.connected, is_ready(pod)))
-        elif pod.metadata.generation != old.metadata.generation or is_doubted(pod):
+        elif pod.metadata.generation != old.metadata.generation or is_marked_node_lost(pod):
             self.report(known.report())
 
     def _begin(self, pod: core.Pod) -> None:
@@ -331,7 +331,7 @@ class Node:
         if self.refuses(pod):
             made.step(events.PodFailed(REFUSED, "Pod was rejected: the node has no port for it"))
             return
-        if at_most_one(pod) and self.lease is not None:
+        if needs_lease(pod) and self.lease is not None:
             self.lease.admit(made)
             return
         made.do(machine.begin(made.now()))

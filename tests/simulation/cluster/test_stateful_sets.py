@@ -61,7 +61,7 @@ def test_a_node_is_cut_off(name: str, deleted: str) -> None:
         ("controllers.plans.nodes.is_pinned", "disk", ""),
         ("controllers.pod_garbage.safe_after_ns", "db", "node"),
         ("controllers.pod_garbage.is_pinned", "disk", "node"),
-        ("objects.kinds.pod.own_grace_seconds", "db", "pod"),
+        ("objects.kinds.pod.default_grace_seconds", "db", "pod"),
     ],
 )
 def test_a_planted_bug_is_found(

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.hosts.static_pods import read_static_pod
-from orchestra.objects.pods.static_pods import MIRROR, is_static, mirror_of, mirrored
+from orchestra.objects.pods.static_pods import MIRROR, is_static, mirror_of, mirrored_hash
 from orchestra.pb import core
 
 POD = "apiVersion: v1\nkind: Pod\nmetadata: {name: web}\nspec: {containers: [{name: a, command: [x]}]}\n"
@@ -19,9 +19,9 @@ def test_static_pod_has_the_nodes_name_and_a_hash(tmp_path: Path) -> None:
     assert (meta.name, meta.namespace, meta.uid, pod.spec.nodeName) == ("web-n1", "default", "hash", "n1")
     # The node sets the defaults that otherwise the API server sets.
     assert pod.spec.restartPolicy == "Always"
-    assert (is_static(pod), mirrored(pod)) == (True, "")
+    assert (is_static(pod), mirrored_hash(pod)) == (True, "")
     mirror = mirror_of(pod)
-    assert (is_static(mirror), mirrored(mirror), mirror.metadata.uid) == (False, "hash", "")
+    assert (is_static(mirror), mirrored_hash(mirror), mirror.metadata.uid) == (False, "hash", "")
     assert MIRROR not in pod.metadata.annotations
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.log import get_logger
-from orchestra.objects.pods.network import lasting_ports
+from orchestra.objects.pods.network import long_running_ports
 from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.fallback.loopback_block import ask_agents_to_free_port
@@ -137,6 +137,6 @@ def _host_ports(pods: Iterable[core.Pod], address: str) -> dict[int, str]:
     return {
         port.hostPort: f"{pod.metadata.namespace}/{pod.metadata.name}"
         for pod in pods
-        for port in lasting_ports(pod.spec)
+        for port in long_running_ports(pod.spec)
         if port.hostPort and port.protocol in ("", "TCP") and port.hostIP in ("", address, *EVERYWHERE)
     }

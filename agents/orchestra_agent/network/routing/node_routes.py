@@ -11,7 +11,7 @@ from orchestra.aio.waiting import first_of, in_thread
 from orchestra.base.log import get_logger
 from orchestra.linux import netlink, rtnetlink
 from orchestra.linux.rtnetlink import Rtnetlink
-from orchestra.objects.pods.path_faults import Fault
+from orchestra.objects.pods.path_faults import PathFault
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import NetworkLayout
@@ -68,7 +68,7 @@ class NodeRoutes:
         self._own_links: set[int] = set()
 
     @property
-    def faults(self) -> list[Fault]:
+    def faults(self) -> list[PathFault]:
         """What is broken between this node and others."""
         return self._checks.faults() if self._checks is not None else []
 

@@ -1,8 +1,13 @@
 """Admission of a pod by the node: the system, isolation, profiles and sysctls that this node can provide."""
 
-from orchestra.objects.pods.isolation import OWN_USERS, is_confined, needs, unmet
+from orchestra.objects.pods.isolation import (
+    USER_NAMESPACE_REQUIREMENT,
+    first_unmet_requirement,
+    is_confined,
+    runtime_requirements,
+)
 from orchestra.objects.pods.network import is_network_sysctl
-from orchestra.objects.pods.restrictions import has_own_users, needs_apparmor
+from orchestra.objects.pods.restrictions import has_user_namespace, needs_apparmor
 from orchestra.pb import core
 from orchestra_agent.runtime.contract import UnsupportedFeatures
 
@@ -43,9 +48,9 @@ def refusal(
     containers = (*pod.spec.initContainers, *pod.spec.containers)
     if lacks.apparmor and any(needs_apparmor(pod, each) for each in containers):
         return "AppArmor", f"Cannot enforce AppArmor: {lacks.apparmor}"
-    if lacks.user_namespaces and has_own_users(pod.spec):
-        return "NodeIsolation", f"cannot make {OWN_USERS}: {lacks.user_namespaces}"
-    missing = unmet(needs(pod), runtime, str(user) if user else "", str(ids))
+    if lacks.user_namespaces and has_user_namespace(pod.spec):
+        return "NodeIsolation", f"cannot make {USER_NAMESPACE_REQUIREMENT}: {lacks.user_namespaces}"
+    missing = first_unmet_requirement(runtime_requirements(pod), runtime, str(user) if user else "", str(ids))
     if missing:
         why = "has no namespaces" if runtime == "host" else "runs as an ordinary user"
         return "NodeIsolation", f"this node's agent {why}: it cannot provide {missing}"

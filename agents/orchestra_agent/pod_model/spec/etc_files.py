@@ -13,10 +13,10 @@ from orchestra.objects.pods.dns import (
     NAMESERVERS_MAX,
     SEARCH_LINE_MAX,
     SEARCHES_MAX,
-    full_name,
     hostname_of,
-    is_word,
-    short_name,
+    is_single_word,
+    qualified_hostname,
+    short_hostname,
 )
 from orchestra.pb import core
 
@@ -66,7 +66,11 @@ def pod_files(
         return files
     name = hostname_of(pod, dns.domain)
     is_overridden = name == pod.spec.hostnameOverride
-    names = [name] if is_overridden else list(filter(None, (full_name(pod, dns.domain), short_name(pod))))
+    names = (
+        [name]
+        if is_overridden
+        else list(filter(None, (qualified_hostname(pod, dns.domain), short_hostname(pod))))
+    )
     own = "".join("\t".join([address, *names]) + "\n" for address in addresses)
     files["/etc/hosts"] = f"{_MANAGED}{_LOCAL}{own}{aliases}"
     files["/etc/hostname"] = f"{name}\n"
@@ -92,12 +96,16 @@ def resolv_conf(pod: core.Pod, node_resolv_conf: str, dns: ClusterDns) -> str:
     """What the pod's dnsPolicy gives, with its dnsConfig added."""
     base = _of_policy(pod, parse_resolv_conf(node_resolv_conf), dns)
     config = pod.spec.dnsConfig
-    servers = _unique([*base.servers, *filter(is_word, config.nameservers)])[:NAMESERVERS_MAX]
-    searches = _unique([*base.searches, *filter(is_word, config.searches)])[:SEARCHES_MAX]
+    servers = _unique([*base.servers, *filter(is_single_word, config.nameservers)])[:NAMESERVERS_MAX]
+    searches = _unique([*base.searches, *filter(is_single_word, config.searches)])[:SEARCHES_MAX]
     searches = [domain for domain in searches if len(domain) <= DOMAIN_MAX]
     while len(" ".join(searches)) > SEARCH_LINE_MAX:
         searches.pop()
-    own = {each.name: each.value for each in config.options if each.name and is_word(each.name + each.value)}
+    own = {
+        each.name: each.value
+        for each in config.options
+        if each.name and is_single_word(each.name + each.value)
+    }
     options = base.options | own
     lines = [f"nameserver {server}" for server in servers]
     if searches:

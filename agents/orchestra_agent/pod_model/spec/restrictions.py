@@ -65,7 +65,7 @@ def ignored_ids(
     pod: core.Pod, container: core.Container, spec: ContainerSpec, *, has_users: bool
 ) -> Iterator[str]:
     """The same for users and groups. has_users: whether the pod's sandbox has a user namespace."""
-    if restrictions.has_own_users(pod.spec) and not has_users:
+    if restrictions.has_user_namespace(pod.spec) and not has_users:
         yield "hostUsers: it is ignored, because an earlier release has started the pod: replace it"
     has_group = any(
         each.HasField("runAsGroup") for each in (container.securityContext, pod.spec.securityContext)

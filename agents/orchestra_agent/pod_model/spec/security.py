@@ -9,7 +9,7 @@ import posixpath
 from collections.abc import Iterable
 
 from orchestra.base.errors import OrchestraError
-from orchestra.objects.pods.capabilities import CAPABILITIES, capability
+from orchestra.objects.pods.capabilities import CAPABILITIES, normalize_capability
 from orchestra.objects.pods.isolation import DEVICES, is_confined
 from orchestra.objects.pods.static_pods import is_proxy
 from orchestra.pb import core
@@ -34,7 +34,7 @@ def capability_mask(names: Iterable[str]) -> int:
     """A bit for each name, with or without `CAP_`. ALL sets all bits. Raises: SecurityFailure."""
     mask = 0
     for name in names:
-        word = capability(name)
+        word = normalize_capability(name)
         if word == "ALL":
             mask |= ALL_CAPABILITIES
         elif word in CAPABILITIES:
@@ -116,7 +116,7 @@ def _hides_accounts(mount: core.VolumeMount) -> bool:
 
 def _capabilities(wanted: core.Capabilities, of_image: bool) -> int:
     """Applies `add` and `drop` to the default set. Raises: SecurityFailure."""
-    add, drop = ([capability(name) for name in names] for names in (wanted.add, wanted.drop))
+    add, drop = ([normalize_capability(name) for name in names] for names in (wanted.add, wanted.drop))
     if not of_image:
         added = capability_mask(wanted.add)
         dropped = capability_mask(wanted.drop)

@@ -8,7 +8,7 @@ from dataclasses import field
 from typing import Final
 
 from orchestra.base.records import dataclass
-from orchestra.objects.pods.images import logins_of
+from orchestra.objects.pods.images import docker_configs_of
 from orchestra.objects.pods.references import SECRET
 from orchestra.pb import core
 from orchestra_agent.images.contract import (
@@ -162,7 +162,7 @@ class PodImages:
             with contextlib.suppress(NotKnownYet):
                 secret = look(SECRET, reference.name)
                 if isinstance(secret, core.Secret):
-                    found += logins_of(secret)
+                    found += docker_configs_of(secret)
         return found
 
     def follow(self, pod: core.Pod) -> None:

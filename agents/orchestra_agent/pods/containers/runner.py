@@ -6,7 +6,7 @@ from dataclasses import replace
 from functools import partial
 
 from orchestra.base.log import get_logger
-from orchestra.objects.pods.restrictions import has_own_users
+from orchestra.objects.pods.restrictions import has_user_namespace
 from orchestra.objects.pods.static_pods import is_proxy
 from orchestra.pb import core
 from orchestra_agent.images.contract import ImageFailure
@@ -176,7 +176,7 @@ class Runs:
         runtime = self._context.runtime
         groups = runtime.cgroups
         ignored = ignored_fields(self.pod, self.spec(container), runtime.isolation, runtime.unsupported)
-        has_users = has_own_users(self.pod.spec) and self._directory.user_ids.exists()
+        has_users = has_user_namespace(self.pod.spec) and self._directory.user_ids.exists()
         ignored += ignored_ids(self.pod, self.spec(container), spec, has_users=has_users)
         warnings = [("PortNotTold", about_ports), *(("FieldIgnored", each) for each in ignored)]
         covered = covered_claims(self.pod, self.spec(container), spec.root.image_volumes)

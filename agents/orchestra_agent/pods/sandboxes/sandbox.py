@@ -8,8 +8,8 @@ from pathlib import Path
 from orchestra.aio.mailbox import MailboxClosed
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.dns import hostname_of
-from orchestra.objects.pods.fencing import at_most_one
-from orchestra.objects.pods.restrictions import has_own_users
+from orchestra.objects.pods.fencing import needs_lease
+from orchestra.objects.pods.restrictions import has_user_namespace
 from orchestra.pb import core
 from orchestra_agent.node import user_ids as ids
 from orchestra_agent.pod_model.lifecycle import events, instructions
@@ -94,14 +94,14 @@ class PodSandbox:
             return False
         if not network.is_own and any(network.ports.values()):
             await self._wait_for_address()
-        if at_most_one(self.pod):
+        if needs_lease(self.pod):
             await self._context.leased()
             self.leased = True
         limits = limits_of_pod(self._allocated(), settings.pod_pids_max)
         links = self._context.network
         dns = ClusterDns(links.nameserver * network.has_cluster_ips, links.domain)
         spec = sandbox_spec(self.pod, network, dns, self._volumes.memory(), limits, leased=self.leased)
-        if has_own_users(self.pod.spec):
+        if has_user_namespace(self.pod.spec):
             spec = _with_own_users(spec, self._directory.user_ids)
         await runtime.open_sandbox(spec)
         if not network.is_own:

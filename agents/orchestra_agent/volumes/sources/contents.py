@@ -124,7 +124,7 @@ def _projected(part: core.VolumeProjection, default: File, of: Sources) -> Files
 
 
 def _bundle(wanted: core.ClusterTrustBundleProjection, default: File, of: Sources) -> File:
-    name = trust_bundles.config_name(wanted)
+    name = trust_bundles.bundle_config_map_name(wanted)
     found = of.configs(CONFIG_MAP, name)
     data = dict(found.data) if isinstance(found, core.ConfigMap) else {}
     if trust_bundles.PROBLEM in data or not (data or wanted.optional):

@@ -17,7 +17,7 @@ from orchestra.objects.pods.service_accounts import (
     projected_tokens,
     wants_token,
 )
-from orchestra.objects.pods.static_pods import mirrored
+from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.pb import authentication
 from orchestra.pb import identity_v1_pb2 as pb
 from orchestra.pb.trust_v1_pb2 import MOVING
@@ -135,7 +135,9 @@ class IdentityService:
             )
             audiences = {each.audience for each in projected_tokens(pod)}
             is_own = (
-                pod.spec.nodeName == node and not mirrored(pod) and audiences.issuperset(request.audiences)
+                pod.spec.nodeName == node
+                and not mirrored_hash(pod)
+                and audiences.issuperset(request.audiences)
             )
             if (
                 account_of(pod) == request.service_account

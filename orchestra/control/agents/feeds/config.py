@@ -8,7 +8,7 @@ from orchestra.control.agents.feeds.trust_bundles import TrustBundles
 from orchestra.control.agents.sessions import Sessions
 from orchestra.objects.kinds import CONFIG_MAP, SECRET, ApiObject, kind_of
 from orchestra.objects.pods.references import config_references
-from orchestra.objects.pods.trust_bundles import config_name, projected_bundles
+from orchestra.objects.pods.trust_bundles import bundle_config_map_name, projected_bundles
 from orchestra.pb import certificates, core
 from orchestra.store.informer import Informer, Informers
 
@@ -19,7 +19,10 @@ _Config = tuple[str, str, str]
 def _projections_of(pod: core.Pod) -> dict[_Config, core.ClusterTrustBundleProjection]:
     """Returns a pod's projections of trust bundles, each by the ConfigMap that stands for it."""
     namespace = pod.metadata.namespace
-    return {(CONFIG_MAP.singular, namespace, config_name(each)): each for each in projected_bundles(pod)}
+    return {
+        (CONFIG_MAP.singular, namespace, bundle_config_map_name(each)): each
+        for each in projected_bundles(pod)
+    }
 
 
 def _configs_of(pod: core.Pod | None) -> set[tuple[str, _Config]]:

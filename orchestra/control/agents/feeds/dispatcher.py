@@ -32,7 +32,7 @@ from orchestra.objects.kinds import (
     kind_of,
 )
 from orchestra.objects.network.endpoint_conditions import is_last_resort, is_ready
-from orchestra.objects.pods.readiness import gates_of, is_doubted
+from orchestra.objects.pods.readiness import is_marked_node_lost, readiness_gate_statuses
 from orchestra.objects.pods.token_volume import for_agent
 from orchestra.objects.workloads.scale_to_zero import WAKES, wakes
 from orchestra.pb import core, discovery
@@ -272,6 +272,6 @@ def _concerns_agent(old: core.Pod, new: core.Pod) -> bool:
         or before.deletionGracePeriodSeconds != after.deletionGracePeriodSeconds
         or before.labels != after.labels
         or before.annotations != after.annotations
-        or (new.spec.readinessGates and gates_of(old) != gates_of(new))
-        or (is_doubted(new) and not is_doubted(old))
+        or (new.spec.readinessGates and readiness_gate_statuses(old) != readiness_gate_statuses(new))
+        or (is_marked_node_lost(new) and not is_marked_node_lost(old))
     )

@@ -13,7 +13,7 @@ from orchestra.control.agents.sessions import Sessions
 from orchestra.objects.kinds import NODE, SERVICE_CIDR
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of, service_networks
 from orchestra.objects.pods.isolation import IDS_LABEL
-from orchestra.objects.pods.network import NETWORK_LABEL, VXLAN, ZONE_LABEL, gives_addresses
+from orchestra.objects.pods.network import NETWORK_LABEL, VXLAN, ZONE_LABEL, gives_pods_addresses
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, networking
 from orchestra.store.informer import Informers
@@ -36,7 +36,7 @@ def is_awake(node: core.Node) -> bool:
     conditions = {each.type: each for each in node.status.conditions}
     is_ready = "Ready" in conditions and conditions["Ready"].status == "True"
     is_old = release_in(node.status.nodeInfo.kubeletVersion).startswith(("0.3.", "0.4."))
-    return is_ready and not is_old and gives_addresses(node)
+    return is_ready and not is_old and gives_pods_addresses(node)
 
 
 def _network_of(node: core.Node, why_no_cidrs: str = "") -> agent.OrderedObject:

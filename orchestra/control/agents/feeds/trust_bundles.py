@@ -5,7 +5,7 @@ from typing import Final
 from orchestra.base.errors import BadRequest
 from orchestra.objects.kinds import CLUSTER_TRUST_BUNDLE
 from orchestra.objects.pods import trust_bundles
-from orchestra.objects.pods.trust_bundles import certificates_in, config_name
+from orchestra.objects.pods.trust_bundles import bundle_config_map_name, certificates_in
 from orchestra.objects.selectors import selector_from
 from orchestra.pb import certificates, core, meta
 from orchestra.store.informer import Informers
@@ -32,7 +32,7 @@ class TrustBundles:
 
     def config_of(self, namespace: str, wanted: core.ClusterTrustBundleProjection) -> core.ConfigMap:
         """Returns the ConfigMap of a projection, for the pods of a namespace."""
-        name = config_name(wanted)
+        name = bundle_config_map_name(wanted)
         if name not in self._cached:
             if len(self._cached) >= _CACHED_MAX:
                 self._cached.clear()

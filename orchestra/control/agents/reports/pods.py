@@ -23,7 +23,7 @@ from orchestra.base.log import get_logger
 from orchestra.control.agents.reports.pod_status import merged_status
 from orchestra.objects.kinds import POD
 from orchestra.objects.pods.references import config_references
-from orchestra.objects.pods.static_pods import PROXY, RELAY, is_proxy, mirror_of, mirrored, proxy_name
+from orchestra.objects.pods.static_pods import PROXY, RELAY, is_proxy, mirror_of, mirrored_hash, proxy_name
 from orchestra.objects.times import time_from_ns
 from orchestra.objects.volumes import claim_names
 from orchestra.pb import agent_v1_pb2 as agent
@@ -220,7 +220,7 @@ class PodReportWriter:
         """Whether the pod is this node's, and is being deleted or mirrors a static pod."""
         metadata = pod.metadata
         is_own = metadata.uid == uid and pod.spec.nodeName == self._node
-        return bool(is_own and (metadata.HasField("deletionTimestamp") or mirrored(pod)))
+        return bool(is_own and (metadata.HasField("deletionTimestamp") or mirrored_hash(pod)))
 
     async def _write_mirror(self, report: agent.PodReport) -> None:
         """Makes a static pod's mirror match the manifest on the node, which decides over the API."""
@@ -228,11 +228,11 @@ class PodReportWriter:
         with contextlib.suppress(NotFound):
             found = await self._objects.get(POD, report.namespace, report.name)
         wanted = mirror_of(report.manifest)
-        if found is not None and not (mirrored(found) and found.spec.nodeName == self._node):
+        if found is not None and not (mirrored_hash(found) and found.spec.nodeName == self._node):
             log.warning("no mirror for a static pod: its name is taken", node=self._node, pod=report.name)
             return
-        if found is not None and (report.finished or mirrored(found) != mirrored(wanted)):
-            if report.finished and mirrored(found) != mirrored(wanted):
+        if found is not None and (report.finished or mirrored_hash(found) != mirrored_hash(wanted)):
+            if report.finished and mirrored_hash(found) != mirrored_hash(wanted):
                 return
             # An agent that starts with another manifest also reports the old mirror as finished.
             with contextlib.suppress(NotFound):
@@ -258,7 +258,7 @@ class PodReportWriter:
             report.namespace,
             report.name,
             self._node,
-        ) or not mirrored(mirror):
+        ) or not mirrored_hash(mirror):
             raise Forbidden("a node can only mirror a static pod of its own")
         if self._is_restricted and (config_references(mirror) or metadata.ownerReferences):
             raise Forbidden("a static pod cannot refer to Secrets, ConfigMaps or owners: give it a hostPath")
@@ -266,7 +266,8 @@ class PodReportWriter:
             raise Forbidden("a static pod cannot refer to claims: give it a hostPath")
         if (
             self._is_restricted
-            and sum(bool(mirrored(pod)) for pod in self._pods.by_index(BY_NODE, self._node)) >= MIRRORS_MAX
+            and sum(bool(mirrored_hash(pod)) for pod in self._pods.by_index(BY_NODE, self._node))
+            >= MIRRORS_MAX
         ):
             raise Forbidden(f"the API shows at most {MIRRORS_MAX} static pods of a node")
 

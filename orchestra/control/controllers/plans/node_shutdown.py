@@ -11,8 +11,8 @@ from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished
 from orchestra.objects.pods.critical import is_critical
-from orchestra.objects.pods.fencing import own_grace_seconds
-from orchestra.objects.pods.static_pods import mirrored
+from orchestra.objects.pods.fencing import default_grace_seconds
+from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.pb import core
 
 
@@ -33,7 +33,7 @@ def pods_to_evict(
 
     Critical pods follow once no others are left. Static pods are stopped by their node.
     """
-    present = [pod for pod in pods if not is_finished(pod) and not mirrored(pod)]
+    present = [pod for pod in pods if not is_finished(pod) and not mirrored_hash(pod)]
     ordinary = [pod for pod in present if not is_critical(pod)]
     due = ordinary
     until_ns = deadlines.critical_at_ns
@@ -41,4 +41,4 @@ def pods_to_evict(
         due = present
         until_ns = deadlines.ends_ns
     left_s = max(1, (until_ns - now_ns) // NS_PER_SECOND)
-    return tuple((pod, min(own_grace_seconds(pod), left_s)) for pod in due if not is_deleting(pod))
+    return tuple((pod, min(default_grace_seconds(pod), left_s)) for pod in due if not is_deleting(pod))

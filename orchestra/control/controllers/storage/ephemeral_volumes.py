@@ -5,7 +5,7 @@ from orchestra.base.errors import AlreadyExists, Forbidden, Invalid
 from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Key, Outcome, key_of
 from orchestra.control.controllers.plans.ownership import controller_reference
 from orchestra.control.controllers.plans.pods import is_active
-from orchestra.objects.pods.static_pods import mirrored
+from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.objects.volumes import claim_name
 from orchestra.objects.volumes.matching import claim_key
 from orchestra.pb import core, meta, storage
@@ -46,7 +46,7 @@ class EphemeralVolumesReconciler:
             for volume in pod.spec.volumes[:]
             if volume.volumeSource.HasField("ephemeral")
             and is_active(pod)
-            and not mirrored(pod)
+            and not mirrored_hash(pod)
             and self._caches.claims.get(pod.metadata.namespace, claim_name(pod, volume)) is None
         ]
 

@@ -114,7 +114,7 @@ class StatefulSetReconciler:
 
         async def prepare(pod: core.Pod) -> None:
             await self._claims.create(owner, pod)
-            fence(pod, is_tied=self._claims.is_tied(owner, pod))
+            fence(pod, has_local_data=self._claims.is_tied(owner, pod))
             create.append(pod)
 
         try:

@@ -14,7 +14,7 @@ from orchestra.control.insight.route_checks.observations import GRACE_NS, Cause,
 from orchestra.control.insight.route_checks.sockets import Measured
 from orchestra.control.scheduling.advice.formatting import some
 from orchestra.objects import intstr, kinds
-from orchestra.objects.pods.network import lasting_ports
+from orchestra.objects.pods.network import long_running_ports
 from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.traffic.peers import named_ports, shortest
 from orchestra.pb import core
@@ -128,7 +128,9 @@ def not_listening(
 
 
 def _declared(pod: core.Pod, protocol: str) -> list[int]:
-    return [port.containerPort for port in lasting_ports(pod.spec) if (port.protocol or "TCP") == protocol]
+    return [
+        port.containerPort for port in long_running_ports(pod.spec) if (port.protocol or "TCP") == protocol
+    ]
 
 
 def _may_redirect(pod: core.Pod) -> bool:

@@ -25,8 +25,8 @@ from orchestra.objects.findings.finding import Finding
 from orchestra.objects.findings.volumes import volume_findings
 from orchestra.objects.kinds import ApiObject, Kind, ObjectT, kind_of
 from orchestra.objects.kinds.families import WorkloadOrCronJob
-from orchestra.objects.pods.placement import NEAREST_NODE, unplaced_message
-from orchestra.objects.pods.readiness import gates_of, is_doubted
+from orchestra.objects.pods.placement import NEAREST_NODE, unscheduled_message
+from orchestra.objects.pods.readiness import is_marked_node_lost, readiness_gate_statuses
 from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.objects.workloads.revisions import newest_of, revision_of
@@ -157,7 +157,7 @@ class Chain:
         events = await self._events(pod)
         if not pod.spec.nodeName:
             await self._unplaced(pod, step, events)
-        elif is_doubted(pod) or step.state == pb.LEAVING:
+        elif is_marked_node_lost(pod) or step.state == pb.LEAVING:
             node = await self._visible(kinds.NODE, "", pod.spec.nodeName)
             if node is not None and health.of_node(node).state == pb.BAD:
                 await self._node(node, depth + 1)
@@ -169,7 +169,7 @@ class Chain:
         await self._claims_of(pod, depth + 1)
 
     async def _unplaced(self, pod: core.Pod, step: pb.Step, events: Sequence[pb.Mark]) -> None:
-        message = unplaced_message(pod)
+        message = unscheduled_message(pod)
         if not message and not pod.spec.schedulingGates:
             return
         if (advice := await self._advise(pod)) is None:
@@ -255,11 +255,11 @@ def _pod_text(pod: core.Pod, state: pb.State.ValueType, status: str) -> str:
         return "It is being deleted" + f", and waits for the finalizers {waits}" * bool(waits) + "."
     if not node:
         return "It has no node."
-    if is_doubted(pod):
+    if is_marked_node_lost(pod):
         return f"Its node {node} does not answer."
     if status == "Restarting":
         return f"It is ready on {node} for now, but keeps restarting."
-    gates = dict(gates_of(pod))
+    gates = dict(readiness_gate_statuses(pod))
     closed = [
         each.conditionType for each in pod.spec.readinessGates if gates.get(each.conditionType) != "True"
     ]

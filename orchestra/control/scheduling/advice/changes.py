@@ -22,9 +22,9 @@ from orchestra.control.scheduling.model.pod_shape import SCHEDULER_NAME, PodShap
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import JOB, POD, kind_of
 from orchestra.objects.pods.admission.default_tolerations import NOT_READY_TAINT, UNREACHABLE_TAINT
-from orchestra.objects.pods.network import lasting_ports
+from orchestra.objects.pods.network import long_running_ports
 from orchestra.objects.pods.resources import amounts_of
-from orchestra.objects.pods.static_pods import mirrored
+from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.pb import core
 
 # Labels and taints with these words in their prefix state facts about a machine, which no command changes.
@@ -193,7 +193,7 @@ class Proposer:
         for pod in self._model.pods_on(node):
             use = use_of(resource, [pod], self._usages)
             # A resize must keep the class of service, and so cannot lower only the request of such a pod.
-            if use is None or pod.status.qosClass == "Guaranteed" or mirrored(pod):
+            if use is None or pod.status.qosClass == "Guaranteed" or mirrored_hash(pod):
                 continue
             asked = [amounts_of(each.resources.requests).get(resource, 0) for each in pod.spec.containers]
             left = (max(asked) - (reason.asked - reason.free)) // step * step
@@ -272,7 +272,7 @@ def _not_require(wanted: core.NodeSelectorRequirement, spec: core.PodSpec) -> No
 def _no_port(written: str, spec: core.PodSpec) -> None:
     # On the node's network, every port of a container is a port of the host.
     if not spec.hostNetwork:
-        for port in lasting_ports(spec):
+        for port in long_running_ports(spec):
             if f"{port.hostPort}/{port.protocol or 'TCP'}" == written:
                 port.ClearField("hostPort")
 

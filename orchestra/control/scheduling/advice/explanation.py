@@ -14,7 +14,7 @@ from orchestra.control.scheduling.advice.search import Advice, Search
 from orchestra.control.scheduling.advice.simulation import Outcome, holds, preempt, rehearse
 from orchestra.control.scheduling.advice.subject import Order, Subject, unbound
 from orchestra.control.scheduling.model.pod_shape import PodShape
-from orchestra.objects.pods.admission.priorities import HIGHEST
+from orchestra.objects.pods.admission.priorities import USER_PRIORITY_MAX
 from orchestra.pb import core
 
 # Advice is searched for this many nodes, each the nearest of those with the same kinds of reasons.
@@ -131,7 +131,7 @@ def _preemption(model: Model, subject: Subject, pod: core.Pod, shape: PodShape) 
     priority = pod.spec.priority
     # A higher priority would be that of all replicas, and so would not evict one of them.
     own = {each.metadata.uid for each in (*subject.placed, *subject.waiting, *subject.outdated)}
-    found = preempt(model, pod, shape, priority) or preempt(model, pod, shape, HIGHEST, own)
+    found = preempt(model, pod, shape, priority) or preempt(model, pod, shape, USER_PRIORITY_MAX, own)
     if found is None:
         return "Preemption would not help, whatever the pod's priority."
     victims = [each.pod for each in found.victims]

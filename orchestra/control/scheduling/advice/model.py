@@ -12,7 +12,7 @@ from orchestra.control.scheduling.algorithm.cycle import Cycle
 from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.pod_shape import PodShape, shape_of
 from orchestra.objects.kinds import name_of
-from orchestra.objects.pods.admission.priorities import HIGHEST
+from orchestra.objects.pods.admission.priorities import USER_PRIORITY_MAX
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.policies import amounts, limit_ranges, quotas
 from orchestra.objects.quantity import ZERO
@@ -79,7 +79,7 @@ class Model:
         self._used = [amounts.parsed(quota.status.used) for quota in facts.quotas]
         self._undo = ExitStack()
         # No pod of the model has ever had a lower priority.
-        self.lowest_priority = HIGHEST
+        self.lowest_priority = USER_PRIORITY_MAX
         for namespace in facts.namespaces:
             self.view.set_namespace(namespace.metadata.name, dict(namespace.metadata.labels))
         for node in facts.nodes:

@@ -11,7 +11,7 @@ from orchestra.control.scheduling.advice.subject import Order, Step, Subject, is
 from orchestra.control.scheduling.algorithm import preemption
 from orchestra.control.scheduling.model.pod_shape import SCHEDULER_NAME, PodShape
 from orchestra.objects.pods.phases import FINISHED
-from orchestra.objects.pods.static_pods import mirrored
+from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.objects.policies.budgets import selected
 from orchestra.objects.volumes import claim_names
 from orchestra.pb import core
@@ -73,7 +73,7 @@ def preempt(
             )
             for each in model.pods_on(node)
             if each.spec.priority < priority
-            and not mirrored(each)
+            and not mirrored_hash(each)
             and each.metadata.uid not in spared
             and (placed := model.view.placed_shape(each.metadata.uid))
         ]

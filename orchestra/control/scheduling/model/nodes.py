@@ -9,7 +9,7 @@ from orchestra.base.records import dataclass
 from orchestra.control.scheduling.model.node_sets import ChangeLog, Levels, NodeSet, toggle
 from orchestra.control.scheduling.model.pod_shape import PodShape, Taint
 from orchestra.control.scheduling.model.work_budget import Effort
-from orchestra.objects.pods.network import gives_addresses, why_no_policies
+from orchestra.objects.pods.network import gives_pods_addresses, why_no_policies
 from orchestra.objects.pods.resources import amounts_of
 from orchestra.pb import core
 
@@ -73,7 +73,7 @@ class NodeView:
         self.taints = tuple(Taint(t.key, t.value, t.effect) for t in node.spec.taints)
         self.unschedulable = node.spec.unschedulable
         self.ready = any(c.type == "Ready" and c.status == "True" for c in node.status.conditions)
-        self.has_pod_network, self.why_no_policies = gives_addresses(node), why_no_policies(node)
+        self.has_pod_network, self.why_no_policies = gives_pods_addresses(node), why_no_policies(node)
         self.images = {name: each.sizeBytes for each in node.status.images for name in each.names}
         return self._described() != before
 

@@ -8,9 +8,9 @@ from orchestra.base.records import dataclass
 from orchestra.control.scheduling.model.placement_rules import NO_RULES, Rules, rules_of
 from orchestra.control.scheduling.model.shape_keys import excerpt_of
 from orchestra.objects.pods.images import images_of
-from orchestra.objects.pods.isolation import needs, why_own_network
+from orchestra.objects.pods.isolation import runtime_requirements, why_own_network
 from orchestra.objects.pods.labels import labels_of
-from orchestra.objects.pods.network import lasting_containers, lasting_ports
+from orchestra.objects.pods.network import long_running_containers, long_running_ports
 from orchestra.objects.pods.resources import amount_of, pod_amounts
 from orchestra.pb import core
 
@@ -115,7 +115,7 @@ def requests_of(pod: core.Pod) -> dict[str, int]:
     statuses = {each.name: each for each in status.containerStatuses[:] + status.initContainerStatuses[:]}
     spec = core.PodSpec()
     spec.CopyFrom(pod.spec)
-    for container in lasting_containers(spec):
+    for container in long_running_containers(spec):
         own = statuses.get(container.name)
         if own is None or not (own.allocatedResources or own.HasField("resources")):
             continue
@@ -153,7 +153,7 @@ def read_shape(pod: core.Pod, policy: str = "") -> PodShape:
     tolerations = [_toleration(t.key, t.operator == "Exists", t.value, t.effect) for t in spec.tolerations[:]]
     if pod.status.qosClass not in ("", "BestEffort"):
         tolerations.append(_MEMORY_PRESSURE)
-    ports = [port for port in lasting_ports(spec) if port.hostPort]
+    ports = [port for port in long_running_ports(spec) if port.hostPort]
     has_affinity = spec.HasField("affinity") and spec.affinity.HasField("nodeAffinity")
     return PodShape(
         requests=tuple(sorted([each for each in requests.items() if each[1]])),
@@ -165,7 +165,7 @@ def read_shape(pod: core.Pod, policy: str = "") -> PodShape:
             [(port.protocol or "TCP", port.hostIP or ANY_ADDRESS, port.hostPort) for port in ports]
         ),
         owner=owners[0] if owners else "",
-        isolation=needs(pod),
+        isolation=runtime_requirements(pod),
         needs_pod_network=why_own_network(pod),
         policy=policy,
         images=tuple(images_of(spec)),

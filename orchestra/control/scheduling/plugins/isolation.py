@@ -4,11 +4,11 @@ from orchestra.control.scheduling.model.nodes import NodeView
 from orchestra.control.scheduling.model.pod_shape import PodShape
 from orchestra.objects.pods.isolation import (
     IDS_LABEL,
-    OWN_USERS,
     RUNTIME_LABEL,
     USER_LABEL,
+    USER_NAMESPACE_REQUIREMENT,
     USER_NAMESPACES_LABEL,
-    unmet,
+    first_unmet_requirement,
 )
 
 
@@ -20,9 +20,13 @@ class NodeIsolation:
         if not shape.isolation:
             return None
         labels = node.labels
-        missing = unmet(
+        missing = first_unmet_requirement(
             shape.isolation, *(labels.get(key, "") for key in (RUNTIME_LABEL, USER_LABEL, IDS_LABEL))
         )
-        if OWN_USERS in shape.isolation and RUNTIME_LABEL in labels and USER_NAMESPACES_LABEL not in labels:
-            missing = OWN_USERS
+        if (
+            USER_NAMESPACE_REQUIREMENT in shape.isolation
+            and RUNTIME_LABEL in labels
+            and USER_NAMESPACES_LABEL not in labels
+        ):
+            missing = USER_NAMESPACE_REQUIREMENT
         return f"node(s) couldn't provide {missing}" if missing else None

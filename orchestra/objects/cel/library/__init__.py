@@ -32,8 +32,8 @@ def _by_name(overloads: Iterable[Overload]) -> dict[str, list[Overload]]:
 
 FUNCTIONS: Final = _by_name(
     overload
-    for module in (operators, conversions, times, strings, formatting, lists, urls, addresses, quantities_and_versions,
-                   named_formats, authorization)
+    for module in (operators, conversions, times, strings, formatting, lists, urls, addresses,
+                   quantities_and_versions, named_formats, authorization)
     for overload in module.OVERLOADS
 )  # fmt: skip
 

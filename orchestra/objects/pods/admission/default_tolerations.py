@@ -15,13 +15,13 @@ from orchestra.pb import core
 NOT_READY_TAINT: Final = "node.kubernetes.io/not-ready"
 UNREACHABLE_TAINT: Final = "node.kubernetes.io/unreachable"
 # Marks a pod whose author explicitly wrote a toleration that equals the default one for unreachable nodes.
-WRITTEN: Final = "orchestra.dev/own-toleration"
+EXPLICIT_TOLERATION: Final = "orchestra.dev/own-toleration"
 
 _DEFAULTS: Final = tuple(
     core.Toleration(key=key, operator="Exists", effect="NoExecute", tolerationSeconds=300)
     for key in (NOT_READY_TAINT, UNREACHABLE_TAINT)
 )
-_OF_LOST_NODES: Final = _DEFAULTS[1]
+_DEFAULT_UNREACHABLE: Final = _DEFAULTS[1]
 
 
 def add_defaults(pod: core.Pod, old: core.Pod | None) -> None:
@@ -29,16 +29,16 @@ def add_defaults(pod: core.Pod, old: core.Pod | None) -> None:
 
     `old` is the stored pod for an update, and None for a new pod.
     """
-    given = pod.spec.tolerations[:]
+    existing = pod.spec.tolerations[:]
     if old is None:
         # A new pod with a token volume is a copy of an admitted pod, so its tolerations came from admission.
-        is_written = _OF_LOST_NODES in given and token_volume.named(pod.spec) is None
+        is_explicit = _DEFAULT_UNREACHABLE in existing and token_volume.find_token_volume(pod.spec) is None
     else:
-        is_written = WRITTEN in old.metadata.annotations or (
-            _OF_LOST_NODES in given and _OF_LOST_NODES not in old.spec.tolerations[:]
+        is_explicit = EXPLICIT_TOLERATION in old.metadata.annotations or (
+            _DEFAULT_UNREACHABLE in existing and _DEFAULT_UNREACHABLE not in old.spec.tolerations[:]
         )
-    if is_written:
-        pod.metadata.annotations[WRITTEN] = UNREACHABLE_TAINT
+    if is_explicit:
+        pod.metadata.annotations[EXPLICIT_TOLERATION] = UNREACHABLE_TAINT
     add_missing(pod, old)
 
 
@@ -48,19 +48,23 @@ def add_missing(pod: core.Pod, old: core.Pod | None) -> None:
     An update gets only the default tolerations that `old` has.
     """
     tolerations = pod.spec.tolerations
-    given = tolerations[:]
-    before = [] if old is None else old.spec.tolerations[:]
+    existing = tolerations[:]
+    old_tolerations = [] if old is None else old.spec.tolerations[:]
     for default in _DEFAULTS:
-        is_covered = any(each.key in ("", default.key) and each.effect in ("", "NoExecute") for each in given)
-        if not is_covered and (old is None or default in before):
+        is_covered = any(
+            each.key in ("", default.key) and each.effect in ("", "NoExecute") for each in existing
+        )
+        if not is_covered and (old is None or default in old_tolerations):
             tolerations.append(default)
 
 
-def written(pod: core.Pod) -> Sequence[core.Toleration]:
+def effective_tolerations(pod: core.Pod) -> Sequence[core.Toleration]:
     """Returns the tolerations that decide how long the pod stays on an unreachable node."""
     spec = pod.spec
     # Admission sets each pod's ServiceAccount and priority. A pod that lacks either was created by Orchestra
     # 0.4.0, which added no default tolerations.
-    if WRITTEN in pod.metadata.annotations or not (spec.serviceAccountName and spec.HasField("priority")):
+    if EXPLICIT_TOLERATION in pod.metadata.annotations or not (
+        spec.serviceAccountName and spec.HasField("priority")
+    ):
         return spec.tolerations
-    return [each for each in spec.tolerations if each != _OF_LOST_NODES]
+    return [each for each in spec.tolerations if each != _DEFAULT_UNREACHABLE]

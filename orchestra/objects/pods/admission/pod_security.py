@@ -8,7 +8,7 @@ Source: Kubernetes, "Pod Security Standards".
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
-from orchestra.objects.pods.capabilities import capability
+from orchestra.objects.pods.capabilities import normalize_capability
 from orchestra.objects.pods.isolation import DEVICES, NODE_FILES
 from orchestra.pb import core
 
@@ -20,23 +20,23 @@ RESTRICTED: Final = "restricted"
 LEVELS: Final = (PRIVILEGED, BASELINE, RESTRICTED)
 
 # The capabilities and sysctls that the level baseline allows.
-_CAPABILITIES: Final = frozenset((
+_BASELINE_CAPABILITIES: Final = frozenset((
     "AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "MKNOD", "NET_BIND_SERVICE",
     "SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT",
 ))  # fmt: skip
-_SYSCTLS: Final = frozenset((
+_SAFE_SYSCTLS: Final = frozenset((
     "kernel.shm_rmid_forced", "net.ipv4.ip_local_port_range", "net.ipv4.ip_local_reserved_ports",
     "net.ipv4.ip_unprivileged_port_start", "net.ipv4.ping_group_range", "net.ipv4.tcp_fin_timeout",
     "net.ipv4.tcp_keepalive_intvl", "net.ipv4.tcp_keepalive_probes", "net.ipv4.tcp_keepalive_time",
     "net.ipv4.tcp_rmem", "net.ipv4.tcp_syncookies", "net.ipv4.tcp_wmem",
 ))  # fmt: skip
 # The volume types that the level restricted allows.
-_VOLUMES: Final = frozenset((
+_RESTRICTED_VOLUME_TYPES: Final = frozenset((
     "configMap", "csi", "downwardAPI", "emptyDir", "ephemeral", "image", "persistentVolumeClaim", "projected",
     "secret",
 ))  # fmt: skip
 _SELINUX_TYPES: Final = ("", "container_t", "container_init_t", "container_kvm_t", "container_engine_t")
-_PROFILES: Final = ("RuntimeDefault", "Localhost")
+_CONFINING_PROFILES: Final = ("RuntimeDefault", "Localhost")
 _APPARMOR: Final = "container.apparmor.security.beta.kubernetes.io/"
 
 _Container = core.Container | core.EphemeralContainerCommon
@@ -156,7 +156,7 @@ def _check_added_capabilities(
 ) -> Iterator[_CheckResult]:
     for container in _all_containers(spec):
         added = container.securityContext.capabilities.add
-        forbidden = [f'"{name}"' for name in added if is_forbidden(capability(name))]
+        forbidden = [f'"{name}"' for name in added if is_forbidden(normalize_capability(name))]
         if forbidden:
             detail = f"must not include {', '.join(forbidden)} in securityContext.capabilities.add"
             yield _CheckResult(check, f'container "{container.name}"', detail)
@@ -175,7 +175,7 @@ def _check_baseline_contexts(spec: core.PodSpec) -> Iterator[_CheckResult]:
         "must not set securityContext.privileged=true",
     )
     yield from _check_added_capabilities(
-        spec, "non-default capabilities", lambda name: name not in _CAPABILITIES
+        spec, "non-default capabilities", lambda name: name not in _BASELINE_CAPABILITIES
     )
     yield _CheckResult(
         "procMount",
@@ -185,14 +185,14 @@ def _check_baseline_contexts(spec: core.PodSpec) -> Iterator[_CheckResult]:
     yield _CheckResult(
         "seccompProfile",
         _offending_pod_or_containers(
-            spec, lambda context: context.seccompProfile.type not in ("", *_PROFILES)
+            spec, lambda context: context.seccompProfile.type not in ("", *_CONFINING_PROFILES)
         ),
         'must not set securityContext.seccompProfile.type to "Unconfined"',
     )
     yield _CheckResult(
         "forbidden AppArmor profile",
         _offending_pod_or_containers(
-            spec, lambda context: context.appArmorProfile.type not in ("", *_PROFILES)
+            spec, lambda context: context.appArmorProfile.type not in ("", *_CONFINING_PROFILES)
         ),
         'must not set securityContext.appArmorProfile.type to "Unconfined"',
     )
@@ -206,7 +206,7 @@ def _check_baseline_contexts(spec: core.PodSpec) -> Iterator[_CheckResult]:
         _offending_pod_or_containers(spec, lambda context: context.windowsOptions.hostProcess),
         "must not set securityContext.windowsOptions.hostProcess=true",
     )
-    sysctls = (each.name for each in spec.securityContext.sysctls if each.name not in _SYSCTLS)
+    sysctls = (each.name for each in spec.securityContext.sysctls if each.name not in _SAFE_SYSCTLS)
     yield _CheckResult("forbidden sysctls", ", ".join(sysctls))
 
 
@@ -223,16 +223,18 @@ def _check_restricted(spec: core.PodSpec) -> Iterator[_CheckResult]:
     )
     yield _CheckResult(
         "unrestricted capabilities",
-        _offending_containers(spec, lambda context: "ALL" not in map(capability, context.capabilities.drop)),
+        _offending_containers(
+            spec, lambda context: "ALL" not in map(normalize_capability, context.capabilities.drop)
+        ),
         'must set securityContext.capabilities.drop=["ALL"]',
     )
     # The checks of baseline have already reported the capabilities that are not in _CAPABILITIES.
     yield from _check_added_capabilities(
-        spec, "unrestricted capabilities", lambda name: name in _CAPABILITIES - {"NET_BIND_SERVICE"}
+        spec, "unrestricted capabilities", lambda name: name in _BASELINE_CAPABILITIES - {"NET_BIND_SERVICE"}
     )
     for volume in spec.volumes:
         for field, _ in volume.volumeSource.ListFields():
-            if field.name not in _VOLUMES:
+            if field.name not in _RESTRICTED_VOLUME_TYPES:
                 detail = f'uses restricted volume type "{field.name}"'
                 yield _CheckResult("restricted volume types", f'volume "{volume.name}"', detail)
     yield _CheckResult(

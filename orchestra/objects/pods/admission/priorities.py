@@ -13,24 +13,24 @@ from orchestra.objects.pods.critical import CRITICAL_PRIORITY
 from orchestra.pb import core, scheduling
 
 # The highest value of a user's PriorityClass.
-HIGHEST = 1_000_000_000
+USER_PRIORITY_MAX = 1_000_000_000
 _PREEMPTION_DEFAULT = "PreemptLowerPriority"
 
 
-def _system(name: str, value: int, description: str) -> scheduling.PriorityClass:
-    made = scheduling.PriorityClass(
+def _system_class(name: str, value: int, description: str) -> scheduling.PriorityClass:
+    system_class = scheduling.PriorityClass(
         value=value, description=description, preemptionPolicy=_PREEMPTION_DEFAULT
     )
-    made.metadata.name = name
-    return made
+    system_class.metadata.name = name
+    return system_class
 
 
 # The built-in classes, by name. Pods may use them even before the leading master has stored them.
-SYSTEM = {
-    made.metadata.name: made
-    for made in (
-        _system("system-cluster-critical", CRITICAL_PRIORITY, "For pods that the cluster needs."),
-        _system("system-node-critical", CRITICAL_PRIORITY + 1000, "For pods that their node needs."),
+SYSTEM_CLASSES = {
+    system_class.metadata.name: system_class
+    for system_class in (
+        _system_class("system-cluster-critical", CRITICAL_PRIORITY, "For pods that the cluster needs."),
+        _system_class("system-node-critical", CRITICAL_PRIORITY + 1000, "For pods that their node needs."),
     )
 }
 
@@ -41,7 +41,7 @@ def default_of(classes: Iterable[scheduling.PriorityClass]) -> scheduling.Priori
     return min(defaults, key=lambda each: (each.value, each.metadata.name), default=None)
 
 
-def admit(pod: core.Pod, found: scheduling.PriorityClass | None) -> str:
+def admit(pod: core.Pod, priority_class: scheduling.PriorityClass | None) -> str:
     """Sets a new pod's priority and preemption policy, in place.
 
     `priority_class` is the class that the pod names, or else the default class; None if there is none.
@@ -50,9 +50,9 @@ def admit(pod: core.Pod, found: scheduling.PriorityClass | None) -> str:
     Raises: Forbidden if the named class does not exist, or the pod's own values contradict its class.
     """
     spec = pod.spec
-    if found is None and spec.priorityClassName:
+    if priority_class is None and spec.priorityClassName:
         raise _forbidden(pod, f"no PriorityClass with name {spec.priorityClassName} was found")
-    value = found.value if found is not None else 0
+    value = priority_class.value if priority_class is not None else 0
     if spec.HasField("priority") and spec.priority != value:
         raise _forbidden(
             pod,
@@ -60,9 +60,9 @@ def admit(pod: core.Pod, found: scheduling.PriorityClass | None) -> str:
             f"admission controller computed {value} from the given PriorityClass name",
         )
     spec.priority = value
-    policy = (found.preemptionPolicy if found is not None else "") or _PREEMPTION_DEFAULT
-    if found is not None:
-        spec.priorityClassName = found.metadata.name
+    policy = (priority_class.preemptionPolicy if priority_class is not None else "") or _PREEMPTION_DEFAULT
+    if priority_class is not None:
+        spec.priorityClassName = priority_class.metadata.name
     if spec.preemptionPolicy in ("", policy):
         spec.preemptionPolicy = policy
         return ""
@@ -70,12 +70,12 @@ def admit(pod: core.Pod, found: scheduling.PriorityClass | None) -> str:
         f"the string value of PreemptionPolicy ({spec.preemptionPolicy}) must not be provided in pod spec; "
         f"priority admission controller computed {policy} from the given PriorityClass name"
     )
-    if found is not None:
+    if priority_class is not None:
         raise _forbidden(pod, why)
     return why
 
 
-def keep(spec: core.PodSpec, old: core.PodSpec) -> None:
+def keep_on_update(spec: core.PodSpec, old: core.PodSpec) -> None:
     """Copies the priority and the preemption policy from the old spec, if an update leaves them out."""
     if old.HasField("priority") and not spec.HasField("priority"):
         spec.priority = old.priority

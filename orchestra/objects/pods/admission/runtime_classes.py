@@ -14,21 +14,21 @@ from orchestra.objects.quantity import parse_quantity
 from orchestra.pb import core, meta, node
 
 # Handlers that Orchestra's own runtime satisfies: its own names, and runtimes with the same isolation.
-_ORDINARY = ("crun", "host", "namespaces", "orchestra", "runc", "youki")
+_SUPPORTED_HANDLERS = ("crun", "host", "namespaces", "orchestra", "runc", "youki")
 # Substrings that identify sandboxed runtimes, which give a pod its own kernel or virtual machine.
-_SANDBOXES = ("firecracker", "gvisor", "kata", "krun", "runsc")
+_SANDBOX_MARKERS = ("firecracker", "gvisor", "kata", "krun", "runsc")
 
 
 def handler_warning(handler: str) -> str:
     """Returns the warning for a RuntimeClass with this handler, or "" if nodes provide what it stands for."""
-    if handler in _ORDINARY:
+    if handler in _SUPPORTED_HANDLERS:
         return ""
-    fate = "are refused" if _is_sandbox(handler) else "run like any others"
-    return f'no node has the runtime handler "{handler}": the pods of this class {fate}'
+    consequence = "are refused" if _is_sandbox(handler) else "run like any others"
+    return f'no node has the runtime handler "{handler}": the pods of this class {consequence}'
 
 
 def _is_sandbox(handler: str) -> bool:
-    return any(name in handler for name in _SANDBOXES)
+    return any(name in handler for name in _SANDBOX_MARKERS)
 
 
 def needs_admission(pod: core.Pod) -> bool:
@@ -36,27 +36,28 @@ def needs_admission(pod: core.Pod) -> bool:
     return bool(pod.spec.runtimeClassName or pod.spec.overhead)
 
 
-def admit(pod: core.Pod, found: node.RuntimeClass | None) -> None:
+def admit(pod: core.Pod, runtime_class: node.RuntimeClass | None) -> None:
     """Applies a RuntimeClass to a new pod, in place. `runtime_class` is None if it is not named or not found.
 
     Raises: Forbidden if the named class does not exist, contradicts the pod, or is for a sandboxed runtime.
     """
     spec = pod.spec
-    if spec.runtimeClassName and found is None:
+    if spec.runtimeClassName and runtime_class is None:
         raise _rejected(pod, f'RuntimeClass "{spec.runtimeClassName}" not found')
-    if found is not None and _is_sandbox(found.handler):
-        why = f'no node has the runtime handler "{found.handler}" of RuntimeClass "{spec.runtimeClassName}"'
+    if runtime_class is not None and _is_sandbox(runtime_class.handler):
+        handler = runtime_class.handler
+        why = f'no node has the runtime handler "{handler}" of RuntimeClass "{spec.runtimeClassName}"'
         raise _rejected(pod, why)
-    if found is None or not found.HasField("overhead"):
+    if runtime_class is None or not runtime_class.HasField("overhead"):
         if spec.overhead:
             raise _rejected(pod, "Pod Overhead set without corresponding RuntimeClass defined Overhead")
-    elif spec.overhead and not _is_same(spec.overhead, found.overhead.podFixed):
+    elif spec.overhead and not _is_same_resources(spec.overhead, runtime_class.overhead.podFixed):
         raise _rejected(pod, "Pod's Overhead doesn't match RuntimeClass's defined Overhead")
-    if found is None:
+    if runtime_class is None:
         return
-    for name, quantity in found.overhead.podFixed.items():
+    for name, quantity in runtime_class.overhead.podFixed.items():
         spec.overhead[name].CopyFrom(quantity)
-    for key, value in found.scheduling.nodeSelector.items():
+    for key, value in runtime_class.scheduling.nodeSelector.items():
         if spec.nodeSelector.get(key, value) != value:
             raise _forbidden(
                 pod,
@@ -64,10 +65,16 @@ def admit(pod: core.Pod, found: node.RuntimeClass | None) -> None:
                 f"pod.spec.nodeSelector[{key}] = {spec.nodeSelector[key]}",
             )
         spec.nodeSelector[key] = value
-    spec.tolerations.extend([more for more in found.scheduling.tolerations if more not in spec.tolerations])
+    spec.tolerations.extend(
+        [
+            toleration
+            for toleration in runtime_class.scheduling.tolerations
+            if toleration not in spec.tolerations
+        ]
+    )
 
 
-def _is_same(left: Mapping[str, meta.Quantity], right: Mapping[str, meta.Quantity]) -> bool:
+def _is_same_resources(left: Mapping[str, meta.Quantity], right: Mapping[str, meta.Quantity]) -> bool:
     """Whether two resource lists have equal quantities, in any notation. False if any is malformed."""
     try:
         return left.keys() == right.keys() and all(

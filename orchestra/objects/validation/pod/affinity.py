@@ -29,16 +29,18 @@ def validate_affinity(found: Findings, affinity: core.Affinity, path: str) -> No
         )
     for index, preferred in enumerate(node.preferredDuringSchedulingIgnoredDuringExecution):
         term_path = f"{node_path}.preferredDuringSchedulingIgnoredDuringExecution[{index}]"
-        _weight(found, preferred.weight, term_path)
-        _node_term(found, preferred.preference, f"{term_path}.preference", is_required=False)
+        _validate_weight(found, preferred.weight, term_path)
+        _validate_node_term(found, preferred.preference, f"{term_path}.preference", is_required=False)
     for field, pods in (("podAffinity", affinity.podAffinity), ("podAntiAffinity", affinity.podAntiAffinity)):
         term_path = f"{path}.{field}"
         for index, pod_term in enumerate(pods.requiredDuringSchedulingIgnoredDuringExecution):
-            _pod_term(found, pod_term, f"{term_path}.requiredDuringSchedulingIgnoredDuringExecution[{index}]")
+            _validate_pod_term(
+                found, pod_term, f"{term_path}.requiredDuringSchedulingIgnoredDuringExecution[{index}]"
+            )
         for index, weighted in enumerate(pods.preferredDuringSchedulingIgnoredDuringExecution):
             item_path = f"{term_path}.preferredDuringSchedulingIgnoredDuringExecution[{index}]"
-            _weight(found, weighted.weight, item_path)
-            _pod_term(found, weighted.podAffinityTerm, f"{item_path}.podAffinityTerm")
+            _validate_weight(found, weighted.weight, item_path)
+            _validate_pod_term(found, weighted.podAffinityTerm, f"{item_path}.podAffinityTerm")
 
 
 def validate_node_selector(found: Findings, selector: core.NodeSelector, path: str) -> None:
@@ -47,25 +49,27 @@ def validate_node_selector(found: Findings, selector: core.NodeSelector, path: s
     if not selector.nodeSelectorTerms:
         found.required(terms, "must have at least one node selector term")
     for index, term in enumerate(selector.nodeSelectorTerms):
-        _node_term(found, term, f"{terms}[{index}]", is_required=True)
+        _validate_node_term(found, term, f"{terms}[{index}]", is_required=True)
 
 
-def _weight(found: Findings, weight: int, path: str) -> None:
+def _validate_weight(found: Findings, weight: int, path: str) -> None:
     if not 1 <= weight <= 100:
         found.invalid(f"{path}.weight", weight, "must be in the range 1-100")
 
 
-def _node_term(found: Findings, term: core.NodeSelectorTerm, path: str, *, is_required: bool) -> None:
+def _validate_node_term(
+    found: Findings, term: core.NodeSelectorTerm, path: str, *, is_required: bool
+) -> None:
     """Checks a node selector term. As in Kubernetes, only a required term needs valid label values."""
     for index, expression in enumerate(term.matchExpressions):
         item_path = f"{path}.matchExpressions[{index}]"
-        _requirement(found, expression, item_path)
+        _validate_requirement(found, expression, item_path)
         if is_required:
             for number, value in enumerate(expression.values):
                 found.lenient.check(f"{item_path}.values[{number}]", value, names.label_value)
     for index, field in enumerate(term.matchFields):
         item_path = f"{path}.matchFields[{index}]"
-        if not _requirement(found, field, item_path):
+        if not _validate_requirement(found, field, item_path):
             continue
         if field.key != "metadata.name":
             found.lenient.invalid(f"{item_path}.key", field.key, "not a valid field selector key")
@@ -77,7 +81,7 @@ def _node_term(found: Findings, term: core.NodeSelectorTerm, path: str, *, is_re
             found.lenient.check(f"{item_path}.values[{number}]", value, names.dns_subdomain)
 
 
-def _requirement(found: Findings, requirement: core.NodeSelectorRequirement, path: str) -> bool:
+def _validate_requirement(found: Findings, requirement: core.NodeSelectorRequirement, path: str) -> bool:
     """Checks the key, and that the values suit the operator. Returns whether the requirement is valid."""
     before = len(found.violations)
     operator = requirement.operator
@@ -89,7 +93,7 @@ def _requirement(found: Findings, requirement: core.NodeSelectorRequirement, pat
     return len(found.violations) == before
 
 
-def _pod_term(found: Findings, term: core.PodAffinityTerm, path: str) -> None:
+def _validate_pod_term(found: Findings, term: core.PodAffinityTerm, path: str) -> None:
     found.check_required(f"{path}.topologyKey", term.topologyKey, names.qualified_name, "can not be empty")
     validate_label_selector(found, term.labelSelector, f"{path}.labelSelector")
     validate_label_selector(found, term.namespaceSelector, f"{path}.namespaceSelector")
@@ -98,16 +102,16 @@ def _pod_term(found: Findings, term: core.PodAffinityTerm, path: str) -> None:
         found.with_kubernetes_path(namespace_path, f"{path}.namespace").check(
             namespace_path, namespace, names.dns_label
         )
-    _label_keys(found.lenient, term, path, "matchLabelKeys")
-    _label_keys(found.lenient, term, path, "mismatchLabelKeys")
-    opposed = set(term.mismatchLabelKeys)
+    _validate_label_keys(found.lenient, term, path, "matchLabelKeys")
+    _validate_label_keys(found.lenient, term, path, "mismatchLabelKeys")
+    mismatch_keys = set(term.mismatchLabelKeys)
     for index, key in enumerate(term.matchLabelKeys):
-        if key in opposed:
+        if key in mismatch_keys:
             why = "exists in both matchLabelKeys and mismatchLabelKeys"
             found.lenient.invalid(f"{path}.matchLabelKeys[{index}]", key, why)
 
 
-def _label_keys(
+def _validate_label_keys(
     found: Findings, term: core.PodAffinityTerm | core.TopologySpreadConstraint, path: str, field: str
 ) -> None:
     """Checks `field`, which is matchLabelKeys or mismatchLabelKeys.
@@ -143,7 +147,7 @@ def validate_spread_constraints(found: Findings, spec: core.PodSpec, path: str) 
             )
         for field in ("nodeAffinityPolicy", "nodeTaintsPolicy"):
             found.lenient.choice(item_path, constraint, field, ("Honor", "Ignore"))
-        _label_keys(found.lenient, constraint, item_path, "matchLabelKeys")
+        _validate_label_keys(found.lenient, constraint, item_path, "matchLabelKeys")
         key = (constraint.topologyKey, constraint.whenUnsatisfiable)
         if key in seen:
             kubernetes_path = item_path + ".{topologyKey, whenUnsatisfiable}"

@@ -13,16 +13,16 @@ from orchestra.objects import names
 from orchestra.objects.validation.pod.environment import validate_environment
 from orchestra.objects.validation.pod.probes import validate_lifecycle, validate_probes
 from orchestra.objects.validation.pod.resources import validate_claims, validate_resources
-from orchestra.objects.validation.pod.restart_policy import validate_restarts
+from orchestra.objects.validation.pod.restart_policy import validate_restart_policy
 from orchestra.objects.validation.pod.security_context import validate_container_security
 from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
 from orchestra.objects.validation.violations import Findings
 from orchestra.pb import core
 
 PULL_POLICIES = ("Always", "IfNotPresent", "Never")
-_MESSAGE_POLICIES = ("File", "FallbackToLogsOnError")
-_PROPAGATIONS = ("Bidirectional", "HostToContainer", "None")
-_RECURSIONS = ("Disabled", "Enabled", "IfPossible")
+_TERMINATION_MESSAGE_POLICIES = ("File", "FallbackToLogsOnError")
+_PROPAGATION_MODES = ("Bidirectional", "HostToContainer", "None")
+_RECURSIVE_READ_ONLY_MODES = ("Disabled", "Enabled", "IfPossible")
 
 
 def validate_container(
@@ -38,22 +38,22 @@ def validate_container(
 
     `volumes` maps the name of each volume of the pod to its type, such as "configMap".
     """
-    _program(found, container, path)
+    _validate_image_and_command(found, container, path)
     validate_ports(found, container, path)
     validate_environment(found, container, path, volumes)
-    _mounts(found, container, path, volumes)
+    _validate_mounts(found, container, path, volumes)
     if container.volumeDevices:
-        _devices(found, container, path, volumes)
+        _validate_volume_devices(found, container, path, volumes)
     if container.HasField("resources"):
         validate_resources(found, container.resources, f"{path}.resources")
     if container.resources.claims:
         claims = {claim.name for claim in spec.resourceClaims}
         validate_claims(found.lenient, container.resources, claims, f"{path}.resources")
-    _resize_policy(found, container, f"{path}.resizePolicy")
+    _validate_resize_policy(found, container, f"{path}.resizePolicy")
     if container.HasField("securityContext"):
         validate_container_security(found, container.securityContext, f"{path}.securityContext", spec)
     is_sidecar = is_init and container.restartPolicy == "Always"
-    validate_restarts(found, container, path)
+    validate_restart_policy(found, container, path)
     if is_init and not is_sidecar:
         for field in ("livenessProbe", "readinessProbe", "startupProbe", "lifecycle"):
             if container.HasField(field):
@@ -67,7 +67,7 @@ def validate_container(
             validate_lifecycle(found, container.lifecycle, f"{path}.lifecycle", grace)
 
 
-def _resize_policy(found: Findings, container: core.Container, path: str) -> None:
+def _validate_resize_policy(found: Findings, container: core.Container, path: str) -> None:
     seen = set[str]()
     for index, policy in enumerate(container.resizePolicy):
         item_path = f"{path}[{index}]"
@@ -82,7 +82,7 @@ def _resize_policy(found: Findings, container: core.Container, path: str) -> Non
         )
 
 
-def _program(found: Findings, container: core.Container, path: str) -> None:
+def _validate_image_and_command(found: Findings, container: core.Container, path: str) -> None:
     found.check_required(f"{path}.name", container.name, names.dns_label)
     if not container.image and not container.command:
         found.with_kubernetes_path(f"{path}.command", f"{path}.image").required(
@@ -95,7 +95,9 @@ def _program(found: Findings, container: core.Container, path: str) -> None:
     if any("\0" in word for word in (*container.command, *container.args)):
         found.invalid(f"{path}.command", "", "must not contain a null character")
     found.one_of(f"{path}.imagePullPolicy", container.imagePullPolicy, PULL_POLICIES)
-    found.one_of(f"{path}.terminationMessagePolicy", container.terminationMessagePolicy, _MESSAGE_POLICIES)
+    found.one_of(
+        f"{path}.terminationMessagePolicy", container.terminationMessagePolicy, _TERMINATION_MESSAGE_POLICIES
+    )
 
 
 def validate_ports(found: Findings, container: core.Container, path: str) -> None:
@@ -114,7 +116,9 @@ def validate_ports(found: Findings, container: core.Container, path: str) -> Non
         found.one_of(f"{item_path}.protocol", port.protocol, PROTOCOLS, optional=False)
 
 
-def _mounts(found: Findings, container: core.Container, path: str, volumes: Mapping[str, str]) -> None:
+def _validate_mounts(
+    found: Findings, container: core.Container, path: str, volumes: Mapping[str, str]
+) -> None:
     seen = set[str]()
     for index, mount in enumerate(container.volumeMounts):
         item_path = f"{path}.volumeMounts[{index}]"
@@ -135,16 +139,16 @@ def _mounts(found: Findings, container: core.Container, path: str, volumes: Mapp
         if mount.subPath and mount.subPathExpr:
             why = "subPathExpr and subPath are mutually exclusive"
             found.invalid(f"{item_path}.subPathExpr", mount.subPathExpr, why)
-        without_index.choice(item_path, mount, "mountPropagation", _PROPAGATIONS)
+        without_index.choice(item_path, mount, "mountPropagation", _PROPAGATION_MODES)
         if mount.mountPropagation == "Bidirectional" and not container.securityContext.privileged:
             why = "Bidirectional mount propagation is available only to privileged containers"
             without_index.forbidden(f"{item_path}.mountPropagation", why)
         if mount.HasField("recursiveReadOnly"):
-            _recursion(without_index.lenient, mount, item_path)
+            _validate_recursive_read_only(without_index.lenient, mount, item_path)
 
 
-def _recursion(found: Findings, mount: core.VolumeMount, path: str) -> None:
-    found.choice(path, mount, "recursiveReadOnly", _RECURSIONS)
+def _validate_recursive_read_only(found: Findings, mount: core.VolumeMount, path: str) -> None:
+    found.choice(path, mount, "recursiveReadOnly", _RECURSIVE_READ_ONLY_MODES)
     if mount.recursiveReadOnly not in ("Enabled", "IfPossible"):
         return
     if not mount.readOnly:
@@ -154,9 +158,11 @@ def _recursion(found: Findings, mount: core.VolumeMount, path: str) -> None:
         found.forbidden(f"{path}.recursiveReadOnly", why)
 
 
-def _devices(found: Findings, container: core.Container, path: str, volumes: Mapping[str, str]) -> None:
+def _validate_volume_devices(
+    found: Findings, container: core.Container, path: str, volumes: Mapping[str, str]
+) -> None:
     """Checks a container's volumeDevices. Their names and paths must also differ from those of its mounts."""
-    taken = {
+    used_values = {
         "name": {mount.name for mount in container.volumeMounts},
         "devicePath": {mount.mountPath for mount in container.volumeMounts},
     }
@@ -169,7 +175,7 @@ def _devices(found: Findings, container: core.Container, path: str, volumes: Map
             why = "can only use volume source type of PersistentVolumeClaim or Ephemeral for block mode"
             found.lenient.invalid(f"{item_path}.name", device.name, why)
         found.lenient.check(f"{item_path}.devicePath", device.devicePath, names.no_backsteps)
-        for field, seen in taken.items():
+        for field, seen in used_values.items():
             if (value := getattr(device, field)) in seen:
                 why = "must be unique among volumeDevices and volumeMounts"
                 found.lenient.invalid(f"{item_path}.{field}", value, why)

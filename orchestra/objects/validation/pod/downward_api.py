@@ -13,7 +13,7 @@ from orchestra.objects.validation.violations import INVALID, Findings
 from orchestra.pb import core
 
 # The fields that an environment variable may refer to.
-FIELDS = (
+_VARIABLE_FIELDS = (
     "metadata.name",
     "metadata.namespace",
     "metadata.uid",
@@ -25,15 +25,17 @@ FIELDS = (
     "status.podIPs",
 )
 # The fields that a file in a volume may refer to. Only a file can hold all labels or annotations.
-FILE_FIELDS = ("metadata.annotations", "metadata.labels", *FIELDS[:3])
+_FILE_FIELDS = ("metadata.annotations", "metadata.labels", *_VARIABLE_FIELDS[:3])
 # A reference to a single label or annotation, such as metadata.labels['app']. The groups are map and key.
-_KEYED = re.compile(r"metadata\.(labels|annotations)\['([^']*)'\]")
-_STANDARD = ("cpu", "memory", "ephemeral-storage")
+_MAP_ENTRY_REFERENCE = re.compile(r"metadata\.(labels|annotations)\['([^']*)'\]")
+_STANDARD_RESOURCES = ("cpu", "memory", "ephemeral-storage")
 _BYTE_DIVISORS = ("1", "1k", "1M", "1G", "1T", "1P", "1E", "1Ki", "1Mi", "1Gi", "1Ti", "1Pi", "1Ei")
-_RESOURCES = tuple(f"{which}.{name}" for which in ("limits", "requests") for name in _STANDARD)
+_RESOURCE_FIELDS = tuple(
+    f"{section}.{name}" for section in ("limits", "requests") for name in _STANDARD_RESOURCES
+)
 
 
-def validate_field(
+def validate_field_ref(
     found: Findings, selector: core.ObjectFieldSelector, path: str, *, in_file: bool = False
 ) -> None:
     """Checks a fieldRef. `in_file` is true for a file in a volume, and false for an environment variable."""
@@ -44,9 +46,9 @@ def validate_field(
     if selector.apiVersion not in ("", "v1"):
         why = f"error converting fieldPath: unsupported pod version: {selector.apiVersion[:64]}"
         found.lenient.invalid(item_path, selector.fieldPath, why)
-    keyed = _KEYED.fullmatch(selector.fieldPath)
-    if keyed is not None:
-        map_name, key = keyed.groups()
+    map_entry = _MAP_ENTRY_REFERENCE.fullmatch(selector.fieldPath)
+    if map_entry is not None:
+        map_name, key = map_entry.groups()
         problem = names.qualified_name(key.lower() if map_name == "annotations" else key)
         if problem is not None:
             found.invalid(item_path, selector.fieldPath, problem)
@@ -54,23 +56,25 @@ def validate_field(
     # spec.host is the old name of spec.nodeName.
     field = "spec.nodeName" if selector.fieldPath == "spec.host" else selector.fieldPath
     # 0.4.0 also accepted the fields of variables in files.
-    field_errors = found.lenient if field in FIELDS else found
-    field_errors.with_kubernetes_reason(INVALID).one_of(item_path, field, FILE_FIELDS if in_file else FIELDS)
+    field_errors = found.lenient if field in _VARIABLE_FIELDS else found
+    field_errors.with_kubernetes_reason(INVALID).one_of(
+        item_path, field, _FILE_FIELDS if in_file else _VARIABLE_FIELDS
+    )
 
 
-def validate_resource(found: Findings, selector: core.ResourceFieldSelector, path: str) -> None:
+def validate_resource_field_ref(found: Findings, selector: core.ResourceFieldSelector, path: str) -> None:
     """Checks a resourceFieldRef."""
-    which, _, name = selector.resource.partition(".")
+    section, _, name = selector.resource.partition(".")
     if not selector.resource:
         found.required(f"{path}.resource")
-    elif which not in ("limits", "requests") or not (
-        name in _STANDARD or name.startswith("hugepages-") or "/" in name
+    elif section not in ("limits", "requests") or not (
+        name in _STANDARD_RESOURCES or name.startswith("hugepages-") or "/" in name
     ):
-        found.not_supported(f"{path}.resource", selector.resource, _RESOURCES)
+        found.not_supported(f"{path}.resource", selector.resource, _RESOURCE_FIELDS)
     elif "/" in name:
-        found.lenient.not_supported(f"{path}.resource", selector.resource, _RESOURCES)
+        found.lenient.not_supported(f"{path}.resource", selector.resource, _RESOURCE_FIELDS)
     divisor = found.quantity(f"{path}.divisor", selector.divisor.string) if selector.divisor.string else None
-    known = ("1m", "1") if name == "cpu" else _BYTE_DIVISORS
-    if divisor and which in ("limits", "requests") and str(divisor) not in known:
-        why = f"only divisor's values {', '.join(known)} are supported with {selector.resource}"
+    divisors = ("1m", "1") if name == "cpu" else _BYTE_DIVISORS
+    if divisor and section in ("limits", "requests") and str(divisor) not in divisors:
+        why = f"only divisor's values {', '.join(divisors)} are supported with {selector.resource}"
         found.lenient.invalid(f"{path}.divisor", selector.divisor.string, why)

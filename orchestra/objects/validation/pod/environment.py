@@ -9,7 +9,7 @@ A *lenient* error rejects only strict writes, such as REST requests; other write
 from collections.abc import Mapping
 
 from orchestra.objects import names
-from orchestra.objects.validation.pod.downward_api import validate_field, validate_resource
+from orchestra.objects.validation.pod.downward_api import validate_field_ref, validate_resource_field_ref
 from orchestra.objects.validation.violations import Findings
 from orchestra.pb import core
 
@@ -29,7 +29,7 @@ def validate_environment(
         if "\0" in variable.value:
             found.invalid(f"{item_path}.value", variable.value, "must not contain a null character")
         if variable.HasField("valueFrom"):
-            _value_from(found, variable, f"{item_path}.valueFrom", volumes)
+            _validate_value_from(found, variable, f"{item_path}.valueFrom", volumes)
     for index, source in enumerate(container.envFrom):
         item_path = f"{path}.envFrom[{index}]"
         if source.HasField("configMapRef") == source.HasField("secretRef"):
@@ -41,38 +41,42 @@ def validate_environment(
         for field, value in source.ListFields():
             if field.name != "prefix":
                 (found.lenient if value.optional else found).check_required(
-                    f"{item_path}.{field.name}.name", value.localObjectReference.name, _source_name
+                    f"{item_path}.{field.name}.name", value.localObjectReference.name, _source_name_problem
                 )
 
 
-def _source_name(text: str) -> str | None:
+def _source_name_problem(text: str) -> str | None:
     """Checks a ConfigMap's or Secret's name in envFrom. Kubernetes lets it end in a dash, like a prefix."""
     return names.dns_subdomain(text + "a" if text.endswith("-") and len(text) > 1 else text)
 
 
-def _value_from(found: Findings, variable: core.EnvVar, path: str, volumes: Mapping[str, str]) -> None:
-    given = {field.name: value for field, value in variable.valueFrom.ListFields()}
+def _validate_value_from(
+    found: Findings, variable: core.EnvVar, path: str, volumes: Mapping[str, str]
+) -> None:
+    sources = {field.name: value for field, value in variable.valueFrom.ListFields()}
     if variable.value:
-        found.invalid(path, list(given), "may not be specified when `value` is not empty")
-    if not given:
+        found.invalid(path, list(sources), "may not be specified when `value` is not empty")
+    if not sources:
         found.invalid(path, "", f"must specify one of: {_SOURCES}")
-    elif len(given) > 1:
-        found.invalid(path, list(given), "may not have more than one field specified at a time")
-    for name, source in given.items():
+    elif len(sources) > 1:
+        found.invalid(path, list(sources), "may not have more than one field specified at a time")
+    for name, source in sources.items():
         item_path = f"{path}.{name}"
         if name == "fieldRef":
-            validate_field(found, source, item_path)
+            validate_field_ref(found, source, item_path)
         elif name == "resourceFieldRef":
-            validate_resource(found, source, item_path)
+            validate_resource_field_ref(found, source, item_path)
         elif name == "fileKeyRef":
-            _file_key(found, source, item_path, volumes)
+            _validate_file_key_ref(found, source, item_path, volumes)
         else:
-            judged = found.lenient if source.optional else found
-            judged.check(f"{item_path}.name", source.localObjectReference.name, names.dns_subdomain)
-            judged.check_required(f"{item_path}.key", source.key, names.config_key)
+            reference_errors = found.lenient if source.optional else found
+            reference_errors.check(f"{item_path}.name", source.localObjectReference.name, names.dns_subdomain)
+            reference_errors.check_required(f"{item_path}.key", source.key, names.config_key)
 
 
-def _file_key(found: Findings, file: core.FileKeySelector, path: str, volumes: Mapping[str, str]) -> None:
+def _validate_file_key_ref(
+    found: Findings, file: core.FileKeySelector, path: str, volumes: Mapping[str, str]
+) -> None:
     found.needs(path, file, "volumeName", "path", "key")
     if names.local_path(file.path):
         found.invalid(f"{path}.path", file.path, "must be a path inside the volume")

@@ -14,7 +14,7 @@ from orchestra.objects.validation.violations import Findings
 from orchestra.pb import core
 
 # An ephemeral container may not set these fields: it receives no traffic and reserves no resources.
-_FORBIDDEN = (
+_FORBIDDEN_FIELDS = (
     "ports", "resources", "resizePolicy", "livenessProbe", "readinessProbe", "startupProbe", "lifecycle",
     "restartPolicy", "restartPolicyRules",
 )  # fmt: skip
@@ -24,32 +24,32 @@ def validate_ephemeral_containers(
     found: Findings, spec: core.PodSpec, path: str, volumes: Mapping[str, str]
 ) -> None:
     """Checks the ephemeral containers of a pod. `volumes` maps each volume's name to its type."""
-    others = {container.name for container in (*spec.initContainers, *spec.containers)}
-    names = set(others)
+    regular_names = {container.name for container in (*spec.initContainers, *spec.containers)}
+    names = set(regular_names)
     for index, ephemeral in enumerate(spec.ephemeralContainers):
         item_path = f"{path}.ephemeralContainers[{index}]"
         common = ephemeral.ephemeralContainerCommon
         for field, value in common.ListFields():
             # Go's clients always send resources, also if they are empty.
-            if field.name in _FORBIDDEN and (field.name != "resources" or value.ByteSize()):
+            if field.name in _FORBIDDEN_FIELDS and (field.name != "resources" or value.ByteSize()):
                 found.forbidden(f"{item_path}.{field.name}", "cannot be set for an Ephemeral Container")
                 # Otherwise validate_container would report further errors about the same field.
-                common = _without(common, field.name)
+                common = _copy_without_field(common, field.name)
         for number, mount in enumerate(common.volumeMounts):
             for name in ("subPath", "subPathExpr"):
                 if getattr(mount, name):
-                    at = f"{item_path}.volumeMounts[{number}].{name}"
-                    found.forbidden(at, "cannot be set for an Ephemeral Container")
+                    field_path = f"{item_path}.volumeMounts[{number}].{name}"
+                    found.forbidden(field_path, "cannot be set for an Ephemeral Container")
         # Both messages have the same fields under the same numbers.
         container = core.Container.FromString(common.SerializeToString())
         validate_container(found, container, item_path, spec, volumes, is_init=False)
         if common.name:
             found.unique(f"{item_path}.name", common.name, names)
-        if ephemeral.targetContainerName and ephemeral.targetContainerName not in others:
+        if ephemeral.targetContainerName and ephemeral.targetContainerName not in regular_names:
             found.not_found(f"{item_path}.targetContainerName", ephemeral.targetContainerName)
 
 
-def _without(common: core.EphemeralContainerCommon, field: str) -> core.EphemeralContainerCommon:
+def _copy_without_field(common: core.EphemeralContainerCommon, field: str) -> core.EphemeralContainerCommon:
     copy = core.EphemeralContainerCommon()
     copy.CopyFrom(common)
     copy.ClearField(field)  # type: ignore[arg-type]
@@ -61,14 +61,14 @@ def validate_ephemeral_update(found: Findings, new: core.Pod, old: core.Pod) -> 
     if MIRROR in old.metadata.annotations:
         found.forbidden("", "static pods do not support ephemeral containers")
         return
-    written = {
+    new_containers = {
         container.ephemeralContainerCommon.name: container for container in new.spec.ephemeralContainers
     }
     for container in old.spec.ephemeralContainers:
         name = container.ephemeralContainerCommon.name
-        if name not in written:
+        if name not in new_containers:
             why = f'existing ephemeral containers "{name}" may not be removed'
-        elif written[name] != container:
+        elif new_containers[name] != container:
             why = f'existing ephemeral containers "{name}" may not be changed'
         else:
             continue

@@ -15,13 +15,17 @@ from orchestra.pb import core
 # Marks the mirror pod that represents a static pod in the API.
 MIRROR = "kubernetes.io/config.mirror"
 # The prefix of a container's seccomp annotation. The container's name follows it.
-SECCOMP = "container.seccomp.security.alpha.kubernetes.io/"
+CONTAINER_SECCOMP_PREFIX = "container.seccomp.security.alpha.kubernetes.io/"
 POD_SECCOMP = "seccomp.security.alpha.kubernetes.io/pod"
 _DELETION_COST = "controller.kubernetes.io/pod-deletion-cost"
 _INTEGER = re.compile(r"0|-[0-9]{1,10}|[1-9][0-9]{0,9}")
 _LOCALHOST = "localhost/"
 # The profile type in a security context that corresponds to each annotation value.
-_TYPES = {"runtime/default": "RuntimeDefault", "docker/default": "RuntimeDefault", "unconfined": "Unconfined"}
+_PROFILE_TYPES = {
+    "runtime/default": "RuntimeDefault",
+    "docker/default": "RuntimeDefault",
+    "unconfined": "Unconfined",
+}
 
 
 def validate_pod_annotations(
@@ -30,37 +34,37 @@ def validate_pod_annotations(
     """Checks the annotations at `path` of a pod or a template."""
     containers = {each.name: each for each in (*spec.initContainers, *spec.containers)}
     for key, value in sorted(annotations.items()):
-        at = f"{path}[{key}]"
+        item_path = f"{path}[{key}]"
         name = key.partition("/")[2]
         context = containers[name].securityContext if name in containers else core.SecurityContext()
         if key == MIRROR and not spec.nodeName:
-            found.invalid(at, value, "must set spec.nodeName if mirror pod annotation is set")
+            found.invalid(item_path, value, "must set spec.nodeName if mirror pod annotation is set")
         elif key == _DELETION_COST and not (_INTEGER.fullmatch(value) and -(2**31) <= int(value) < 2**31):
-            found.invalid(at, value, "must be a 32bit integer")
-        elif key == POD_SECCOMP or key.startswith(SECCOMP):
+            found.invalid(item_path, value, "must be a 32bit integer")
+        elif key == POD_SECCOMP or key.startswith(CONTAINER_SECCOMP_PREFIX):
             profile = (spec.securityContext if key == POD_SECCOMP else context).seccompProfile
-            if found.check(at, value, _seccomp_problem):
-                _agrees(found, at, value, profile)
+            if found.check(item_path, value, _seccomp_problem):
+                _validate_matches_field(found, item_path, value, profile)
         elif key.startswith(APP_ARMOR):
             if name not in containers:
-                found.invalid(at, name, "container not found")
+                found.invalid(item_path, name, "container not found")
             if value in ("", "runtime/default", "unconfined") or value.startswith(_LOCALHOST):
-                _agrees(found, at, value, context.appArmorProfile)
+                _validate_matches_field(found, item_path, value, context.appArmorProfile)
             else:
-                found.invalid(at, value, "invalid AppArmor profile name")
+                found.invalid(item_path, value, "invalid AppArmor profile name")
 
 
 def _seccomp_problem(text: str) -> str | None:
     if text.startswith(_LOCALHOST):
         return names.local_path(text.removeprefix(_LOCALHOST))
-    return None if text in _TYPES else "must be a valid seccomp profile"
+    return None if text in _PROFILE_TYPES else "must be a valid seccomp profile"
 
 
-def _agrees(
+def _validate_matches_field(
     found: Findings, path: str, value: str, profile: core.SeccompProfile | core.AppArmorProfile
 ) -> None:
     """Checks that an annotation's value names the same profile as the security context, if that has one."""
-    is_same = value == _LOCALHOST + profile.localhostProfile or _TYPES.get(value) == profile.type
+    is_same = value == _LOCALHOST + profile.localhostProfile or _PROFILE_TYPES.get(value) == profile.type
     if profile.type and not is_same:
         found.forbidden(path, "the profile in annotation and field must match")
 

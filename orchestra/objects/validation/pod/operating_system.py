@@ -15,41 +15,43 @@ from orchestra.objects.validation.violations import Findings
 from orchestra.pb import core
 
 # The only fields that a security context may have in a Windows pod.
-_ON_WINDOWS = ("windowsOptions", "runAsNonRoot")
+_WINDOWS_CONTEXT_FIELDS = ("windowsOptions", "runAsNonRoot")
 # A Windows user name, optionally preceded by a NetBIOS or DNS domain and a backslash.
-_USER = re.compile(
+_WINDOWS_USER = re.compile(
     r"(?:(?:[^\\/:*?\"<>|.][^\\/:*?\"<>|]{0,14}|[a-zA-Z0-9][-.a-zA-Z0-9]{0,254})\\)?"
     r"(?![. ]+$)[^\"/\\:;|=,+*?<>@\[\]]{1,104}"
 )
 _CREDENTIALS_BYTES_MAX = 64 * 1024
 
 
-def validate_system(found: Findings, spec: core.PodSpec, path: str) -> None:
+def validate_operating_system(found: Findings, spec: core.PodSpec, path: str) -> None:
     """Checks spec.os, and that the pod has no settings of the other system."""
-    system = spec.os.name
+    os_name = spec.os.name
     if spec.HasField("os"):
         name_path = f"{path}.os.name"
         # Kubernetes reports a missing name at `os.name`, but an unsupported one at `os`.
-        name_errors = found.with_kubernetes_path(name_path, f"{path}.os") if system else found
-        name_errors.one_of(name_path, system, ("linux", "windows"), optional=False)
-    for at, context in _contexts(spec, path):
+        name_errors = found.with_kubernetes_path(name_path, f"{path}.os") if os_name else found
+        name_errors.one_of(name_path, os_name, ("linux", "windows"), optional=False)
+    for context_path, context in _security_contexts(spec, path):
         if context.HasField("windowsOptions"):
-            _options(found, context.windowsOptions, f"{at}.windowsOptions")
-            if system == "linux":
-                found.forbidden(f"{at}.windowsOptions", "windows options cannot be set for a linux pod")
-        if system == "windows":
+            _validate_windows_options(found, context.windowsOptions, f"{context_path}.windowsOptions")
+            if os_name == "linux":
+                found.forbidden(
+                    f"{context_path}.windowsOptions", "windows options cannot be set for a linux pod"
+                )
+        if os_name == "windows":
             for field, _ in context.ListFields():
-                if field.name not in _ON_WINDOWS:
-                    found.forbidden(f"{at}.{field.name}", "cannot be set for a windows pod")
-    if system == "windows":
+                if field.name not in _WINDOWS_CONTEXT_FIELDS:
+                    found.forbidden(f"{context_path}.{field.name}", "cannot be set for a windows pod")
+    if os_name == "windows":
         for field, value in spec.ListFields():
             shares_host_namespace = field.name in ("hostPID", "hostIPC") and value
             if shares_host_namespace or field.name in ("hostUsers", "shareProcessNamespace", "resources"):
                 found.forbidden(f"{path}.{field.name}", "cannot be set for a windows pod")
-    _host_processes(found, spec, path)
+    _validate_host_process(found, spec, path)
 
 
-def _contexts(
+def _security_contexts(
     spec: core.PodSpec, path: str
 ) -> Iterator[tuple[str, core.PodSecurityContext | core.SecurityContext]]:
     """Yields each security context with its path: first the pod's, and then those of its containers."""
@@ -59,7 +61,9 @@ def _contexts(
             yield f"{path}.{field}[{index}].securityContext", container.securityContext
 
 
-def _options(found: Findings, options: core.WindowsSecurityContextOptions, path: str) -> None:
+def _validate_windows_options(
+    found: Findings, options: core.WindowsSecurityContextOptions, path: str
+) -> None:
     found.optional(path, options, "gmsaCredentialSpecName", names.dns_subdomain)
     found.optional(path, options, "gmsaCredentialSpec", _credentials_problem)
     found.optional(path, options, "runAsUserName", _user_problem)
@@ -70,25 +74,25 @@ def _credentials_problem(text: str) -> str | None:
 
 
 def _user_problem(text: str) -> str | None:
-    is_valid = text.isprintable() and _USER.fullmatch(text)
+    is_valid = text.isprintable() and _WINDOWS_USER.fullmatch(text)
     return None if is_valid else "must be a user of Windows, as USER or DOMAIN\\USER"
 
 
-def _host_processes(found: Findings, spec: core.PodSpec, path: str) -> None:
+def _validate_host_process(found: Findings, spec: core.PodSpec, path: str) -> None:
     """Checks that either all containers or none are HostProcess containers, which need hostNetwork."""
-    _, *container_contexts = _contexts(spec, path)
-    of_pod = spec.securityContext.windowsOptions
-    on_host = []
-    for at, context in container_contexts:
+    _, *container_contexts = _security_contexts(spec, path)
+    pod_options = spec.securityContext.windowsOptions
+    host_process_flags = []
+    for context_path, context in container_contexts:
         options = context.windowsOptions
         is_set = options.HasField("hostProcess")
-        on_host.append(options.hostProcess if is_set else of_pod.hostProcess)
-        if is_set and of_pod.HasField("hostProcess") and options.hostProcess != of_pod.hostProcess:
+        host_process_flags.append(options.hostProcess if is_set else pod_options.hostProcess)
+        if is_set and pod_options.HasField("hostProcess") and options.hostProcess != pod_options.hostProcess:
             why = "pod hostProcess value must be identical if both are specified"
-            found.invalid(f"{at}.windowsOptions.hostProcess", options.hostProcess, why)
-    if any(on_host) and not all(on_host):
+            found.invalid(f"{context_path}.windowsOptions.hostProcess", options.hostProcess, why)
+    if any(host_process_flags) and not all(host_process_flags):
         found.invalid(path, "", "if one container has hostProcess, then all must have it")
-    if any(on_host) and not spec.hostNetwork:
+    if any(host_process_flags) and not spec.hostNetwork:
         found.invalid(
             f"{path}.hostNetwork", value=False, detail="must be true for containers with hostProcess"
         )

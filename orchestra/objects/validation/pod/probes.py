@@ -15,22 +15,22 @@ _SCHEMES = ("HTTP", "HTTPS")
 
 def validate_probes(found: Findings, container: core.Container, path: str) -> None:
     """Checks a container's probes."""
-    for name, given, probe in (
+    for name, is_set, probe in (
         ("livenessProbe", container.HasField("livenessProbe"), container.livenessProbe),
         ("readinessProbe", container.HasField("readinessProbe"), container.readinessProbe),
         ("startupProbe", container.HasField("startupProbe"), container.startupProbe),
     ):
-        if given:
-            _probe(found, probe, f"{path}.{name}", is_readiness=name == "readinessProbe")
+        if is_set:
+            _validate_probe(found, probe, f"{path}.{name}", is_readiness=name == "readinessProbe")
 
 
-def _probe(found: Findings, probe: core.Probe, path: str, *, is_readiness: bool) -> None:
+def _validate_probe(found: Findings, probe: core.Probe, path: str, *, is_readiness: bool) -> None:
     handlers = [field.name for field, _ in probe.handler.ListFields()]
-    _one_handler(found, handlers, path, "exec, httpGet, tcpSocket or grpc")
+    _validate_single_handler(found, handlers, path, "exec, httpGet, tcpSocket or grpc")
     if "exec" in handlers:
-        _exec(found, probe.handler.exec, path)
+        _validate_exec(found, probe.handler.exec, path)
     if "httpGet" in handlers:
-        _http(found, probe.handler.httpGet, path)
+        _validate_http_get(found, probe.handler.httpGet, path)
     if "tcpSocket" in handlers:
         validate_port_reference(found, probe.handler.tcpSocket.port, f"{path}.tcpSocket.port")
     if "grpc" in handlers:
@@ -61,19 +61,19 @@ def validate_lifecycle(found: Findings, lifecycle: core.Lifecycle, path: str, gr
     """Checks the hooks and the stop signal. A sleep hook may not exceed the pod's grace period."""
     if lifecycle.stopSignal and lifecycle.stopSignal not in SIGNALS:
         found.not_supported(f"{path}.stopSignal", lifecycle.stopSignal, SIGNALS)
-    for name, given, handler in (
+    for name, is_set, handler in (
         ("postStart", lifecycle.HasField("postStart"), lifecycle.postStart),
         ("preStop", lifecycle.HasField("preStop"), lifecycle.preStop),
     ):
-        if not given:
+        if not is_set:
             continue
         item_path = f"{path}.{name}"
         handlers = [field.name for field, _ in handler.ListFields()]
-        _one_handler(found, handlers, item_path, "exec, httpGet, tcpSocket or sleep")
+        _validate_single_handler(found, handlers, item_path, "exec, httpGet, tcpSocket or sleep")
         if "exec" in handlers:
-            _exec(found, handler.exec, item_path)
+            _validate_exec(found, handler.exec, item_path)
         if "httpGet" in handlers:
-            _http(found, handler.httpGet, item_path)
+            _validate_http_get(found, handler.httpGet, item_path)
         if "tcpSocket" in handlers:
             validate_port_reference(found, handler.tcpSocket.port, f"{item_path}.tcpSocket.port")
         if "sleep" in handlers:
@@ -85,19 +85,19 @@ def validate_lifecycle(found: Findings, lifecycle: core.Lifecycle, path: str, gr
                 at_sleep.lenient.invalid(seconds_path, handler.sleep.seconds, why)
 
 
-def _one_handler(found: Findings, handlers: list[str], path: str, known: str) -> None:
+def _validate_single_handler(found: Findings, handlers: list[str], path: str, supported: str) -> None:
     if not handlers:
-        found.required(path, f"must specify a handler type: {known}")
+        found.required(path, f"must specify a handler type: {supported}")
     for extra in handlers[1:]:
         found.forbidden(f"{path}.{extra}", f"may not specify more than 1 handler type ({handlers[0]} is set)")
 
 
-def _exec(found: Findings, action: core.ExecAction, path: str) -> None:
+def _validate_exec(found: Findings, action: core.ExecAction, path: str) -> None:
     if not action.command:
         found.required(f"{path}.exec.command")
 
 
-def _http(found: Findings, action: core.HTTPGetAction, path: str) -> None:
+def _validate_http_get(found: Findings, action: core.HTTPGetAction, path: str) -> None:
     if not action.path:
         found.required(f"{path}.httpGet.path")
     validate_port_reference(found, action.port, f"{path}.httpGet.port")

@@ -21,53 +21,62 @@ def validate_pod_resize(found: Findings, new: core.Pod, old: core.Pod) -> None:
     if old.spec.resources.requests or old.spec.resources.limits:
         found.forbidden("", "pods with pod-level resources cannot be resized")
         return
-    before = old.status.qosClass or qos_class(old.spec)
-    if qos_class(new.spec) != before:
-        found.invalid("spec", before, "Pod QOS Class may not change as a result of resizing")
-    kept = [_keeps_names(found, new, old, field) for field in ("containers", "initContainers")]
-    if not all(kept):
+    old_qos_class = old.status.qosClass or qos_class(old.spec)
+    if qos_class(new.spec) != old_qos_class:
+        found.invalid("spec", old_qos_class, "Pod QOS Class may not change as a result of resizing")
+    names_unchanged = [
+        _validate_container_names(found, new, old, field) for field in ("containers", "initContainers")
+    ]
+    if not all(names_unchanged):
         return
-    for index, (changed, known) in enumerate(zip(new.spec.containers, old.spec.containers, strict=True)):
-        _container(found, changed, known, f"spec.containers[{index}]")
-    inits = zip(new.spec.initContainers, old.spec.initContainers, strict=True)
-    for index, (changed, known) in enumerate(inits):
-        if known.restartPolicy == "Always":
-            _container(found, changed, known, f"spec.initContainers[{index}]")
-        elif changed.resources != known.resources or _restarting(changed) != _restarting(known):
+    containers = zip(new.spec.containers, old.spec.containers, strict=True)
+    for index, (container, old_container) in enumerate(containers):
+        _validate_container_resize(found, container, old_container, f"spec.containers[{index}]")
+    init_containers = zip(new.spec.initContainers, old.spec.initContainers, strict=True)
+    for index, (container, old_container) in enumerate(init_containers):
+        if old_container.restartPolicy == "Always":
+            _validate_container_resize(found, container, old_container, f"spec.initContainers[{index}]")
+        elif container.resources != old_container.resources or _changes_resize_policy(
+            container, old_container
+        ):
             found.forbidden(
                 f"spec.initContainers[{index}]", "resources for non-sidecar init containers are immutable"
             )
 
 
-def _keeps_names(found: Findings, new: core.Pod, old: core.Pod, field: str) -> bool:
+def _validate_container_names(found: Findings, new: core.Pod, old: core.Pod, field: str) -> bool:
     """Checks that the container list `field` keeps its names and order. Returns whether it does."""
-    changed, known = ([each.name for each in getattr(pod.spec, field)] for pod in (new, old))
-    if len(changed) != len(known):
+    new_names, old_names = ([each.name for each in getattr(pod.spec, field)] for pod in (new, old))
+    if len(new_names) != len(old_names):
         found.forbidden(f"spec.{field}", f"{field} may not be added or removed on resize")
         return False
-    for index, name in enumerate(changed):
-        if name != known[index]:
+    for index, name in enumerate(new_names):
+        if name != old_names[index]:
             found.forbidden(
                 f"spec.{field}[{index}].name", f"{field} may not be renamed or reordered on resize"
             )
-    return changed == known
+    return new_names == old_names
 
 
-def _container(found: Findings, new: core.Container, old: core.Container, path: str) -> None:
+def _validate_container_resize(found: Findings, new: core.Container, old: core.Container, path: str) -> None:
     for field in ("requests", "limits"):
-        changed = getattr(new.resources, field)
-        known = getattr(old.resources, field)
-        if any(name not in changed for name in known):
+        new_amounts = getattr(new.resources, field)
+        old_amounts = getattr(old.resources, field)
+        if any(name not in new_amounts for name in old_amounts):
             found.forbidden(f"{path}.resources.{field}", f"resource {field} cannot be removed")
         elif any(
-            name not in _RESIZABLE and (name not in known or known[name] != amount)
-            for name, amount in changed.items()
+            name not in _RESIZABLE and (name not in old_amounts or old_amounts[name] != amount)
+            for name, amount in new_amounts.items()
         ):
             found.forbidden(f"{path}.resources.{field}", "only cpu and memory resources are mutable")
-    if _restarting(new) != _restarting(old) or new.resources.claims != old.resources.claims:
+    if _changes_resize_policy(new, old) or new.resources.claims != old.resources.claims:
         found.forbidden(path, "only cpu and memory resources are mutable")
 
 
-def _restarting(container: core.Container) -> set[str]:
+def _changes_resize_policy(new: core.Container, old: core.Container) -> bool:
+    return _resources_needing_restart(new) != _resources_needing_restart(old)
+
+
+def _resources_needing_restart(container: core.Container) -> set[str]:
     """Returns the resources whose resize restarts the container."""
     return {each.resourceName for each in container.resizePolicy if each.restartPolicy != "NotRequired"}

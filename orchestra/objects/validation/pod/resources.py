@@ -15,23 +15,23 @@ from orchestra.objects.quantity import NANO, Quantity, parse_quantity
 from orchestra.objects.validation.violations import Findings
 from orchestra.pb import core, meta
 
-HUGE_PAGES = "hugepages-"
+_HUGE_PAGES_PREFIX = "hugepages-"
 _STANDARD_RESOURCES = ("cpu", "memory", "ephemeral-storage")
 
 
 def may_overcommit(name: str) -> bool:
     """Whether the request for a resource may be below its limit."""
-    return not is_extended(name) and not name.startswith(HUGE_PAGES)
+    return not is_extended(name) and not name.startswith(_HUGE_PAGES_PREFIX)
 
 
 def validate_resources(found: Findings, resources: core.ResourceRequirements, path: str) -> None:
     """Checks each request and limit, and that each request is consistent with its limit."""
     requests = validate_resource_list(found, resources.requests, f"{path}.requests")
     limits = validate_resource_list(found, resources.limits, f"{path}.limits")
-    for name, asked in requests.items():
+    for name, request in requests.items():
         item_path = f"{path}.requests[{name}]"
         text = resources.requests[name].string
-        if name in limits and asked > limits[name]:
+        if name in limits and request > limits[name]:
             limit = resources.limits[name].string
             why = f"must be less than or equal to {name} limit of {limit}: lower the request, or remove it"
             found.with_kubernetes_path(item_path, f"{path}.requests").invalid(item_path, text, why)
@@ -39,11 +39,11 @@ def validate_resources(found: Findings, resources: core.ResourceRequirements, pa
             continue
         elif name not in resources.limits:
             found.lenient.required(f"{path}.limits", "Limit must be set for non overcommitable resources")
-        elif name in limits and asked != limits[name]:
+        elif name in limits and request != limits[name]:
             why = f"must be equal to {name} limit of {limits[name]}"
             found.lenient.with_kubernetes_path(item_path, f"{path}.requests").invalid(item_path, text, why)
     used = {*requests, *limits}
-    if any(name.startswith(HUGE_PAGES) for name in used) and used.isdisjoint(("cpu", "memory")):
+    if any(name.startswith(_HUGE_PAGES_PREFIX) for name in used) and used.isdisjoint(("cpu", "memory")):
         found.lenient.forbidden(path, "HugePages require cpu or memory")
 
 
@@ -61,7 +61,7 @@ def validate_resource_list(
         valid[name] = amount
         if is_extended(name) and amount.nanos % NANO:
             found.invalid(item_path, quantity.string, "must be an integer")
-        elif name.startswith(HUGE_PAGES) and not _is_whole_pages(name, amount):
+        elif name.startswith(_HUGE_PAGES_PREFIX) and not _is_whole_pages(name, amount):
             found.lenient.invalid(item_path, quantity.string, f"is not positive integer multiple of {name}")
     return valid
 
@@ -70,7 +70,7 @@ def validate_resource_name(found: Findings, name: str, path: str) -> None:
     """Checks the name of a resource that a container can ask for."""
     if name in _STANDARD_RESOURCES or not found.check(path, name, names.qualified_name):
         return
-    if "/" not in name and not name.startswith(HUGE_PAGES):
+    if "/" not in name and not name.startswith(_HUGE_PAGES_PREFIX):
         known = "cpu, memory, ephemeral-storage, hugepages-<size>, or a name with a domain (example.com/name)"
         found.invalid(path, name, f"must be {known}")
     elif is_extended(name) and name.startswith("requests."):
@@ -79,14 +79,14 @@ def validate_resource_name(found: Findings, name: str, path: str) -> None:
 
 def _is_whole_pages(name: str, amount: Quantity) -> bool:
     try:
-        size = parse_quantity(name.removeprefix(HUGE_PAGES)).nanos
+        size = parse_quantity(name.removeprefix(_HUGE_PAGES_PREFIX)).nanos
     except ValueError:
         return False
     return size > 0 and amount.nanos % size == 0
 
 
 def validate_claims(
-    found: Findings, resources: core.ResourceRequirements, known: set[str], path: str
+    found: Findings, resources: core.ResourceRequirements, pod_claim_names: set[str], path: str
 ) -> None:
     """Checks a container's references to ResourceClaims. `known` has the names in spec.resourceClaims."""
     seen: dict[str, set[str]] = {}
@@ -95,7 +95,7 @@ def validate_claims(
         requests = seen.setdefault(claim.name, set())
         if not claim.name:
             found.required(item_path)
-        elif claim.name not in known:
+        elif claim.name not in pod_claim_names:
             found.not_found(item_path, claim.name)
         if claim.request:
             found.check(f"{item_path}.request", claim.request, names.dns_label)
@@ -107,28 +107,31 @@ def validate_claims(
 
 def validate_pod_resources(found: Findings, spec: core.PodSpec, path: str) -> None:
     """Checks the pod-level resources, and that they cover the requests and limits of the containers."""
-    own = spec.resources
+    pod_resources = spec.resources
     path = f"{path}.resources"
-    validate_resources(found, own, path)
+    validate_resources(found, pod_resources, path)
     # The comparisons below need quantities that parse, and errors about those are never lenient.
     if not all(each.lenient for each in found.violations):
         return
     found = found.lenient
-    if own.claims:
+    if pod_resources.claims:
         found.forbidden(f"{path}.claims", "claims may not be set for Resources at pod-level")
-    for field, amounts in (("requests", own.requests), ("limits", own.limits)):
+    for field, amounts in (("requests", pod_resources.requests), ("limits", pod_resources.limits)):
         for name in sorted(amounts):
             if not is_pod_level(name):
-                found.not_supported(f"{path}.{field}[{name}]", name, ("cpu", HUGE_PAGES, "memory"))
+                found.not_supported(f"{path}.{field}[{name}]", name, ("cpu", _HUGE_PAGES_PREFIX, "memory"))
     for name, total in sorted(containers_amounts(spec).items()):
-        if name not in own.requests:
+        if name not in pod_resources.requests:
             continue
-        text = own.requests[name].string
+        text = pod_resources.requests[name].string
         if total > amount_of(name, text):
             why = "must be greater than or equal to aggregate container requests"
             found.invalid(f"{path}.requests[{name}]", text, why)
     for index, container in enumerate(spec.containers):
         for name, limit in sorted(container.resources.limits.items()):
-            if name in own.limits and parse_quantity(limit.string) > parse_quantity(own.limits[name].string):
-                why = f"must be less than or equal to pod limits of {own.limits[name].string}"
+            if name not in pod_resources.limits:
+                continue
+            pod_limit = pod_resources.limits[name].string
+            if parse_quantity(limit.string) > parse_quantity(pod_limit):
+                why = f"must be less than or equal to pod limits of {pod_limit}"
                 found.invalid(f"{path}.containers[{index}][{name}].limits", limit.string, why)

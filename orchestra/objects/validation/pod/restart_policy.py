@@ -10,10 +10,10 @@ _POLICIES = ("Always", "OnFailure", "Never")
 _ACTIONS = ("Restart", "RestartAllContainers")
 _OPERATORS = ("In", "NotIn")
 _RULES_MAX = 20
-_CODES_MAX = 255
+_EXIT_CODES_MAX = 255
 
 
-def validate_restarts(found: Findings, container: core.Container, path: str) -> None:
+def validate_restart_policy(found: Findings, container: core.Container, path: str) -> None:
     """Checks restartPolicy and restartPolicyRules."""
     found.choice(path, container, "restartPolicy", _POLICIES)
     rules = container.restartPolicyRules
@@ -30,5 +30,5 @@ def validate_restarts(found: Findings, container: core.Container, path: str) -> 
             found.required(f"{item_path}.exitCodes", "must be specified")
             continue
         found.one_of(f"{item_path}.exitCodes.operator", rule.exitCodes.operator, _OPERATORS, optional=False)
-        if len(rule.exitCodes.values) > _CODES_MAX:
-            found.too_many(f"{item_path}.exitCodes.values", len(rule.exitCodes.values), _CODES_MAX)
+        if len(rule.exitCodes.values) > _EXIT_CODES_MAX:
+            found.too_many(f"{item_path}.exitCodes.values", len(rule.exitCodes.values), _EXIT_CODES_MAX)

@@ -7,7 +7,7 @@ A *lenient* error rejects only strict writes, such as REST requests; other write
 
 from orchestra.objects import names
 from orchestra.objects.pods.network import is_network_sysctl
-from orchestra.objects.pods.restrictions import has_own_users
+from orchestra.objects.pods.restrictions import has_user_namespace
 from orchestra.objects.validation.violations import Findings
 from orchestra.pb import core
 
@@ -28,30 +28,30 @@ _IPC_SYSCTLS = ("kernel.sem", "kernel.shm", "kernel.msg", "fs.mqueue.")
 def validate_pod_security(found: Findings, spec: core.PodSpec, path: str) -> None:
     """Checks the security context of a pod, and the namespaces that it shares with the node."""
     context = spec.securityContext
-    at = f"{path}.securityContext"
+    field_path = f"{path}.securityContext"
     if spec.hostPID and spec.shareProcessNamespace:
         detail = "ShareProcessNamespace and HostPID cannot both be enabled"
-        found.invalid(f"{at}.shareProcessNamespace", value=True, detail=detail)
-    if has_own_users(spec):
-        _own_users(found.lenient, spec, path)
+        found.invalid(f"{field_path}.shareProcessNamespace", value=True, detail=detail)
+    if has_user_namespace(spec):
+        _validate_user_namespace(found.lenient, spec, path)
     if not context.ByteSize():
         return
-    _shared_fields(found, context, at)
-    found.between(f"{at}.fsGroup", context.fsGroup, 0, ID_MAX)
+    _validate_common_fields(found, context, field_path)
+    found.between(f"{field_path}.fsGroup", context.fsGroup, 0, ID_MAX)
     for index, group in enumerate(context.supplementalGroups):
-        found.between(f"{at}.supplementalGroups[{index}]", group, 0, ID_MAX)
+        found.between(f"{field_path}.supplementalGroups[{index}]", group, 0, ID_MAX)
     for field, supported in _POLICIES.items():
-        found.lenient.choice(at, context, field, supported)
-    _sysctls(found, spec, f"{at}.sysctls")
+        found.lenient.choice(field_path, context, field, supported)
+    _validate_sysctls(found, spec, f"{field_path}.sysctls")
 
 
 def validate_container_security(
     found: Findings, context: core.SecurityContext, path: str, spec: core.PodSpec
 ) -> None:
     """Checks the security context of a container of the pod `spec`."""
-    _shared_fields(found, context, path)
+    _validate_common_fields(found, context, path)
     found.lenient.choice(path, context, "procMount", ("Default", "Unmasked"))
-    if context.procMount == "Unmasked" and not has_own_users(spec):
+    if context.procMount == "Unmasked" and not has_user_namespace(spec):
         found.lenient.invalid(f"{path}.procMount", "Unmasked", "`hostUsers` must be false to use `Unmasked`")
     if not context.HasField("allowPrivilegeEscalation") or context.allowPrivilegeEscalation:
         return
@@ -64,7 +64,7 @@ def validate_container_security(
         found.invalid(path, value=False, detail=detail)
 
 
-def _own_users(found: Findings, spec: core.PodSpec, path: str) -> None:
+def _validate_user_namespace(found: Findings, spec: core.PodSpec, path: str) -> None:
     """Checks that a pod with a user namespace uses no host namespaces and no block devices."""
     why = "when `hostUsers` is false"
     for field in ("hostNetwork", "hostPID", "hostIPC"):
@@ -76,38 +76,42 @@ def _own_users(found: Findings, spec: core.PodSpec, path: str) -> None:
                 found.forbidden(f"{path}.{field}[{index}].volumeDevices", why)
 
 
-def _shared_fields(
+def _validate_common_fields(
     found: Findings, context: core.SecurityContext | core.PodSecurityContext, path: str
 ) -> None:
     """Checks the fields that the security contexts of pods and of containers have in common."""
     found.between(f"{path}.runAsUser", context.runAsUser, 0, ID_MAX)
     found.between(f"{path}.runAsGroup", context.runAsGroup, 0, ID_MAX)
     if context.HasField("seccompProfile"):
-        at = f"{path}.seccompProfile"
-        _profile(found, context.seccompProfile, at, "seccomp")
-        found.check(f"{at}.localhostProfile", context.seccompProfile.localhostProfile, names.local_path)
+        field_path = f"{path}.seccompProfile"
+        _validate_profile(found, context.seccompProfile, field_path, "seccomp")
+        found.check(
+            f"{field_path}.localhostProfile", context.seccompProfile.localhostProfile, names.local_path
+        )
     if context.HasField("appArmorProfile"):
-        at = f"{path}.appArmorProfile"
+        field_path = f"{path}.appArmorProfile"
         name = context.appArmorProfile.localhostProfile
-        _profile(found.lenient, context.appArmorProfile, at, "AppArmor")
+        _validate_profile(found.lenient, context.appArmorProfile, field_path, "AppArmor")
         if name != name.strip():
-            found.lenient.invalid(f"{at}.localhostProfile", name, "must not be padded with whitespace")
+            found.lenient.invalid(
+                f"{field_path}.localhostProfile", name, "must not be padded with whitespace"
+            )
         if len(name.encode()) > _PROFILE_BYTES_MAX:
-            found.lenient.too_long(f"{at}.localhostProfile", _PROFILE_BYTES_MAX)
+            found.lenient.too_long(f"{field_path}.localhostProfile", _PROFILE_BYTES_MAX)
 
 
-def _profile(
-    found: Findings, profile: core.SeccompProfile | core.AppArmorProfile, path: str, of: str
+def _validate_profile(
+    found: Findings, profile: core.SeccompProfile | core.AppArmorProfile, path: str, profile_kind: str
 ) -> None:
     found.one_of(f"{path}.type", profile.type, _PROFILE_TYPES, optional=False)
     if profile.type == "Localhost" and not profile.localhostProfile:
-        found.required(f"{path}.localhostProfile", f"must be set when {of} type is Localhost")
+        found.required(f"{path}.localhostProfile", f"must be set when {profile_kind} type is Localhost")
     elif profile.type != "Localhost" and profile.HasField("localhostProfile"):
-        why = f"can only be set when {of} type is Localhost"
+        why = f"can only be set when {profile_kind} type is Localhost"
         found.lenient.invalid(f"{path}.localhostProfile", profile.localhostProfile, why)
 
 
-def _sysctls(found: Findings, spec: core.PodSpec, path: str) -> None:
+def _validate_sysctls(found: Findings, spec: core.PodSpec, path: str) -> None:
     seen = set[str]()
     for index, sysctl in enumerate(spec.securityContext.sysctls):
         item_path = f"{path}[{index}].name"

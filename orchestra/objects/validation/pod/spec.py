@@ -12,14 +12,14 @@ from functools import lru_cache
 
 from orchestra.objects import names
 from orchestra.objects.pods import dns
-from orchestra.objects.pods.token_volume import encoded_alike
+from orchestra.objects.pods.token_volume import encode_for_cache
 from orchestra.objects.validation.addresses import ip_problem
 from orchestra.objects.validation.metadata import validate_annotations, validate_labels
 from orchestra.objects.validation.pod.affinity import validate_affinity, validate_spread_constraints
 from orchestra.objects.validation.pod.containers import validate_container
 from orchestra.objects.validation.pod.ephemeral_containers import validate_ephemeral_containers
 from orchestra.objects.validation.pod.known_annotations import validate_pod_annotations
-from orchestra.objects.validation.pod.operating_system import validate_system
+from orchestra.objects.validation.pod.operating_system import validate_operating_system
 from orchestra.objects.validation.pod.resources import validate_pod_resources, validate_resource_list
 from orchestra.objects.validation.pod.security_context import validate_pod_security
 from orchestra.objects.validation.pod.volumes import validate_ephemeral_claims, validate_volumes
@@ -31,16 +31,16 @@ _DNS_POLICIES = ("ClusterFirstWithHostNet", "ClusterFirst", "Default", "None")
 _TOLERATION_OPERATORS = ("Equal", "Exists")
 TAINT_EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")
 PREEMPTION_POLICIES = ("PreemptLowerPriority", "Never")
-_SECONDS_MAX = 2**31 - 1
+_DEADLINE_SECONDS_MAX = 2**31 - 1
 # The result of validation is cached only for encoded specs up to this size.
 _CACHED_BYTES_MAX = 16 * 1024
 
 
 def validate_pod(found: Findings, pod: core.Pod) -> None:
     """Checks a pod."""
-    data = encoded_alike(pod.spec)
+    data = encode_for_cache(pod.spec)
     if len(data) > _CACHED_BYTES_MAX or not _is_valid_spec(data):
-        _validate_runnable(found, pod.spec)
+        _validate_spec_of_pod(found, pod.spec)
     if pod.metadata.annotations:
         validate_pod_annotations(found.lenient, pod.metadata.annotations, pod.spec, "metadata.annotations")
     validate_ephemeral_claims(found, pod)
@@ -50,11 +50,11 @@ def validate_pod(found: Findings, pod: core.Pod) -> None:
 def _is_valid_spec(data: bytes) -> bool:
     """Whether an encoded spec is valid. It is cached, because the pods of a template have equal specs."""
     found = Findings()
-    _validate_runnable(found, core.PodSpec.FromString(data))
+    _validate_spec_of_pod(found, core.PodSpec.FromString(data))
     return not found.violations
 
 
-def _validate_runnable(found: Findings, spec: core.PodSpec) -> None:
+def _validate_spec_of_pod(found: Findings, spec: core.PodSpec) -> None:
     """Checks a pod's spec. Its images must be complete, whereas a template's may be filled in later."""
     validate_pod_spec(found, spec, "spec")
     for field in ("initContainers", "containers"):
@@ -86,31 +86,31 @@ def validate_pod_template(found: Findings, template: core.PodTemplateSpec, path:
 def validate_pod_spec(found: Findings, spec: core.PodSpec, path: str) -> None:
     """Checks the spec of a pod or a template."""
     volumes = validate_volumes(found, spec, path)
-    _containers(found, spec, path, volumes)
+    _validate_containers(found, spec, path, volumes)
     validate_ephemeral_containers(found, spec, path, volumes)
     found.one_of(f"{path}.restartPolicy", spec.restartPolicy, RESTART_POLICIES, optional=False)
     found.one_of(f"{path}.dnsPolicy", spec.dnsPolicy, _DNS_POLICIES)
     found.choice(path, spec, "preemptionPolicy", PREEMPTION_POLICIES)
     if spec.HasField("activeDeadlineSeconds"):
-        found.between(f"{path}.activeDeadlineSeconds", spec.activeDeadlineSeconds, 1, _SECONDS_MAX)
+        found.between(f"{path}.activeDeadlineSeconds", spec.activeDeadlineSeconds, 1, _DEADLINE_SECONDS_MAX)
     validate_labels(found, spec.nodeSelector, f"{path}.nodeSelector")
     validate_tolerations(found, spec, path)
     if spec.HasField("affinity"):
         validate_affinity(found, spec.affinity, f"{path}.affinity")
     validate_spread_constraints(found, spec, path)
-    _names(found, spec, path)
+    _validate_names(found, spec, path)
     if spec.HasField("dnsConfig") or spec.dnsPolicy == "None":
-        _resolver(found.lenient, spec, f"{path}.dnsConfig")
+        _validate_dns_config(found.lenient, spec, f"{path}.dnsConfig")
     validate_pod_security(found, spec, path)
     contexts = (each.securityContext for each in (*spec.initContainers, *spec.containers))
-    is_named = spec.HasField("os") or spec.securityContext.HasField("windowsOptions")
-    if is_named or any(context.HasField("windowsOptions") for context in contexts):
-        validate_system(found.lenient, spec, path)
+    has_os_settings = spec.HasField("os") or spec.securityContext.HasField("windowsOptions")
+    if has_os_settings or any(context.HasField("windowsOptions") for context in contexts):
+        validate_operating_system(found.lenient, spec, path)
     validate_resource_list(found, spec.overhead, f"{path}.overhead")
     if spec.HasField("resources"):
         validate_pod_resources(found, spec, path)
     if spec.resourceClaims:
-        _device_claims(found.lenient, spec, f"{path}.resourceClaims")
+        _validate_resource_claims(found.lenient, spec, f"{path}.resourceClaims")
     for index, gate in enumerate(spec.readinessGates):
         found.check(f"{path}.readinessGates[{index}].conditionType", gate.conditionType, names.qualified_name)
     seen = set[str]()
@@ -122,7 +122,7 @@ def validate_pod_spec(found: Findings, spec: core.PodSpec, path: str) -> None:
             at_gate.unique(name_path, scheduling_gate.name, seen)
 
 
-def _containers(found: Findings, spec: core.PodSpec, path: str, volumes: Mapping[str, str]) -> None:
+def _validate_containers(found: Findings, spec: core.PodSpec, path: str, volumes: Mapping[str, str]) -> None:
     """Checks each container, and that their names and host ports are unique."""
     if not spec.containers:
         found.required(f"{path}.containers", "a pod needs at least one container")
@@ -140,21 +140,21 @@ def _containers(found: Findings, spec: core.PodSpec, path: str, volumes: Mapping
                         at_list = found.with_kubernetes_path(policy_path, f"{item_path}.resizePolicy")
                         detail = "must be 'NotRequired' when `restartPolicy` is 'Never'"
                         at_list.invalid(policy_path, policy.restartPolicy, detail)
-    taken = set[tuple[int, str, str]]()
+    host_ports = set[tuple[int, str, str]]()
     for index, container in enumerate(spec.containers):
         for number, port in enumerate(container.ports):
             if port.hostPort:
                 item_path = f"{path}.containers[{index}].ports[{number}].hostPort"
                 key = (port.hostPort, port.protocol, port.hostIP)
-                if key in taken:
+                if key in host_ports:
                     found.duplicate(item_path, port.hostPort)
-                taken.add(key)
+                host_ports.add(key)
                 if spec.hostNetwork and port.hostPort != port.containerPort:
                     why = "must match `containerPort` when `hostNetwork` is true"
                     found.lenient.invalid(item_path, port.hostPort, why)
 
 
-def _names(found: Findings, spec: core.PodSpec, path: str) -> None:
+def _validate_names(found: Findings, spec: core.PodSpec, path: str) -> None:
     """Checks the fields that name other objects or hosts."""
     for field, value, check in (
         ("nodeName", spec.nodeName, names.dns_subdomain),
@@ -172,11 +172,11 @@ def _names(found: Findings, spec: core.PodSpec, path: str) -> None:
             found.check(f"{path}.hostAliases[{index}].hostnames[{number}]", hostname, names.dns_subdomain)
 
 
-def _resolver(found: Findings, spec: core.PodSpec, path: str) -> None:
+def _validate_dns_config(found: Findings, spec: core.PodSpec, path: str) -> None:
     config = spec.dnsConfig
     if spec.dnsPolicy == "None" and not config.nameservers:
-        at = f"{path}.nameservers" if spec.HasField("dnsConfig") else path
-        found.required(at, "must provide at least one DNS nameserver when `dnsPolicy` is None")
+        missing_path = f"{path}.nameservers" if spec.HasField("dnsConfig") else path
+        found.required(missing_path, "must provide at least one DNS nameserver when `dnsPolicy` is None")
     for field, limit in (("nameservers", dns.NAMESERVERS_MAX), ("searches", dns.SEARCHES_MAX)):
         values = getattr(config, field)
         if len(values) > limit:
@@ -195,7 +195,7 @@ def _resolver(found: Findings, spec: core.PodSpec, path: str) -> None:
             found.required(f"{path}.options[{index}]", "must not be empty")
 
 
-def _device_claims(found: Findings, spec: core.PodSpec, path: str) -> None:
+def _validate_resource_claims(found: Findings, spec: core.PodSpec, path: str) -> None:
     seen = set[str]()
     for index, claim in enumerate(spec.resourceClaims):
         item_path = f"{path}[{index}]"

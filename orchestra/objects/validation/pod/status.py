@@ -24,50 +24,50 @@ def validate_pod_status_update(found: Findings, new: core.Pod, old: core.Pod) ->
     if status.podIP:
         found.check("status.podIP", status.podIP, ip_problem)
     lenient = found.lenient
-    _addresses(lenient, status)
+    _validate_addresses(lenient, status)
     lenient.at_least("status.observedGeneration", status.observedGeneration, 0)
-    known = {condition.type for condition in old.status.conditions[:]}
+    old_condition_types = {condition.type for condition in old.status.conditions[:]}
     for index, condition in enumerate(status.conditions[:]):
-        if condition.type not in AGENT_CONDITIONS and condition.type not in known:
+        if condition.type not in AGENT_CONDITIONS and condition.type not in old_condition_types:
             found.check(f"status.conditions[{index}].type", condition.type, names.qualified_name)
-    reported = set[str]()
+    container_names = set[str]()
     for index, container in enumerate(status.containerStatuses[:]):
         path = f"status.containerStatuses[{index}]"
-        found.unique(f"{path}.name", container.name, reported)
+        found.unique(f"{path}.name", container.name, container_names)
         found.at_least(f"{path}.restartCount", container.restartCount, 0)
         for number, port in enumerate(container.ports[:]):
             if port.hostPort:
                 validate_port_number(found, f"{path}.ports[{number}].hostPort", port.hostPort)
-    ended = {each.name for each in old.status.containerStatuses[:] if each.state.HasField("terminated")}
-    if not ended:
+    terminated = {each.name for each in old.status.containerStatuses[:] if each.state.HasField("terminated")}
+    if not terminated:
         return
-    ended &= _run_once(old.spec)
+    terminated &= _never_restarted(old.spec)
     for index, container in enumerate(status.containerStatuses):
-        if container.name in ended and not container.state.HasField("terminated"):
+        if container.name in terminated and not container.state.HasField("terminated"):
             found.forbidden(
                 f"status.containerStatuses[{index}].state",
                 "may not be transitioned to non-terminated state: the pod's restartPolicy is Never",
             )
 
 
-def _addresses(found: Findings, status: core.PodStatus) -> None:
-    for field, first, listed in (
+def _validate_addresses(found: Findings, status: core.PodStatus) -> None:
+    for field, primary, listed in (
         ("podIP", status.podIP, status.podIPs),
         ("hostIP", status.hostIP, status.hostIPs),
     ):
         addresses = [each.ip for each in listed[:]]
-        if addresses in ([], [first]):
+        if addresses in ([], [primary]):
             # This is the usual case, with at most one address.
             continue
         for index, address in enumerate(addresses):
             found.check(f"status.{field}s[{index}]", address, ip_problem)
         if len(set(map(family_of, addresses))) < len(addresses):
             found.invalid(f"status.{field}s", addresses, "may specify no more than one IP for each IP family")
-        if field == "hostIP" and addresses[0] != first:
+        if field == "hostIP" and addresses[0] != primary:
             found.invalid("status.hostIPs[0].ip", addresses[0], "must be equal to `hostIP`")
 
 
-def _run_once(spec: core.PodSpec) -> set[str]:
+def _never_restarted(spec: core.PodSpec) -> set[str]:
     """Returns the names of the containers that are never restarted."""
     containers = (*spec.initContainers, *spec.containers)
     if any(rule.action == "RestartAllContainers" for c in containers for rule in c.restartPolicyRules):

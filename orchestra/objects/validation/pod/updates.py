@@ -17,7 +17,7 @@ from orchestra.objects.validation.violations import Findings
 from orchestra.objects.workloads.stateful_sets import POD_NAME_LABEL
 from orchestra.pb import core
 
-_MUTABLE = (
+_MUTABLE_FIELDS = (
     "`spec.containers[*].image`,`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,"
     "`spec.tolerations` (only additions to existing tolerations),"
     "`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)"
@@ -32,7 +32,7 @@ def validate_pod_update(found: Findings, new: core.Pod, old: core.Pod) -> None:
 
     While a pod has scheduling gates, its node selector and node affinity may also be narrowed.
     """
-    _fencing(found, new, old)
+    _validate_fencing_annotation(found, new, old)
     if new.metadata.annotations != old.metadata.annotations:
         validate_annotations_update(found.lenient, new.metadata.annotations, old.metadata.annotations)
     if new.spec == old.spec:
@@ -44,24 +44,24 @@ def validate_pod_update(found: Findings, new: core.Pod, old: core.Pod) -> None:
         found.immutable("spec.nodeName", new.spec.nodeName)
     elif new.spec.nodeName != old.spec.nodeName:
         _forbid_change(found.lenient, "spec.nodeName")
-    _carry(reverted, old.spec, "nodeName")
-    _deadline(found, new.spec, old.spec)
-    _carry(reverted, old.spec, "activeDeadlineSeconds")
+    _copy_scalar(reverted, old.spec, "nodeName")
+    _validate_deadline(found, new.spec, old.spec)
+    _copy_scalar(reverted, old.spec, "activeDeadlineSeconds")
     if old.spec.terminationGracePeriodSeconds < 0 and new.spec.terminationGracePeriodSeconds == 1:
-        _carry(reverted, old.spec, "terminationGracePeriodSeconds")
-    _images(found, reverted, old.spec)
-    _tolerations(found, new.spec, old.spec)
+        _copy_scalar(reverted, old.spec, "terminationGracePeriodSeconds")
+    _revert_images(found, reverted, old.spec)
+    _validate_tolerations_kept(found, new.spec, old.spec)
     reverted.ClearField("tolerations")
     reverted.tolerations.extend(old.spec.tolerations)
-    gates = {gate.name for gate in old.spec.schedulingGates}
-    if all(gate.name in gates for gate in new.spec.schedulingGates):
+    old_gates = {gate.name for gate in old.spec.schedulingGates}
+    if all(gate.name in old_gates for gate in new.spec.schedulingGates):
         reverted.ClearField("schedulingGates")
         reverted.schedulingGates.extend(old.spec.schedulingGates)
     else:
         found.forbidden("spec.schedulingGates", "only deletion is allowed, but found new scheduling gates")
         return
-    if gates:
-        _placement(found, reverted, old.spec)
+    if old_gates:
+        _revert_node_selection(found, reverted, old.spec)
     if reverted == old.spec:
         return
     for path in changed_paths(to_json(reverted), to_json(old.spec), "spec")[:_PATHS_MAX]:
@@ -69,11 +69,11 @@ def validate_pod_update(found: Findings, new: core.Pod, old: core.Pod) -> None:
 
 
 def _forbid_change(found: Findings, path: str) -> None:
-    why = f"pod updates may not change fields other than {_MUTABLE}"
+    why = f"pod updates may not change fields other than {_MUTABLE_FIELDS}"
     found.with_kubernetes_path(path, "spec").forbidden(path, why)
 
 
-def _placement(found: Findings, reverted: core.PodSpec, old: core.PodSpec) -> None:
+def _revert_node_selection(found: Findings, reverted: core.PodSpec, old: core.PodSpec) -> None:
     """Checks that a gated pod's node selector and affinity are only narrowed. Undoes that in `reverted`."""
     if any(reverted.nodeSelector.get(key) != value for key, value in old.nodeSelector.items()):
         why = "only additions to spec.nodeSelector are allowed (no mutations or deletions)"
@@ -82,22 +82,26 @@ def _placement(found: Findings, reverted: core.PodSpec, old: core.PodSpec) -> No
     reverted.nodeSelector.update(old.nodeSelector)
     field = "requiredDuringSchedulingIgnoredDuringExecution"
     path = f"spec.affinity.nodeAffinity.{field}.nodeSelectorTerms"
-    terms, before = (getattr(spec.affinity.nodeAffinity, field).nodeSelectorTerms for spec in (reverted, old))
-    if before and len(terms) != len(before):
+    terms, old_terms = (
+        getattr(spec.affinity.nodeAffinity, field).nodeSelectorTerms for spec in (reverted, old)
+    )
+    if old_terms and len(terms) != len(old_terms):
         found.invalid(
             path, len(terms), "no additions/deletions to non-empty NodeSelectorTerms list are allowed"
         )
-    for index, (term, known) in enumerate(zip(terms, before, strict=False)):
-        lists = ((term.matchExpressions, known.matchExpressions), (term.matchFields, known.matchFields))
+    for index, (term, old_term) in enumerate(zip(terms, old_terms, strict=False)):
+        lists = ((term.matchExpressions, old_term.matchExpressions), (term.matchFields, old_term.matchFields))
+        only_appends = all(new_list[: len(old_list)] == old_list[:] for new_list, old_list in lists)
         # An empty term matches no node, so an addition to it would widen the choice.
-        if any(now[: len(was)] != was[:] for now, was in lists) or (term.ByteSize() and not known.ByteSize()):
+        fills_empty_term = term.ByteSize() and not old_term.ByteSize()
+        if not only_appends or fills_empty_term:
             found.invalid(f"{path}[{index}]", term, "only additions are allowed (no mutations or deletions)")
     copy_field("nodeAffinity", reverted.affinity, old.affinity)
     if reverted.affinity == old.affinity:
         copy_field("affinity", reverted, old)
 
 
-def _fencing(found: Findings, new: core.Pod, old: core.Pod) -> None:
+def _validate_fencing_annotation(found: Findings, new: core.Pod, old: core.Pod) -> None:
     """Forbids changing the annotation that keeps a StatefulSet's pod from running twice (see `fencing.py`).
 
     The node's agent reads it only when the pod starts, and the masters must act on the same value.
@@ -107,7 +111,7 @@ def _fencing(found: Findings, new: core.Pod, old: core.Pod) -> None:
         found.forbidden(f"metadata.annotations[{AT_MOST_ONE}]", "change it in the StatefulSet's template")
 
 
-def _carry(target: core.PodSpec, source: core.PodSpec, field: _RevertedField) -> None:
+def _copy_scalar(target: core.PodSpec, source: core.PodSpec, field: _RevertedField) -> None:
     """Copies a scalar field, or clears it if `source` does not have it."""
     if source.HasField(field):
         setattr(target, field, getattr(source, field))
@@ -115,7 +119,7 @@ def _carry(target: core.PodSpec, source: core.PodSpec, field: _RevertedField) ->
         target.ClearField(field)
 
 
-def _deadline(found: Findings, new: core.PodSpec, old: core.PodSpec) -> None:
+def _validate_deadline(found: Findings, new: core.PodSpec, old: core.PodSpec) -> None:
     path = "spec.activeDeadlineSeconds"
     if not old.HasField("activeDeadlineSeconds"):
         return
@@ -129,37 +133,39 @@ def _deadline(found: Findings, new: core.PodSpec, old: core.PodSpec) -> None:
         )
 
 
-def _images(found: Findings, reverted: core.PodSpec, old: core.PodSpec) -> None:
+def _revert_images(found: Findings, reverted: core.PodSpec, old: core.PodSpec) -> None:
     """Undoes the changes of images in `reverted`, and checks that no container is added or removed."""
-    for field, changed, before in (
+    for field, containers, old_containers in (
         ("containers", reverted.containers, old.containers),
         ("initContainers", reverted.initContainers, old.initContainers),
     ):
-        if len(changed) != len(before):
+        if len(containers) != len(old_containers):
             found.forbidden(f"spec.{field}", "pod updates may not add or remove containers")
-            del changed[:]
-            changed.extend(before)
+            del containers[:]
+            containers.extend(old_containers)
             continue
-        for container, known in zip(changed, before, strict=True):
-            if container.name == known.name:
+        for container, old_container in zip(containers, old_containers, strict=True):
+            if container.name == old_container.name:
                 container.ClearField("image")
-                if known.HasField("image"):
-                    container.image = known.image
-                elif not known.HasField("imagePullPolicy"):
+                if old_container.HasField("image"):
+                    container.image = old_container.image
+                elif not old_container.HasField("imagePullPolicy"):
                     # The pull policy got its default only when this update added the image.
                     container.ClearField("imagePullPolicy")
 
 
-def _tolerations(found: Findings, new: core.PodSpec, old: core.PodSpec) -> None:
+def _validate_tolerations_kept(found: Findings, new: core.PodSpec, old: core.PodSpec) -> None:
     """Checks that no toleration is removed or changed, except for its tolerationSeconds."""
-    kept = {(each.key, each.operator, each.value, each.effect) for each in new.tolerations}
+    new_tolerations = {(each.key, each.operator, each.value, each.effect) for each in new.tolerations}
     # An empty operator means Equal. Kubernetes still rejects a change between the two, but 0.4.0 did not.
-    alike = {(key, operator or "Equal", value, effect) for key, operator, value, effect in kept}
+    normalized = {
+        (key, operator or "Equal", value, effect) for key, operator, value, effect in new_tolerations
+    }
     for each in old.tolerations:
-        if (each.key, each.operator, each.value, each.effect) not in kept:
-            is_alike = (each.key, each.operator or "Equal", each.value, each.effect) in alike
+        if (each.key, each.operator, each.value, each.effect) not in new_tolerations:
+            is_equivalent = (each.key, each.operator or "Equal", each.value, each.effect) in normalized
             why = "existing toleration can not be modified except its tolerationSeconds"
-            (found.lenient if is_alike else found).forbidden("spec.tolerations", why)
+            (found.lenient if is_equivalent else found).forbidden("spec.tolerations", why)
             return
 
 

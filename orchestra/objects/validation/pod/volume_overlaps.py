@@ -52,20 +52,20 @@ def _projected_files(projected: core.ProjectedVolumeSource) -> Iterator[_File]:
 def _overlaps(files: Iterable[_File]) -> Iterator[tuple[_File, _File]]:
     """Yields each overlapping pair, with the later file first. It avoids comparing all pairs."""
     # By path with a trailing slash: the files at that path, each with its position in `files`.
-    numbered: defaultdict[str, list[tuple[int, _File]]] = defaultdict(list)
+    files_by_path: defaultdict[str, list[tuple[int, _File]]] = defaultdict(list)
     for number, file in enumerate(files):
         if file.path:
-            numbered[f"{file.path}/"].append((number, file))
+            files_by_path[f"{file.path}/"].append((number, file))
     # In sorted order, a folder is directly followed by everything in it. So this stack holds the current
     # path and all of its ancestors that are paths of files too.
     folders: list[str] = []
-    for path in sorted(numbered):
+    for path in sorted(files_by_path):
         while folders and not path.startswith(folders[-1]):
             folders.pop()
         folders.append(path)
-        for one in numbered[path]:
+        for entry in files_by_path[path]:
             for folder in folders:
-                for other in numbered[folder]:
+                for ancestor_entry in files_by_path[folder]:
                     # Two files with the same path would otherwise be reported in both orders.
-                    if folder != path or other < one:
-                        yield max(one, other)[1], min(one, other)[1]
+                    if folder != path or ancestor_entry < entry:
+                        yield max(entry, ancestor_entry)[1], min(entry, ancestor_entry)[1]

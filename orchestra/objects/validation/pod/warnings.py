@@ -10,23 +10,23 @@ from functools import lru_cache
 
 from orchestra.base.errors import Violation
 from orchestra.objects.pods import restrictions
-from orchestra.objects.pods.capabilities import CAPABILITIES, capability
-from orchestra.objects.pods.dns import HOSTNAME_MAX, is_hostname, is_word
-from orchestra.objects.pods.token_volume import encoded_alike
+from orchestra.objects.pods.capabilities import CAPABILITIES, normalize_capability
+from orchestra.objects.pods.dns import HOSTNAME_MAX, is_hostname, is_single_word
+from orchestra.objects.pods.token_volume import encode_for_cache
 from orchestra.objects.quantity import parse_quantity
 from orchestra.objects.validation.addresses import ip_warnings
 from orchestra.objects.validation.deprecations import (
     annotation_warnings,
     node_label_warnings,
-    unavailable_volume,
+    unavailable_volume_warning,
 )
 from orchestra.objects.validation.pod.volume_overlaps import overlap_warnings
 from orchestra.objects.validation.violations import WholeSentence
 from orchestra.pb import core, meta
 
-_IN_BYTES = ("memory", "ephemeral-storage", "storage")
+_BYTE_RESOURCES = ("memory", "ephemeral-storage", "storage")
 # The volume types, projection sources and emptyDir media that Orchestra's nodes support.
-_VOLUMES = (
+_SUPPORTED_VOLUMES = (
     "emptyDir",
     "hostPath",
     "configMap",
@@ -38,8 +38,8 @@ _VOLUMES = (
     "ephemeral",
     "nfs",
 )
-_PROJECTIONS = ("configMap", "secret", "downwardAPI", "serviceAccountToken", "clusterTrustBundle")
-_MEDIA = ("", "Memory")
+_SUPPORTED_PROJECTIONS = ("configMap", "secret", "downwardAPI", "serviceAccountToken", "clusterTrustBundle")
+_SUPPORTED_MEDIA = ("", "Memory")
 _CACHED_BYTES_MAX = 16 << 10
 # A port is compared with this many earlier ones of the same number and protocol.
 _PORTS_COMPARED_MAX = 16
@@ -49,24 +49,24 @@ def template_warnings(template: core.Pod | core.PodTemplateSpec, path: str) -> I
     """Yields the warnings about a pod (`path` is ""), or about the pod template at `path`."""
     prefix = f"{path}." if path else ""
     yield from annotation_warnings(template, f"{prefix}metadata.annotations")
-    for key, fate in restrictions.ignored_annotations(template):
-        yield Violation(f"{prefix}metadata.annotations[{key}]", fate)
-    data = encoded_alike(template.spec)
+    for key, warning in restrictions.ignored_annotations(template):
+        yield Violation(f"{prefix}metadata.annotations[{key}]", warning)
+    data = encode_for_cache(template.spec)
     if len(data) > _CACHED_BYTES_MAX or _has_warnings(data):
-        yield from _spec(template.spec, f"{prefix}spec")
+        yield from _spec_warnings(template.spec, f"{prefix}spec")
 
 
 @lru_cache(maxsize=64)
 def _has_warnings(data: bytes) -> bool:
     """Whether an encoded spec has warnings. It is cached, because the pods of a template have equal specs."""
-    return any(_spec(core.PodSpec.FromString(data), ""))
+    return any(_spec_warnings(core.PodSpec.FromString(data), ""))
 
 
-def _spec(spec: core.PodSpec, path: str) -> Iterator[Violation]:
+def _spec_warnings(spec: core.PodSpec, path: str) -> Iterator[Violation]:
     for index, volume in enumerate(spec.volumes):
-        yield from _volume(volume, f"{path}.volumes[{index}]")
-    yield from _fractional_amounts(spec.overhead, f"{path}.overhead")
-    names = {container.name for container in (*spec.initContainers, *spec.containers)}
+        yield from _volume_warnings(volume, f"{path}.volumes[{index}]")
+    yield from _fractional_amount_warnings(spec.overhead, f"{path}.overhead")
+    container_names = {container.name for container in (*spec.initContainers, *spec.containers)}
     for field, containers in (("initContainers", spec.initContainers), ("containers", spec.containers)):
         for index, container in enumerate(containers):
             item_path = f"{path}.{field}[{index}]"
@@ -74,40 +74,42 @@ def _spec(spec: core.PodSpec, path: str) -> Iterator[Violation]:
                 yield Violation(
                     f"{item_path}.image", "no pod can be created: it begins or ends with whitespace"
                 )
-            yield from _environment(container, item_path, names)
-            yield from fractional_bytes(container.resources, f"{item_path}.resources")
-            yield from _security(spec, container, item_path)
-    yield from _ports(spec, path)
-    yield from _placement(spec, path)
-    yield from _names(spec, path)
+            yield from _environment_warnings(container, item_path, container_names)
+            yield from fractional_byte_warnings(container.resources, f"{item_path}.resources")
+            yield from _security_warnings(spec, container, item_path)
+    yield from _port_warnings(spec, path)
+    yield from _scheduling_warnings(spec, path)
+    yield from _name_and_dns_warnings(spec, path)
     if spec.terminationGracePeriodSeconds < 0:
         message = "must be >= 0; negative values are invalid and will be treated as 1"
         yield Violation(f"{path}.terminationGracePeriodSeconds", message)
-    for field, fate in restrictions.ignored_in_pod(spec):
-        yield Violation(f"{path}.{field}", fate)
+    for field, warning in restrictions.ignored_in_pod(spec):
+        yield Violation(f"{path}.{field}", warning)
 
 
-def _ports(spec: core.PodSpec, path: str) -> Iterator[Violation]:
+def _port_warnings(spec: core.PodSpec, path: str) -> Iterator[Violation]:
     by_number: dict[tuple[int, str], list[tuple[str, core.ContainerPort]]] = {}
     by_name: dict[str, str] = {}
     for field in ("initContainers", "containers"):
         for index, container in enumerate(getattr(spec, field)):
             for number, port in enumerate(container.ports):
-                at = f"{path}.{field}[{index}].ports[{number}]"
+                field_path = f"{path}.{field}[{index}].ports[{number}]"
                 protocol = port.protocol or "TCP"
                 if port.hostIP and not port.hostPort:
                     numbers = f"HostPort:0 ContainerPort:{port.containerPort}"
-                    shown = f"{{Name:{port.name} {numbers} Protocol:{protocol} HostIP:{port.hostIP}}}"
-                    yield Violation(at, f"hostIP set without hostPort: {shown}")
+                    formatted = f"{{Name:{port.name} {numbers} Protocol:{protocol} HostIP:{port.hostIP}}}"
+                    yield Violation(field_path, f"hostIP set without hostPort: {formatted}")
                 earlier = by_number.setdefault((port.containerPort, protocol), [])
                 for other_path, other in earlier[:_PORTS_COMPARED_MAX]:
                     if clash := _port_clash(port, other):
-                        yield Violation(at, f"{clash} port definition with {other_path}")
-                earlier.append((at, port))
-                first = by_name.setdefault(port.name, at)
-                if port.name and first != at:
-                    used = f"services and probes that select ports by name will use {first}"
-                    yield Violation(at, f'duplicate port name "{port.name}" with {first}, {used}')
+                        yield Violation(field_path, f"{clash} port definition with {other_path}")
+                earlier.append((field_path, port))
+                first = by_name.setdefault(port.name, field_path)
+                if port.name and first != field_path:
+                    consequence = f"services and probes that select ports by name will use {first}"
+                    yield Violation(
+                        field_path, f'duplicate port name "{port.name}" with {first}, {consequence}'
+                    )
 
 
 def _port_clash(port: core.ContainerPort, other: core.ContainerPort) -> str:
@@ -121,15 +123,17 @@ def _port_clash(port: core.ContainerPort, other: core.ContainerPort) -> str:
     return ""
 
 
-def _volume(volume: core.Volume, path: str) -> Iterator[Violation]:
+def _volume_warnings(volume: core.Volume, path: str) -> Iterator[Violation]:
     source = volume.volumeSource
     for field, _ in source.ListFields():
-        if field.name not in _VOLUMES:
-            yield unavailable_volume(path, field.name)
+        if field.name not in _SUPPORTED_VOLUMES:
+            yield unavailable_volume_warning(path, field.name)
     yield from overlap_warnings(volume, path)
     claim = source.ephemeral.volumeClaimTemplate.spec
-    yield from fractional_bytes(claim.resources, f"{path}.ephemeral.volumeClaimTemplate.spec.resources")
-    if source.emptyDir.medium not in _MEDIA:
+    yield from fractional_byte_warnings(
+        claim.resources, f"{path}.ephemeral.volumeClaimTemplate.spec.resources"
+    )
+    if source.emptyDir.medium not in _SUPPORTED_MEDIA:
         message = f'no node has the medium "{source.emptyDir.medium}": leave it out, or use Memory'
         yield Violation(f"{path}.emptyDir.medium", message)
     for index, part in enumerate(source.projected.sources):
@@ -139,12 +143,14 @@ def _volume(volume: core.Volume, path: str) -> Iterator[Violation]:
                 f'volume "{volume.name}" (Projected) has no sources provided',
             )
         for field, _ in part.ListFields():
-            if field.name not in _PROJECTIONS:
+            if field.name not in _SUPPORTED_PROJECTIONS:
                 item_path = f"{path}.projected.sources[{index}].{field.name}"
                 yield Violation(item_path, "no node provides this source: a pod that mounts it cannot start")
 
 
-def _environment(container: core.Container, path: str, names: set[str]) -> Iterator[Violation]:
+def _environment_warnings(
+    container: core.Container, path: str, container_names: set[str]
+) -> Iterator[Violation]:
     seen = set[str]()
     for index, variable in enumerate(container.env):
         item_path = f"{path}.env[{index}]"
@@ -154,47 +160,55 @@ def _environment(container: core.Container, path: str, names: set[str]) -> Itera
             message = f'hides previous definition of "{variable.name}", which may be dropped when using apply'
             yield Violation(item_path, message)
         seen.add(variable.name)
-        named = variable.valueFrom.resourceFieldRef.containerName
-        if named and named not in names:
+        referenced = variable.valueFrom.resourceFieldRef.containerName
+        if referenced and referenced not in container_names:
             yield Violation(
-                f"{item_path}.valueFrom.resourceFieldRef.containerName", f'the pod has no container "{named}"'
+                f"{item_path}.valueFrom.resourceFieldRef.containerName",
+                f'the pod has no container "{referenced}"',
             )
 
 
-def fractional_bytes(
+def fractional_byte_warnings(
     resources: core.ResourceRequirements | core.VolumeResourceRequirements, path: str
 ) -> Iterator[Violation]:
     """Warns of fractional numbers of bytes, such as `memory: 100m` where 100M is meant."""
-    yield from _fractional_amounts(resources.limits, f"{path}.limits")
-    yield from _fractional_amounts(resources.requests, f"{path}.requests")
+    yield from _fractional_amount_warnings(resources.limits, f"{path}.limits")
+    yield from _fractional_amount_warnings(resources.requests, f"{path}.requests")
 
 
-def _fractional_amounts(amounts: Mapping[str, meta.Quantity], path: str) -> Iterator[Violation]:
-    for name in _IN_BYTES:
+def _fractional_amount_warnings(amounts: Mapping[str, meta.Quantity], path: str) -> Iterator[Violation]:
+    for name in _BYTE_RESOURCES:
         if name in amounts and parse_quantity(amounts[name].string).milli() % 1000:
             message = f'fractional byte value "{amounts[name].string}" is invalid, must be an integer'
             yield Violation(f"{path}[{name}]", message)
 
 
-def _security(spec: core.PodSpec, container: core.Container, path: str) -> Iterator[Violation]:
-    own = container.securityContext
-    shared = spec.securityContext
-    no_root = own.runAsNonRoot if own.HasField("runAsNonRoot") else shared.runAsNonRoot
-    context = own if own.HasField("runAsUser") else shared
-    if no_root and context.HasField("runAsUser") and context.runAsUser == 0:
+def _security_warnings(spec: core.PodSpec, container: core.Container, path: str) -> Iterator[Violation]:
+    container_context = container.securityContext
+    pod_context = spec.securityContext
+    run_as_non_root = (
+        container_context.runAsNonRoot
+        if container_context.HasField("runAsNonRoot")
+        else pod_context.runAsNonRoot
+    )
+    context = container_context if container_context.HasField("runAsUser") else pod_context
+    if run_as_non_root and context.HasField("runAsUser") and context.runAsUser == 0:
         message = "the container may not run as root, and runAsUser is 0: it cannot start"
         yield Violation(f"{path}.securityContext", message)
     effect = "it has no effect" if container.image else "the container cannot start"
-    for field, fate in restrictions.ignored_in_container(container):
-        yield Violation(f"{path}.{field}", fate)
-    for which, wanted in (("add", own.capabilities.add), ("drop", own.capabilities.drop)):
-        for index, name in enumerate(wanted):
-            if capability(name) not in (*CAPABILITIES, "ALL"):
-                item_path = f"{path}.securityContext.capabilities.{which}[{index}]"
+    for field, warning in restrictions.ignored_in_container(container):
+        yield Violation(f"{path}.{field}", warning)
+    for list_name, capabilities in (
+        ("add", container_context.capabilities.add),
+        ("drop", container_context.capabilities.drop),
+    ):
+        for index, name in enumerate(capabilities):
+            if normalize_capability(name) not in (*CAPABILITIES, "ALL"):
+                item_path = f"{path}.securityContext.capabilities.{list_name}[{index}]"
                 yield Violation(item_path, f'unknown capability "{name}": {effect}')
 
 
-def _placement(spec: core.PodSpec, path: str) -> Iterator[Violation]:
+def _scheduling_warnings(spec: core.PodSpec, path: str) -> Iterator[Violation]:
     yield from node_label_warnings(spec, path)
     for term_path, term in _pod_selecting_terms(spec, path):
         if not term.HasField("labelSelector"):
@@ -210,31 +224,33 @@ def _pod_selecting_terms(
         yield f"{path}.topologySpreadConstraints[{index}]", constraint
     for field in ("podAffinity", "podAntiAffinity"):
         affinity = getattr(spec.affinity, field)
-        at = f"{path}.affinity.{field}"
+        field_path = f"{path}.affinity.{field}"
         for index, term in enumerate(affinity.requiredDuringSchedulingIgnoredDuringExecution):
-            yield f"{at}.requiredDuringSchedulingIgnoredDuringExecution[{index}]", term
+            yield f"{field_path}.requiredDuringSchedulingIgnoredDuringExecution[{index}]", term
         for index, weighted in enumerate(affinity.preferredDuringSchedulingIgnoredDuringExecution):
-            term_path = f"{at}.preferredDuringSchedulingIgnoredDuringExecution[{index}].podAffinityTerm"
+            term_path = (
+                f"{field_path}.preferredDuringSchedulingIgnoredDuringExecution[{index}].podAffinityTerm"
+            )
             yield term_path, weighted.podAffinityTerm
 
 
-def _names(spec: core.PodSpec, path: str) -> Iterator[Violation]:
+def _name_and_dns_warnings(spec: core.PodSpec, path: str) -> Iterator[Violation]:
     for field, key in (("hostAliases", "ip"), ("imagePullSecrets", "name")):
         seen = set[str]()
         for index, item in enumerate(getattr(spec, field)):
             value = getattr(item, key)
-            at = f"{path}.{field}[{index}].{key}"
+            field_path = f"{path}.{field}[{index}].{key}"
             if not value:
-                yield Violation(at, f'invalid empty {key} ""')
+                yield Violation(field_path, f'invalid empty {key} ""')
             if value in seen:
-                yield Violation(at, f'duplicate {key} "{value}"')
+                yield Violation(field_path, f'duplicate {key} "{value}"')
             seen.add(value)
     for index, alias in enumerate(spec.hostAliases):
         yield from ip_warnings(alias.ip, f"{path}.hostAliases[{index}].ip")
     for index, server in enumerate(spec.dnsConfig.nameservers):
         yield from ip_warnings(server, f"{path}.dnsConfig.nameservers[{index}]")
     for index, option in enumerate(spec.dnsConfig.options):
-        if option.name and not is_word(option.name + option.value):
+        if option.name and not is_single_word(option.name + option.value):
             yield Violation(f"{path}.dnsConfig.options[{index}]", "it is ignored, because it has whitespace")
     if spec.hostnameOverride and not is_hostname(spec.hostnameOverride):
         message = f"this is no DNS name of at most {HOSTNAME_MAX} characters, and is ignored"

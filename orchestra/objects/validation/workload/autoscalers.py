@@ -9,14 +9,14 @@ from orchestra.pb import autoscaling_v2 as v2
 
 _SourceField = Literal["object", "external", "pods", "resource", "containerResource"]
 # The field of a MetricSpec that belongs to each metric type, in the order in which Kubernetes looks for them.
-_SOURCES: Final[dict[str, _SourceField]] = {
+_SOURCE_FIELDS: Final[dict[str, _SourceField]] = {
     "Object": "object",
     "External": "external",
     "Pods": "pods",
     "Resource": "resource",
     "ContainerResource": "containerResource",
 }
-_OF_CONTAINERS = ("cpu", "memory", "ephemeral-storage")
+_CONTAINER_RESOURCES = ("cpu", "memory", "ephemeral-storage")
 _WINDOW_SECONDS_MAX = 3600
 _PERIOD_SECONDS_MAX = 1800
 
@@ -29,90 +29,103 @@ def validate_autoscaler(found: Findings, spec: v2.HorizontalPodAutoscalerSpec) -
     if spec.maxReplicas < spec.minReplicas:
         found.invalid("spec.maxReplicas", spec.maxReplicas, "must be greater than or equal to `minReplicas`")
     target = spec.scaleTargetRef
-    _reference(found, target, "spec.scaleTargetRef")
+    _validate_reference(found, target, "spec.scaleTargetRef")
     if not target.apiVersion.rpartition("/")[0] and target.kind != "ReplicationController":
         found.invalid(
             "spec.scaleTargetRef.apiVersion", target.apiVersion, "apiVersion must specify API group"
         )
     for path, metric in each("spec.metrics", spec.metrics):
-        _metric(found, metric, path)
+        _validate_metric(found, metric, path)
     if spec.minReplicas == 0 and not any(metric.type in ("Object", "External") for metric in spec.metrics):
         detail = "must specify at least one Object or External metric to support scaling to zero replicas"
         found.forbidden("spec.metrics", detail)
     if spec.HasField("behavior"):
-        _rules(found, spec.behavior.scaleUp, "spec.behavior.scaleUp")
-        _rules(found, spec.behavior.scaleDown, "spec.behavior.scaleDown")
+        _validate_scaling_rules(found, spec.behavior.scaleUp, "spec.behavior.scaleUp")
+        _validate_scaling_rules(found, spec.behavior.scaleDown, "spec.behavior.scaleDown")
 
 
-def _reference(found: Findings, reference: v2.CrossVersionObjectReference, path: str) -> None:
+def _validate_reference(found: Findings, reference: v2.CrossVersionObjectReference, path: str) -> None:
     found.check_required(f"{path}.kind", reference.kind, names.path_segment)
     found.check_required(f"{path}.name", reference.name, names.path_segment)
     if reference.apiVersion.count("/") > 1:
         found.invalid(f"{path}.apiVersion", reference.apiVersion, "must be <group>/<version>, or v1")
 
 
-def _metric(found: Findings, metric: v2.MetricSpec, path: str) -> None:
+def _validate_metric(found: Findings, metric: v2.MetricSpec, path: str) -> None:
     present(found, f"{path}.type", metric.type, "must specify a metric source type")
-    choice(found, f"{path}.type", metric.type, sorted(_SOURCES))
-    given = [field for field in _SOURCES.values() if metric.HasField(field)]
-    if given:
-        _source(found, given[0], getattr(metric, given[0]), f"{path}.{given[0]}")
-    expected = _SOURCES.get(metric.type)
-    if expected is not None and expected not in given:
+    choice(found, f"{path}.type", metric.type, sorted(_SOURCE_FIELDS))
+    set_fields = [field for field in _SOURCE_FIELDS.values() if metric.HasField(field)]
+    if set_fields:
+        _validate_metric_source(
+            found, set_fields[0], getattr(metric, set_fields[0]), f"{path}.{set_fields[0]}"
+        )
+    expected = _SOURCE_FIELDS.get(metric.type)
+    if expected is not None and expected not in set_fields:
         found.required(f"{path}.{expected}", "must populate information for the given metric source")
-    for field in given:
-        if len(given) > 1 and field != expected:
+    for field in set_fields:
+        if len(set_fields) > 1 and field != expected:
             found.forbidden(f"{path}.{field}", "must populate the given metric source only")
 
 
-def _source(found: Findings, field: _SourceField, source: Any, path: str) -> None:
+def _validate_metric_source(found: Findings, field: _SourceField, source: Any, path: str) -> None:
     """Checks a metric source. `source` is the MetricSpec's field `field`, which decides its type."""
     target = source.target
-    at = f"{path}.target"
-    total = target.HasField("value")
-    average = target.HasField("averageValue")
-    share = target.HasField("averageUtilization")
-    _target(found, target, at)
+    field_path = f"{path}.target"
+    has_value = target.HasField("value")
+    has_average_value = target.HasField("averageValue")
+    has_utilization = target.HasField("averageUtilization")
+    _validate_metric_target(found, target, field_path)
     if field in ("resource", "containerResource"):
         present(found, f"{path}.name", source.name, "must specify a resource name")
-        if not average and not share:
+        if not has_average_value and not has_utilization:
             found.required(
-                f"{at}.averageUtilization", "must set either a target raw value or a target utilization"
+                f"{field_path}.averageUtilization",
+                "must set either a target raw value or a target utilization",
             )
-        if average and share:
+        if has_average_value and has_utilization:
             found.forbidden(
-                f"{at}.averageValue", "may not set both a target raw value and a target utilization"
+                f"{field_path}.averageValue", "may not set both a target raw value and a target utilization"
             )
     else:
         name = source.metric.name
         found.check_required(f"{path}.metric.name", name, names.path_segment, "must specify a metric name")
     if field == "containerResource":
         if source.name:
-            found.check(f"{path}.name", source.name, _container_resource)
+            found.check(f"{path}.name", source.name, _container_resource_problem)
         found.check_required(
             f"{path}.container", source.container, names.dns_label, "must specify a container"
         )
     elif field == "pods":
-        present(found, f"{at}.averageValue", average, "must specify a positive target averageValue")
-    elif field == "object":
-        _reference(found, source.describedObject, f"{path}.describedObject")
         present(
-            found, f"{at}.averageValue", total or average, "must set either a target value or averageValue"
+            found,
+            f"{field_path}.averageValue",
+            has_average_value,
+            "must specify a positive target averageValue",
+        )
+    elif field == "object":
+        _validate_reference(found, source.describedObject, f"{path}.describedObject")
+        present(
+            found,
+            f"{field_path}.averageValue",
+            has_value or has_average_value,
+            "must set either a target value or averageValue",
         )
     elif field == "external":
         detail = "must set either a target value for metric or a per-pod target"
-        present(found, f"{at}.averageValue", total or average, detail)
-        if total and average:
-            found.forbidden(f"{at}.value", "may not set both a target value for metric and a per-pod target")
+        present(found, f"{field_path}.averageValue", has_value or has_average_value, detail)
+        if has_value and has_average_value:
+            found.forbidden(
+                f"{field_path}.value", "may not set both a target value for metric and a per-pod target"
+            )
 
 
-def _container_resource(name: str) -> str | None:
-    if "/" not in name and name not in _OF_CONTAINERS and not name.startswith("hugepages-"):
+def _container_resource_problem(name: str) -> str | None:
+    if "/" not in name and name not in _CONTAINER_RESOURCES and not name.startswith("hugepages-"):
         return "must be a standard resource for containers"
     return names.qualified_name(name)
 
 
-def _target(found: Findings, target: v2.MetricTarget, path: str) -> None:
+def _validate_metric_target(found: Findings, target: v2.MetricTarget, path: str) -> None:
     present(found, f"{path}.type", target.type, "must specify a metric target type")
     if target.type not in ("Utilization", "Value", "AverageValue"):
         found.invalid(f"{path}.type", target.type, "must be either Utilization, Value, or AverageValue")
@@ -126,21 +139,21 @@ def _target(found: Findings, target: v2.MetricTarget, path: str) -> None:
         found.invalid(f"{path}.averageUtilization", target.averageUtilization, "must be greater than 0")
 
 
-def _rules(found: Findings, rules: v2.HPAScalingRules, path: str) -> None:
+def _validate_scaling_rules(found: Findings, rules: v2.HPAScalingRules, path: str) -> None:
     window = rules.stabilizationWindowSeconds
-    at = f"{path}.stabilizationWindowSeconds"
+    field_path = f"{path}.stabilizationWindowSeconds"
     if window < 0:
-        found.invalid(at, window, "must be greater than or equal to zero")
+        found.invalid(field_path, window, "must be greater than or equal to zero")
     elif window > _WINDOW_SECONDS_MAX:
-        found.invalid(at, window, f"must be less than or equal to {_WINDOW_SECONDS_MAX}")
+        found.invalid(field_path, window, f"must be less than or equal to {_WINDOW_SECONDS_MAX}")
     found.choice(path, rules, "selectPolicy", ("Disabled", "Max", "Min"))
-    for at, policy in each(f"{path}.policies", rules.policies):
-        choice(found, f"{at}.type", policy.type, ("Percent", "Pods"))
+    for field_path, policy in each(f"{path}.policies", rules.policies):
+        choice(found, f"{field_path}.type", policy.type, ("Percent", "Pods"))
         for field in ("value", "periodSeconds"):
             if getattr(policy, field) <= 0:
-                found.invalid(f"{at}.{field}", getattr(policy, field), "must be greater than zero")
+                found.invalid(f"{field_path}.{field}", getattr(policy, field), "must be greater than zero")
         if policy.periodSeconds > _PERIOD_SECONDS_MAX:
             detail = f"must be less than or equal to {_PERIOD_SECONDS_MAX}"
-            found.invalid(f"{at}.periodSeconds", policy.periodSeconds, detail)
+            found.invalid(f"{field_path}.periodSeconds", policy.periodSeconds, detail)
     if rules.HasField("tolerance"):
         found.quantity(f"{path}.tolerance", rules.tolerance.string)

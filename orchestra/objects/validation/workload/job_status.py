@@ -14,68 +14,74 @@ from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.indexes import Indexes
 from orchestra.pb import batch
 
-_FINAL = (jobs.COMPLETE, jobs.FAILED)
+_TERMINAL_CONDITIONS = (jobs.COMPLETE, jobs.FAILED)
 
 
 def validate_job_status(found: Findings, new: batch.Job, old: batch.Job) -> None:
     """Checks counters and indexes, that the status is consistent, and that a finished Job stays finished."""
     status = new.status
-    before = old.status
+    old_status = old.status
     for field in ("active", "succeeded", "failed", "ready", "terminating"):
         found.at_least(f"status.{field}", getattr(status, field), 0)
     for field in ("completedIndexes", "failedIndexes"):
         text = getattr(status, field)
-        if text != getattr(before, field):
-            _indexes(found, new.spec, field, text)
+        if text != getattr(old_status, field):
+            _validate_indexes(found, new.spec, field, text)
     seen: set[str] = set()
     for uid in (*status.uncountedTerminatedPods.succeeded, *status.uncountedTerminatedPods.failed):
         found.unique("status.uncountedTerminatedPods", uid, seen)
-    now = _true_conditions(status)
-    was = _true_conditions(before)
-    for name in (*_FINAL, jobs.FAILURE_TARGET, jobs.SUCCESS_CRITERIA_MET):
-        if name in was and name not in now:
-            judged = found if name in _FINAL else found.lenient
-            judged.invalid("status.conditions", name, f"the condition {name} is final")
-    if now.issuperset(_FINAL):
-        found.invalid("status.conditions", sorted(now), "a job cannot be both Complete and Failed")
+    new_conditions = _true_conditions(status)
+    old_conditions = _true_conditions(old_status)
+    for name in (*_TERMINAL_CONDITIONS, jobs.FAILURE_TARGET, jobs.SUCCESS_CRITERIA_MET):
+        if name in old_conditions and name not in new_conditions:
+            condition_errors = found if name in _TERMINAL_CONDITIONS else found.lenient
+            condition_errors.invalid("status.conditions", name, f"the condition {name} is final")
+    if new_conditions.issuperset(_TERMINAL_CONDITIONS):
+        found.invalid("status.conditions", sorted(new_conditions), "a job cannot be both Complete and Failed")
     # An inconsistency that the stored status already has must not block updates.
-    known = set(_contradictions(old))
+    old_contradictions = set(_contradictions(old))
     for field, why in _contradictions(new):
-        if (field, why) not in known:
+        if (field, why) not in old_contradictions:
             found.lenient.invalid(f"status.{field}", "…", why)
-    _progress(found.lenient, new, before)
+    _validate_progress(found.lenient, new, old_status)
 
 
 def _true_conditions(status: batch.JobStatus) -> set[str]:
     return {each.type for each in status.conditions if each.status == "True"}
 
 
-def _indexes(found: Findings, spec: batch.JobSpec, field: str, text: str) -> None:
+def _validate_indexes(found: Findings, spec: batch.JobSpec, field: str, text: str) -> None:
     try:
-        named = Indexes.parse(text)
+        indexes = Indexes.parse(text)
     except ValueError as problem:
         found.invalid(f"status.{field}", text, str(problem))
         return
-    if len(named.below(spec.completions if jobs.is_indexed(spec) else 0)) < len(named):
+    if len(indexes.below(spec.completions if jobs.is_indexed(spec) else 0)) < len(indexes):
         found.lenient.invalid(f"status.{field}", text, "must be below the completions of an indexed job")
 
 
 def _contradictions(job: batch.Job) -> Iterator[tuple[str, str]]:
     """Yields the name of each field that contradicts the rest of the status, with the error message."""
     status = job.status
-    true = _true_conditions(job.status)
-    for final, first in ((jobs.COMPLETE, jobs.SUCCESS_CRITERIA_MET), (jobs.FAILED, jobs.FAILURE_TARGET)):
-        if final in true and first not in true:
-            yield "conditions", f"cannot set {final}=True condition without the {first}=true condition"
-    if {jobs.SUCCESS_CRITERIA_MET, jobs.FAILURE_TARGET} <= true:
+    conditions = _true_conditions(job.status)
+    for terminal, prerequisite in (
+        (jobs.COMPLETE, jobs.SUCCESS_CRITERIA_MET),
+        (jobs.FAILED, jobs.FAILURE_TARGET),
+    ):
+        if terminal in conditions and prerequisite not in conditions:
+            yield (
+                "conditions",
+                f"cannot set {terminal}=True condition without the {prerequisite}=true condition",
+            )
+    if {jobs.SUCCESS_CRITERIA_MET, jobs.FAILURE_TARGET} <= conditions:
         yield "conditions", "cannot set SuccessCriteriaMet=True and FailureTarget=true conditions"
-    if status.HasField("completionTime") != (jobs.COMPLETE in true):
+    if status.HasField("completionTime") != (jobs.COMPLETE in conditions):
         yield "completionTime", "must be set if and only if the job has the condition Complete=True"
     elif 0 < status.completionTime.seconds < status.startTime.seconds:
         yield "completionTime", "must be equal to or after `startTime`"
     if status.ready > status.active:
         yield "ready", "cannot set more ready pods than active"
-    if true.isdisjoint(_FINAL):
+    if conditions.isdisjoint(_TERMINAL_CONDITIONS):
         return
     for field in ("active", "terminating"):
         if getattr(status, field):
@@ -86,7 +92,7 @@ def _contradictions(job: batch.Job) -> Iterator[tuple[str, str]]:
         yield "startTime", "startTime is required for finished job"
 
 
-def _progress(found: Findings, new: batch.Job, before: batch.JobStatus) -> None:
+def _validate_progress(found: Findings, new: batch.Job, old_status: batch.JobStatus) -> None:
     """Checks that counters do not decrease, and that the start and completion times do not change."""
     spec = new.spec
     status = new.status
@@ -95,11 +101,11 @@ def _progress(found: Findings, new: batch.Job, before: batch.JobStatus) -> None:
     counters = ("failed",) if is_elastic else ("failed", "succeeded")
     for field in counters:
         count = getattr(status, field)
-        if count < getattr(before, field):
+        if count < getattr(old_status, field):
             found.invalid(f"status.{field}", count, f"cannot decrease the {field} counter")
-    completed_at = before.completionTime.seconds
+    completed_at = old_status.completionTime.seconds
     if completed_at and status.completionTime.seconds not in (0, completed_at):
         found.immutable("status.completionTime", status.completionTime)
-    is_suspended = spec.suspend or jobs.true_condition(before, jobs.SUSPENDED)
-    if before.startTime.seconds not in (0, status.startTime.seconds) and not is_suspended:
+    is_suspended = spec.suspend or jobs.true_condition(old_status, jobs.SUSPENDED)
+    if old_status.startTime.seconds not in (0, status.startTime.seconds) and not is_suspended:
         found.required("status.startTime", "startTime cannot be removed for unsuspended job")

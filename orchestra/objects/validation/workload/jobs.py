@@ -10,7 +10,7 @@ from orchestra.objects.selectors import selector_from
 from orchestra.objects.validation.metadata import validate_label_selector
 from orchestra.objects.validation.pod.spec import validate_pod_template
 from orchestra.objects.validation.violations import Findings
-from orchestra.objects.validation.workload.replicated import MISMATCH
+from orchestra.objects.validation.workload.replicated import SELECTOR_MISMATCH
 from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.indexes import Indexes
 from orchestra.objects.workloads.templates import comparable_pod, same_template
@@ -19,15 +19,15 @@ from orchestra.pb import batch, core
 # These two limits keep the lists of indexes in a Job's status within the maximum size of an object.
 _INDEXES_MAX = 100_000
 # Applies to a Job with more than _INDEXES_MAX completions.
-_FAILED_INDEXES_OF_MANY_MAX = 10_000
+_LARGE_JOB_FAILED_INDEXES_MAX = 10_000
 _RULES_MAX = 20
 _EXIT_CODES_MAX = 255
 _HTTP_PATH = re.compile(r"[-A-Za-z0-9/._~%!$&'()*+,;=:]+")
-_COUNTS = (
+_NON_NEGATIVE_FIELDS = (
     "parallelism", "completions", "activeDeadlineSeconds", "backoffLimit", "backoffLimitPerIndex",
     "maxFailedIndexes", "ttlSecondsAfterFinished",
 )  # fmt: skip
-_IMMUTABLE = (
+_IMMUTABLE_FIELDS = (
     "selector",
     "completionMode",
     "podFailurePolicy",
@@ -39,28 +39,28 @@ _IMMUTABLE = (
 
 def validate_job_spec(found: Findings, spec: batch.JobSpec, path: str) -> None:
     """Checks a Job's spec, or a CronJob's template of one, except for the selector."""
-    for field in _COUNTS:
+    for field in _NON_NEGATIVE_FIELDS:
         found.at_least(f"{path}.{field}", getattr(spec, field), 0)
     found.choice(path, spec, "completionMode", ("NonIndexed", "Indexed"))
     policies = ("Failed",) if spec.HasField("podFailurePolicy") else ("Failed", "TerminatingOrFailed")
     found.choice(path, spec, "podReplacementPolicy", policies)
-    found.optional(path, spec, "managedBy", _manager_problem)
+    found.optional(path, spec, "managedBy", _managed_by_problem)
     if len(spec.managedBy) > names.LABEL_LENGTH_MAX:
         found.lenient.too_long(f"{path}.managedBy", names.LABEL_LENGTH_MAX)
-    _template(found, spec, f"{path}.template")
-    _indexed(found, spec, path)
+    _validate_template(found, spec, f"{path}.template")
+    _validate_index_fields(found, spec, path)
     found.at_most(f"{path}.podFailurePolicy.rules", len(spec.podFailurePolicy.rules), _RULES_MAX)
     for index, rule in enumerate(spec.podFailurePolicy.rules):
-        _failure_rule(found, spec, rule, f"{path}.podFailurePolicy.rules[{index}]")
+        _validate_failure_rule(found, spec, rule, f"{path}.podFailurePolicy.rules[{index}]")
 
 
-def _manager_problem(text: str) -> str | None:
+def _managed_by_problem(text: str) -> str | None:
     domain, _, rest = text.partition("/")
     is_valid = _HTTP_PATH.fullmatch(rest) and not names.dns_subdomain(domain)
     return None if is_valid else "must be a domain and a name: example.com/queue"
 
 
-def _template(found: Findings, spec: batch.JobSpec, path: str) -> None:
+def _validate_template(found: Findings, spec: batch.JobSpec, path: str) -> None:
     if not spec.HasField("template"):
         found.required(path)
         return
@@ -72,7 +72,7 @@ def _template(found: Findings, spec: batch.JobSpec, path: str) -> None:
         found.invalid(f"{path}.spec.restartPolicy", policy, 'must be "Never" with podFailurePolicy')
 
 
-def _indexed(found: Findings, spec: batch.JobSpec, path: str) -> None:
+def _validate_index_fields(found: Findings, spec: batch.JobSpec, path: str) -> None:
     if not jobs.is_indexed(spec):
         for field in ("backoffLimitPerIndex", "maxFailedIndexes", "successPolicy"):
             if spec.HasField(field):
@@ -82,26 +82,26 @@ def _indexed(found: Findings, spec: batch.JobSpec, path: str) -> None:
         found.required(f"{path}.completions", "when completionMode is Indexed")
     if spec.parallelism > _INDEXES_MAX:
         found.invalid(f"{path}.parallelism", spec.parallelism, f"must be at most {_INDEXES_MAX} with indexes")
-    many = spec.completions > _INDEXES_MAX
-    if many and spec.HasField("backoffLimitPerIndex"):
-        found.lenient.between(f"{path}.parallelism", spec.parallelism, 0, _FAILED_INDEXES_OF_MANY_MAX)
+    is_large = spec.completions > _INDEXES_MAX
+    if is_large and spec.HasField("backoffLimitPerIndex"):
+        found.lenient.between(f"{path}.parallelism", spec.parallelism, 0, _LARGE_JOB_FAILED_INDEXES_MAX)
     if spec.HasField("maxFailedIndexes"):
-        most = _FAILED_INDEXES_OF_MANY_MAX if many else spec.completions
-        if spec.maxFailedIndexes > most:
-            detail = f"must be at most {most} with {spec.completions} completions"
+        limit = _LARGE_JOB_FAILED_INDEXES_MAX if is_large else spec.completions
+        if spec.maxFailedIndexes > limit:
+            detail = f"must be at most {limit} with {spec.completions} completions"
             found.invalid(f"{path}.maxFailedIndexes", spec.maxFailedIndexes, detail)
         if not spec.HasField("backoffLimitPerIndex"):
             found.required(f"{path}.backoffLimitPerIndex", "when maxFailedIndexes is set")
-    elif many and spec.HasField("backoffLimitPerIndex"):
+    elif is_large and spec.HasField("backoffLimitPerIndex"):
         found.required(f"{path}.maxFailedIndexes", f"with more than {_INDEXES_MAX} completions")
     if spec.HasField("successPolicy") and not spec.successPolicy.rules:
         found.required(f"{path}.successPolicy.rules")
     found.at_most(f"{path}.successPolicy.rules", len(spec.successPolicy.rules), _RULES_MAX)
     for index, rule in enumerate(spec.successPolicy.rules):
-        _success_rule(found, rule, spec.completions, f"{path}.successPolicy.rules[{index}]")
+        _validate_success_rule(found, rule, spec.completions, f"{path}.successPolicy.rules[{index}]")
 
 
-def _parsed(found: Findings, path: str, text: str) -> Indexes:
+def _parse_indexes(found: Findings, path: str, text: str) -> Indexes:
     """Parses a list of indexes such as `1,3-5`. If it is malformed, reports that and returns no indexes."""
     try:
         return Indexes.parse(text)
@@ -110,42 +110,46 @@ def _parsed(found: Findings, path: str, text: str) -> Indexes:
         return Indexes()
 
 
-def _success_rule(found: Findings, rule: batch.SuccessPolicyRule, completions: int, path: str) -> None:
+def _validate_success_rule(
+    found: Findings, rule: batch.SuccessPolicyRule, completions: int, path: str
+) -> None:
     if not rule.succeededIndexes and not rule.HasField("succeededCount"):
         found.required(path, "succeededIndexes, succeededCount or both")
-    named = _parsed(found, f"{path}.succeededIndexes", rule.succeededIndexes)
-    if len(named.below(completions)) < len(named):
+    indexes = _parse_indexes(found, f"{path}.succeededIndexes", rule.succeededIndexes)
+    if len(indexes.below(completions)) < len(indexes):
         found.invalid(f"{path}.succeededIndexes", rule.succeededIndexes, "must be less than completions")
-    most = len(named) or completions
+    limit = len(indexes) or completions
     if rule.HasField("succeededIndexes") and rule.succeededCount and not rule.succeededIndexes:
         found.lenient.invalid(
             f"{path}.succeededCount", rule.succeededCount, "succeededIndexes names no index"
         )
-    if rule.HasField("succeededCount") and not 0 <= rule.succeededCount <= most:
-        found.invalid(f"{path}.succeededCount", rule.succeededCount, f"must be between 0 and {most}")
+    if rule.HasField("succeededCount") and not 0 <= rule.succeededCount <= limit:
+        found.invalid(f"{path}.succeededCount", rule.succeededCount, f"must be between 0 and {limit}")
 
 
-def _failure_rule(found: Findings, spec: batch.JobSpec, rule: batch.PodFailurePolicyRule, path: str) -> None:
+def _validate_failure_rule(
+    found: Findings, spec: batch.JobSpec, rule: batch.PodFailurePolicyRule, path: str
+) -> None:
     found.one_of(f"{path}.action", rule.action, ("Count", "FailIndex", "FailJob", "Ignore"), optional=False)
     if rule.action == "FailIndex" and not spec.HasField("backoffLimitPerIndex"):
         found.invalid(f"{path}.action", rule.action, "requires backoffLimitPerIndex")
     if rule.HasField("onExitCodes") == bool(rule.onPodConditions):
         found.invalid(path, rule, "must have exactly one of onExitCodes and onPodConditions")
     if rule.HasField("onExitCodes"):
-        _exit_codes(found, spec.template.spec, rule.onExitCodes, f"{path}.onExitCodes")
+        _validate_exit_codes(found, spec.template.spec, rule.onExitCodes, f"{path}.onExitCodes")
     found.at_most(f"{path}.onPodConditions", len(rule.onPodConditions), _RULES_MAX)
     for index, pattern in enumerate(rule.onPodConditions):
         found.check(f"{path}.onPodConditions[{index}].type", pattern.type, names.qualified_name)
         found.one_of(f"{path}.onPodConditions[{index}].status", pattern.status, ("True", "False", "Unknown"))
 
 
-def _exit_codes(
+def _validate_exit_codes(
     found: Findings, pod: core.PodSpec, codes: batch.PodFailurePolicyOnExitCodesRequirement, path: str
 ) -> None:
     found.one_of(f"{path}.operator", codes.operator, ("In", "NotIn"), optional=False)
-    known = [each.name for each in (*pod.containers, *pod.initContainers)]
+    container_names = [each.name for each in (*pod.containers, *pod.initContainers)]
     why = "must be one of the container or initContainer names in the pod template"
-    found.optional(path, codes, "containerName", lambda name: None if name in known else why)
+    found.optional(path, codes, "containerName", lambda name: None if name in container_names else why)
     if not codes.values:
         found.invalid(f"{path}.values", [], "at least one value is required")
     elif sorted(codes.values) != list(codes.values):
@@ -173,16 +177,16 @@ def validate_job_selector(found: Findings, job: batch.Job) -> None:
         found.invalid("spec.selector", selector, "is generated: leave it out, or set manualSelector: true")
         return
     if not selector_from(selector).matches(labels):
-        found.invalid("spec.template.metadata.labels", labels, MISMATCH)
+        found.invalid("spec.template.metadata.labels", labels, SELECTOR_MISMATCH)
 
 
 def validate_job_update(found: Findings, new: batch.Job, old: batch.Job) -> None:
     """Checks that an update changes neither the work of the Job's pods nor how they are counted."""
-    now, before = ({field.name: value for field, value in job.spec.ListFields()} for job in (new, old))
-    for field in _IMMUTABLE:
-        if now.get(field) != before.get(field):
-            found.immutable(f"spec.{field}", now.get(field))
-    if now.get("completions") != before.get("completions"):
+    new_fields, before = ({field.name: value for field, value in job.spec.ListFields()} for job in (new, old))
+    for field in _IMMUTABLE_FIELDS:
+        if new_fields.get(field) != before.get(field):
+            found.immutable(f"spec.{field}", new_fields.get(field))
+    if new_fields.get("completions") != before.get("completions"):
         if not jobs.is_indexed(new.spec) or jobs.end_of(old):
             found.immutable("spec.completions", new.spec.completions)
         elif new.spec.completions != new.spec.parallelism:
@@ -194,11 +198,11 @@ def validate_job_update(found: Findings, new: batch.Job, old: batch.Job) -> None
     is_idle = old.spec.suspend and not old.status.active
     if new.spec.template == old.spec.template or same_template(new.spec.template, old.spec.template):
         return
-    if not (is_idle and _work(new) == _work(old)):
+    if not (is_idle and _immutable_pod_spec(new) == _immutable_pod_spec(old)):
         found.invalid("spec.template", "…", "field is immutable: delete the job and create it again")
 
 
-def _work(job: batch.Job) -> core.PodSpec:
+def _immutable_pod_spec(job: batch.Job) -> core.PodSpec:
     """Returns the pod spec without scheduling directives and resources.
 
     A queueing controller may change those while the Job is suspended and has no active pods.

@@ -14,7 +14,7 @@ from orchestra.objects.validation.pod.spec import validate_pod_template
 from orchestra.objects.validation.violations import Findings
 from orchestra.pb import apps, core, meta
 
-MISMATCH = "`selector` does not match template `labels`"
+SELECTOR_MISMATCH = "`selector` does not match template `labels`"
 
 
 class TemplateSpec(Protocol):
@@ -37,12 +37,12 @@ def validate_template_and_selector(found: Findings, spec: TemplateSpec) -> None:
     """Checks the template, and that the selector matches its labels."""
     if spec.HasField("template"):
         validate_template(found, spec.template)
-        _selector(found, spec)
+        _validate_selector(found, spec)
     else:
         found.required("spec.template")
 
 
-def _selector(found: Findings, spec: TemplateSpec) -> None:
+def _validate_selector(found: Findings, spec: TemplateSpec) -> None:
     selector = spec.selector
     template = spec.template
     why = "an empty selector is not allowed: set matchLabels"
@@ -56,7 +56,7 @@ def _selector(found: Findings, spec: TemplateSpec) -> None:
     validate_label_selector(found, selector, "spec.selector")
     labels = dict(template.metadata.labels)
     if len(found.violations) == before and not selector_from(selector).matches(labels):
-        found.invalid("spec.template.metadata.labels", labels, MISMATCH)
+        found.invalid("spec.template.metadata.labels", labels, SELECTOR_MISMATCH)
 
 
 def validate_template(found: Findings, template: core.PodTemplateSpec) -> None:
@@ -78,7 +78,7 @@ def validate_replicas(found: Findings, spec: _Spec) -> None:
     found.at_least("spec.minReadySeconds", spec.minReadySeconds, 0)
 
 
-def validate_counts(found: Findings, status: _Status, old: _Status) -> None:
+def validate_status_counts(found: Findings, status: _Status, old: _Status) -> None:
     """Checks that no counter in a status is negative, and that available <= ready <= replicas."""
     negative = [field.name for field, value in status.ListFields() if isinstance(value, int) and value < 0]
     for name in negative:
@@ -90,7 +90,7 @@ def validate_counts(found: Findings, status: _Status, old: _Status) -> None:
         count = getattr(status, name, 0)
         if count > status.replicas:
             found.lenient.invalid(f"status.{name}", count, "cannot be greater than status.replicas")
-    validate_collisions(found, status, old)
+    validate_collision_count(found, status, old)
     if status.readyReplicas > status.replicas:
         found.invalid("status.readyReplicas", status.readyReplicas, "cannot be greater than status.replicas")
     if status.availableReplicas > status.readyReplicas:
@@ -101,20 +101,22 @@ def validate_counts(found: Findings, status: _Status, old: _Status) -> None:
         )
 
 
-def validate_collisions(found: Findings, status: object, old: object) -> None:
+def validate_collision_count(found: Findings, status: object, old: object) -> None:
     """Checks that collisionCount does not decrease. Not every kind's status has that field."""
     count = getattr(status, "collisionCount", 0)
     if count < getattr(old, "collisionCount", 0):
         found.lenient.invalid("status.collisionCount", count, "cannot be decremented")
 
 
-def validate_share(found: Findings, share: meta.IntOrString, path: str) -> int | None:
+def validate_int_or_percent(found: Findings, int_or_percent: meta.IntOrString, path: str) -> int | None:
     """Checks a value such as maxSurge. Returns its number or its percentage, or None if it is invalid."""
-    if not intstr.is_string(share):
-        return share.intVal if found.at_least(path, share.intVal, 0) else None
-    percent = intstr.percent(share)
+    if not intstr.is_string(int_or_percent):
+        return int_or_percent.intVal if found.at_least(path, int_or_percent.intVal, 0) else None
+    percent = intstr.percent(int_or_percent)
     if percent is None:
         found.invalid(
-            path, share.strVal, "a valid percent string must be a whole number followed by '%' (e.g. '25%')"
+            path,
+            int_or_percent.strVal,
+            "a valid percent string must be a whole number followed by '%' (e.g. '25%')",
         )
     return percent

@@ -39,7 +39,7 @@ SLEEPING_KINDS: Final[tuple[Kind[ScalableObject], ...]] = (
 )
 _IDLE_NS_MIN: Final = 10 * NS_PER_MS
 _DAYS: Final = lazy_pattern(r"([0-9]{1,5})d(.*)")
-_WHERE: Final = "put it into metadata.annotations of"
+_ADVICE: Final = "put it into metadata.annotations of"
 _WORKLOADS: Final = "a Deployment, StatefulSet, ReplicaSet or ReplicationController"
 
 
@@ -81,23 +81,23 @@ def sleeping_warnings(obj: ApiObject, template: core.PodTemplateSpec | None = No
         target = f"the {kind.kind} itself"
     else:
         target = "the workload behind the Service" if kind is SERVICE else _WORKLOADS
-    misplaced = f"it has no effect here: {_WHERE} {target}"
-    for key in _meant(obj.metadata.annotations):
+    misplaced = f"it has no effect here: {_ADVICE} {target}"
+    for key in _keys_like_sleep_after(obj.metadata.annotations):
         if kind not in SLEEPING_KINDS:
             yield Violation(f"metadata.annotations[{key}]", misplaced)
         elif key != SLEEP_AFTER:
             yield Violation(
                 f"metadata.annotations[{key}]", f'it has no effect: did you mean "{SLEEP_AFTER}"?'
             )
-    for key in _meant(obj.metadata.labels):
+    for key in _keys_like_sleep_after(obj.metadata.labels):
         yield Violation(f"metadata.labels[{key}]", misplaced)
     if template is not None:
         for field in ("annotations", "labels"):
-            for key in _meant(getattr(template.metadata, field)):
+            for key in _keys_like_sleep_after(getattr(template.metadata, field)):
                 yield Violation(f"spec.template.metadata.{field}[{key}]", misplaced)
 
 
-def _meant(keys: Mapping[str, str]) -> list[str]:
+def _keys_like_sleep_after(keys: Mapping[str, str]) -> list[str]:
     """Returns the keys that are SLEEP_AFTER, or probably a misspelling of it."""
     similar = []
     for key in keys:

@@ -16,7 +16,7 @@ from orchestra.pb import apps
 def validate_stateful_set(found: Findings, obj: apps.StatefulSet) -> None:
     """Checks the spec, and the template's annotation that keeps a pod from running twice (`fencing.py`)."""
     spec = obj.spec
-    _templates(found, spec)
+    _validate_templates(found, spec)
     fencing = spec.template.metadata.annotations.get(AT_MOST_ONE, "true")
     path = f"spec.template.metadata.annotations[{AT_MOST_ONE}]"
     found.with_kubernetes_path("spec.template.metadata", "spec.template").one_of(
@@ -32,26 +32,26 @@ def validate_stateful_set(found: Findings, obj: apps.StatefulSet) -> None:
     for when in ("whenDeleted", "whenScaled"):
         policy = getattr(spec.persistentVolumeClaimRetentionPolicy, when)
         found.one_of(f"spec.persistentVolumeClaimRetentionPolicy.{when}", policy, ("Retain", "Delete"))
-    _update_strategy(found, spec.updateStrategy)
+    _validate_update_strategy(found, spec.updateStrategy)
 
 
-def _templates(found: Findings, spec: apps.StatefulSetSpec) -> None:
+def _validate_templates(found: Findings, spec: apps.StatefulSetSpec) -> None:
     """Checks the claim templates, and the pod template with a volume added for each claim template."""
-    whole = apps.StatefulSetSpec(template=spec.template)
-    copy_field("selector", whole, spec)
+    expanded = apps.StatefulSetSpec(template=spec.template)
+    copy_field("selector", expanded, spec)
     # The controller overwrites both fields, so their values in the template do not matter.
-    whole.template.spec.ClearField("hostname")
-    whole.template.spec.ClearField("subdomain")
+    expanded.template.spec.ClearField("hostname")
+    expanded.template.spec.ClearField("subdomain")
     for index, claim in enumerate(spec.volumeClaimTemplates):
         path = f"spec.volumeClaimTemplates[{index}]"
         if found.check_required(f"{path}.metadata.name", claim.metadata.name, names.dns_label):
             # The ordinal "0" stands for any pod of the set.
-            add_claims(whole.template.spec, [claim], "0")
+            add_claims(expanded.template.spec, [claim], "0")
         validate_claim_spec(found, claim.spec, f"{path}.spec")
-    validate_template_and_selector(found, whole)
+    validate_template_and_selector(found, expanded)
 
 
-def _update_strategy(found: Findings, strategy: apps.StatefulSetUpdateStrategy) -> None:
+def _validate_update_strategy(found: Findings, strategy: apps.StatefulSetUpdateStrategy) -> None:
     as_invalid = found.with_kubernetes_reason(INVALID)
     as_invalid.with_kubernetes_path("spec.updateStrategy.type", "spec.updateStrategy").one_of(
         "spec.updateStrategy.type", strategy.type, ("RollingUpdate", "OnDelete")
@@ -63,9 +63,11 @@ def _update_strategy(found: Findings, strategy: apps.StatefulSetUpdateStrategy) 
         as_invalid.forbidden(path, "only allowed when `type` is 'RollingUpdate'")
         return
     found.at_least(f"{path}.partition", strategy.rollingUpdate.partition, 0)
-    share = strategy.rollingUpdate.maxUnavailable
-    if intstr.is_string(share):
-        if not 1 <= (intstr.percent(share) or 0) <= 100:
-            found.invalid(f"{path}.maxUnavailable", share.strVal, "must be a number, or from 1% to 100%")
+    max_unavailable = strategy.rollingUpdate.maxUnavailable
+    if intstr.is_string(max_unavailable):
+        if not 1 <= (intstr.percent(max_unavailable) or 0) <= 100:
+            found.invalid(
+                f"{path}.maxUnavailable", max_unavailable.strVal, "must be a number, or from 1% to 100%"
+            )
     elif strategy.rollingUpdate.HasField("maxUnavailable"):
-        found.at_least(f"{path}.maxUnavailable", share.intVal, 1)
+        found.at_least(f"{path}.maxUnavailable", max_unavailable.intVal, 1)

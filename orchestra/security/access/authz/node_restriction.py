@@ -17,7 +17,7 @@ from orchestra.objects.kinds import Kind
 from orchestra.objects.names import is_restricted_node_label
 from orchestra.objects.pods.references import config_references
 from orchestra.objects.pods.service_accounts import account_of, projected_tokens
-from orchestra.objects.pods.static_pods import MIRROR, mirrored
+from orchestra.objects.pods.static_pods import MIRROR, mirrored_hash
 from orchestra.objects.volumes import claim_names
 from orchestra.pb import core
 from orchestra.security.auth.model import NODE_PREFIX, Attributes
@@ -53,7 +53,8 @@ def is_bound(cache: Callable[[Kind], Informer[Any]], node: str, asked: Attribute
     # A node writes its mirror pods itself, so their references give it nothing.
     pods = cache(kinds.POD).by_index(BY_NODE, node)
     return any(
-        pod.metadata.namespace == namespace and not mirrored(pod) and _uses(pod, kind, name) for pod in pods
+        pod.metadata.namespace == namespace and not mirrored_hash(pod) and _uses(pod, kind, name)
+        for pod in pods
     )
 
 
@@ -162,7 +163,7 @@ def _pod_refusal(node: str, request: Request[core.Pod]) -> str:
 
 def _mirror_refusal(node: str, pod: core.Pod) -> str:
     owners = pod.metadata.ownerReferences
-    if not mirrored(pod):
+    if not mirrored_hash(pod):
         return f'pod does not have "{MIRROR}" annotation, node "{node}" can only create mirror pods'
     if pod.spec.nodeName != node:
         return f'node "{node}" can only create pods with spec.nodeName set to itself'

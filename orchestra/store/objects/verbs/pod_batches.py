@@ -100,8 +100,8 @@ class PodSeries:
         data = request.obj.SerializeToString()
         name = metadata.name.encode()
         volume = b""
-        if token_volume.named(self._template.spec) is None:
-            added = token_volume.named(request.obj.spec)
+        if token_volume.find_token_volume(self._template.spec) is None:
+            added = token_volume.find_token_volume(request.obj.spec)
             volume = b"" if added is None else added.name.encode()
         # A random text may by chance be a part of another one.
         if data.count(name) == 1 and not (volume and volume in self._template.SerializeToString() + name):

@@ -49,7 +49,7 @@ async def test_a_service_keeps_its_endpoints_until_it_has_a_ready_one():
 
 async def test_pods_that_serve_run_on_unless_they_could_run_twice():
     bridge, _ = bridged()
-    fence(only := pod("only"), is_tied=False)
+    fence(only := pod("only"), has_local_data=False)
     pods = pod("web"), pod("db", "data"), only, pod("worker")
     assert [bridge.lingers(each) for each in pods] == [True, True, False, False]
     assert bridge.displaced_by(pod("old-db", "data")) == ["db"]

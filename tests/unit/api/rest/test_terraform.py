@@ -24,7 +24,7 @@ def test_the_list_has_the_annotations_that_controllers_and_admission_write():
         STANDINGS,
         ASLEEP,
         isolation.CONFINED,
-        default_tolerations.WRITTEN,
+        default_tolerations.EXPLICIT_TOLERATION,
         certificate_secrets.ISSUER,
         certificate_secrets.WRITTEN,
         CLAIM_DELETED,

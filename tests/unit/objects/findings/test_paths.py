@@ -4,14 +4,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.objects.findings.cluster import node_findings
-from orchestra.objects.pods.path_faults import Fault, Trouble, describe, faults_in
+from orchestra.objects.pods.path_faults import PathFault, PathFaultType, describe_faults, faults_in
 from orchestra.pb import core
 
 
 def problems(**faults):
     nodes = []
     for name, own in faults.items():
-        reason, message = describe(own) if own else ("Routes", "")
+        reason, message = describe_faults(own) if own else ("Routes", "")
         network = {"type": "PodNetwork", "status": str(not own), "reason": reason, "message": message}
         conditions = [{"type": "Ready", "status": "True"}, network]
         nodes.append(core.Node(metadata={"name": name}, status={"conditions": conditions}))
@@ -19,14 +19,14 @@ def problems(**faults):
 
 
 def test_the_end_that_knows_the_direction_speaks_for_both():
-    assert problems(a=[Fault(Trouble.NoAnswer, "b")], b=[Fault(Trouble.PacketsDoNotArrive, "a")], c=[]) == [
-        "packets from node b do not arrive at a, although those in the other direction do"
-    ]
+    assert problems(
+        a=[PathFault(PathFaultType.NoAnswer, "b")], b=[PathFault(PathFaultType.PacketsDoNotArrive, "a")], c=[]
+    ) == ["packets from node b do not arrive at a, although those in the other direction do"]
 
 
 def test_the_node_that_all_lossy_paths_share_is_named():
     def loss(peer):
-        return Fault(Trouble.PacketLoss, peer, 30)
+        return PathFault(PathFaultType.PacketLoss, peer, 30)
 
     assert problems(a=[loss("c")], b=[loss("c")], c=[loss("a"), loss("b")]) == [
         "node c loses packets on its way to and from a, b: about 30 % of probes are lost"
@@ -37,7 +37,9 @@ def test_the_node_that_all_lossy_paths_share_is_named():
 
 
 def test_a_node_that_is_not_ready_because_it_hears_nothing_is_told_from_one_that_is_off():
-    message = f"nftables serves Services; {describe([Fault(Trouble.PacketsDoNotArrive, 'b')])[1]}"
+    message = (
+        f"nftables serves Services; {describe_faults([PathFault(PathFaultType.PacketsDoNotArrive, 'b')])[1]}"
+    )
     conditions = [
         {"type": "Ready", "status": "True"},
         {"type": "PodNetwork", "status": "True", "message": message},
@@ -51,10 +53,12 @@ def test_a_node_that_is_not_ready_because_it_hears_nothing_is_told_from_one_that
 
 
 def test_a_fault_towards_a_node_that_has_gone_is_left_out():
-    assert problems(a=[Fault(Trouble.NoAnswer, "gone")]) == []
+    assert problems(a=[PathFault(PathFaultType.NoAnswer, "gone")]) == []
 
 
-@given(st.sets(st.tuples(st.sampled_from(Trouble), st.text("a1.-", min_size=1)), min_size=1, max_size=5))
+@given(
+    st.sets(st.tuples(st.sampled_from(PathFaultType), st.text("a1.-", min_size=1)), min_size=1, max_size=5)
+)
 def test_a_condition_is_read_as_it_was_written(pairs):
-    faults = {Fault(trouble, peer, 20 * (trouble is Trouble.PacketLoss)) for trouble, peer in pairs}
-    assert set(faults_in(describe(faults)[1] + "; VXLAN does not work here")) == faults
+    faults = {PathFault(trouble, peer, 20 * (trouble is PathFaultType.PacketLoss)) for trouble, peer in pairs}
+    assert set(faults_in(describe_faults(faults)[1] + "; VXLAN does not work here")) == faults

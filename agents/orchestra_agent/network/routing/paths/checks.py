@@ -13,7 +13,7 @@ from typing import Final
 
 from orchestra.base.records import dataclass
 from orchestra.linux.ip import IpNetwork
-from orchestra.objects.pods.path_faults import Fault
+from orchestra.objects.pods.path_faults import PathFault
 from orchestra_agent.network.routing.paths.health import PathHealth, PathSample
 from orchestra_agent.network.routing.paths.prober import PathProber, SentProbe
 from orchestra_agent.network.routing.paths.probes import ProbeKind
@@ -105,7 +105,7 @@ class PathChecks:
         self.prober.use(paths.values())
         self._presume()
 
-    def faults(self) -> list[Fault]:
+    def faults(self) -> list[PathFault]:
         """Returns what is broken between this node and others that are awake."""
         found = (state.health.fault for state in self._suspects.values() if state.health and state.was_awake)
         return [fault for fault in found if fault is not None]

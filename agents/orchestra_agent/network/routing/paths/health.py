@@ -6,7 +6,7 @@ from itertools import pairwise
 from typing import Final
 
 from orchestra.base.records import dataclass
-from orchestra.objects.pods.path_faults import Fault, Trouble
+from orchestra.objects.pods.path_faults import PathFault, PathFaultType
 
 # A path is reported after this many silent samples in a row. By then the masters have noticed a node that is
 # off.
@@ -60,7 +60,7 @@ class PathHealth:
 
     def __init__(self, peer: str) -> None:
         self._peer = peer
-        self.fault: Fault | None = None
+        self.fault: PathFault | None = None
         # How many samples in a row were silent.
         self.silent = 0
         self._is_one_way = False
@@ -83,7 +83,7 @@ class PathHealth:
         self.silent = 0
         self._is_one_way = False
         self._window.append(sample.routed)
-        self.fault = Fault(Trouble.LargePacketsLost, self._peer) if is_too_narrow else self._loss()
+        self.fault = PathFault(PathFaultType.LargePacketsLost, self._peer) if is_too_narrow else self._loss()
 
     def _add_silent(self, sample: PathSample, is_near: bool) -> None:
         self.silent += 1
@@ -93,14 +93,16 @@ class PathHealth:
         if self.silent < _SILENT_SAMPLES:
             return
         if sample.machine >= _ANSWERS_MIN:
-            self.fault = Fault(Trouble.PodAddressesDropped if is_near else Trouble.TunnelBlocked, self._peer)
+            self.fault = PathFault(
+                PathFaultType.PodAddressesDropped if is_near else PathFaultType.TunnelBlocked, self._peer
+            )
         elif not sample.machine:
-            self.fault = Fault(
-                Trouble.PacketsDoNotArrive if self._is_one_way else Trouble.NoAnswer, self._peer
+            self.fault = PathFault(
+                PathFaultType.PacketsDoNotArrive if self._is_one_way else PathFaultType.NoAnswer, self._peer
             )
 
-    def _loss(self) -> Fault | None:
-        if self.fault is not None and self.fault.trouble is Trouble.PacketLoss:
+    def _loss(self) -> PathFault | None:
+        if self.fault is not None and self.fault.trouble is PathFaultType.PacketLoss:
             # The figure stays as it is, because each change would be a write.
             is_over = len(self._window) >= _LOSS_SAMPLES and all(
                 map(all, list(self._window)[-_LOSS_SAMPLES:])
@@ -111,4 +113,4 @@ class PathHealth:
         gaps = sum(before and not after for before, after in pairwise(answers))
         if len(self._window) < _LOSS_SAMPLES or percent < _LOSS_PERCENT or gaps < _GAPS_MIN:
             return None
-        return Fault(Trouble.PacketLoss, self._peer, int(round(percent, -1)))
+        return PathFault(PathFaultType.PacketLoss, self._peer, int(round(percent, -1)))

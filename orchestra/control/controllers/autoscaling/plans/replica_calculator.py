@@ -20,7 +20,7 @@ from orchestra.control.controllers.autoscaling.plans.model import (
     source_of,
 )
 from orchestra.control.controllers.plans.pods import condition
-from orchestra.objects.pods.readiness import is_doubted
+from orchestra.objects.pods.readiness import is_marked_node_lost
 from orchestra.objects.pods.resources import amount_of, pod_amounts
 from orchestra.objects.quantity import BINARY, DECIMAL, MILLI_IN_NANOS, Quantity, parse_quantity
 from orchestra.objects.times import ns_of
@@ -240,7 +240,7 @@ def _of_resource(seen: Observed, history: History, source: Any) -> Proposal:
             samples[pod.metadata.name] = sample
         elif names:
             is_blind |= pod.metadata.uid in history.serving
-            is_blind |= is_doubted(pod) and seen.wall_ns < _readiness_changed_ns(pod) + _DOUBTED_NS
+            is_blind |= is_marked_node_lost(pod) and seen.wall_ns < _readiness_changed_ns(pod) + _DOUBTED_NS
     if seen.pods and not has_container:
         raise Unusable(f"no pod of the target has a container named {container}")
     if not samples:

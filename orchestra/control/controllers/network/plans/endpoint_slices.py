@@ -14,7 +14,7 @@ from orchestra.base.steps import Steps, batches, finish
 from orchestra.control.controllers.plans.ownership import controller_reference
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished, is_ready
 from orchestra.objects import intstr
-from orchestra.objects.pods.network import lasting_containers
+from orchestra.objects.pods.network import long_running_containers
 from orchestra.objects.validation.addresses import FAMILIES, family_of
 from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import core, discovery
@@ -290,7 +290,7 @@ def _declared_ports(pod: core.Pod) -> dict[tuple[str, str | int], int]:
     """The pod's port for each protocol and each name or number that it declares. The first one counts."""
     host_ports = _host_ports(pod)
     found: dict[tuple[str, str | int], int] = {}
-    for container in lasting_containers(pod.spec):
+    for container in long_running_containers(pod.spec):
         for declared in container.ports:
             protocol = declared.protocol or "TCP"
             host_port = host_ports.get((container.name, declared.containerPort, protocol))

@@ -25,7 +25,7 @@ from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines, pods_to_evict
 from orchestra.control.controllers.plans.pods import is_deleting, is_ready
 from orchestra.objects.pods.admission import default_tolerations
-from orchestra.objects.pods.fencing import LEASE_MS, at_most_one, is_pinned, safe_after_ns
+from orchestra.objects.pods.fencing import LEASE_MS, is_pinned, needs_lease, safe_after_ns
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import core
 
@@ -265,15 +265,17 @@ def _evictions(observed: NodeObserved, now_ns: int) -> tuple[tuple[Eviction, ...
         # Tolerations do not keep a pod that is being deleted.
         until_ns: int | None = 0
         if not is_deleting(pod):
-            until_ns = tolerated_until_ns(default_tolerations.written(pod), taints, seen, now_ns)
+            until_ns = tolerated_until_ns(
+                default_tolerations.effective_tolerations(pod), taints, seen, now_ns
+            )
         if until_ns is None:
             continue
         at_ns = max(until_ns, floor_ns)
-        if lost and at_most_one(pod):
+        if lost and needs_lease(pod):
             at_ns = max(at_ns, observed.lost_at_ns + safe_after_ns(observed.lease_ns))
         if at_ns <= now_ns:
             # A leased pod is marked first: an agent that returns at this moment must not start it again.
-            due.append(Eviction(pod, force=lost and (is_deleting(pod) or not at_most_one(pod))))
+            due.append(Eviction(pod, force=lost and (is_deleting(pod) or not needs_lease(pod))))
         elif next_ns is None or at_ns < next_ns:
             next_ns = at_ns
     return tuple(due), next_ns

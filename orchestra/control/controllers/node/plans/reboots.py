@@ -11,7 +11,7 @@ from orchestra.objects.nodes import reboots as stages
 from orchestra.objects.nodes.reboot_conditions import failure_of, needs_reboot, why_unable
 from orchestra.objects.nodes.reboots import Reboot, reboot_of
 from orchestra.objects.pods.readiness import is_ready
-from orchestra.objects.pods.static_pods import mirrored
+from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.objects.policies.budgets import is_healthy
 from orchestra.objects.volumes.failover_readiness import awaited_copies, claim_of
 from orchestra.objects.workloads.replacements import Workload, is_daemon, owner_of
@@ -93,7 +93,7 @@ def _uid(pod: core.Pod) -> str:
 
 def _movable(cluster: Cluster, node: core.Node) -> list[core.Pod]:
     pods = cluster.pods_on(name_of(node))
-    return [pod for pod in pods if not (is_finished(pod) or is_daemon(pod) or mirrored(pod))]
+    return [pod for pod in pods if not (is_finished(pod) or is_daemon(pod) or mirrored_hash(pod))]
 
 
 def _absence(cluster: Cluster, node: core.Node, reboot: Reboot) -> str:

@@ -18,8 +18,8 @@ from orchestra.control.controllers.plans.pods import (
     pod_from_template,
 )
 from orchestra.control.controllers.workloads.plans.replica_sets import next_available_at, ready_in_future
-from orchestra.objects.pods.placement import pin, pinned_node, selects_node
-from orchestra.objects.pods.readiness import is_doubted
+from orchestra.objects.pods.placement import pin_to_node, pinned_node, selects_node
+from orchestra.objects.pods.readiness import is_marked_node_lost
 from orchestra.objects.strategies.daemon_set import GENERATION_LABEL, surges
 from orchestra.objects.times import ns_of
 from orchestra.objects.workloads.controller_revisions import REVISION_LABEL
@@ -53,7 +53,7 @@ class Daemon:
         """Builds a pod for a node. The scheduler binds it, and so checks the node's resources and ports."""
         pod = core.Pod()
         pod.CopyFrom(self._pod)
-        pin(pod.spec, node)
+        pin_to_node(pod.spec, node)
         return pod
 
     def is_current(self, pod: core.Pod) -> bool:
@@ -149,7 +149,7 @@ def plan(
     active = sorted(filter(is_active, claimed.owned), key=_rank)
     available = [pod for pod in active if is_available(pod, seconds, now_ns)]
     wanted = node is not None and daemon.may_start_on(node)
-    if wanted and any(map(is_doubted, active)):
+    if wanted and any(map(is_marked_node_lost, active)):
         # The node is back and has yet to report. Its old pod probably works, and has to wait for its turn.
         made = DaemonPlan(in_update=True)
     elif wanted:

@@ -6,7 +6,7 @@ from orchestra.base.errors import Violation, not_found
 from orchestra.objects.kinds import NAMESPACE, POD, Kind
 from orchestra.objects.pods.admission.pod_security import PRIVILEGED, level_of, violations
 from orchestra.objects.pods.isolation import CONFINED, DEVICES, NODE_FILES
-from orchestra.objects.pods.static_pods import mirrored
+from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.pb import core
 from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Operation, Request
 from orchestra.store.objects.admission.lookups import InformedPlugin
@@ -56,7 +56,7 @@ class PodSecurity(InformedPlugin[core.Pod]):
         pod = request.obj
         if request.old is not None and _additions(pod) == _additions(request.old):
             return
-        if mirrored(pod) and AUTHOR.get().is_exempt:
+        if mirrored_hash(pod) and AUTHOR.get().is_exempt:
             # It shows a node's proxy, and no agent runs a mirror.
             return
         namespace = await self._facts.one(request, NAMESPACE, request.namespace)

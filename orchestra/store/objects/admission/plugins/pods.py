@@ -9,7 +9,7 @@ from orchestra.objects.kinds import POD, PRIORITY_CLASS, RUNTIME_CLASS, SERVICE_
 from orchestra.objects.pods import token_volume
 from orchestra.objects.pods.admission import default_tolerations, priorities, runtime_classes
 from orchestra.objects.pods.service_accounts import DEFAULT, account_of, wants_token
-from orchestra.objects.pods.static_pods import mirrored
+from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Plugin, Request
 from orchestra.store.objects.admission.lookups import Facts, InformedPlugin
 
@@ -48,7 +48,7 @@ class PodAccount(InformedPlugin["core.Pod"]):
 
     async def mutate(self, request: "Request[core.Pod]") -> None:
         if request.old is None:
-            if not mirrored(request.obj):
+            if not mirrored_hash(request.obj):
                 await self._complete(request)
         elif not request.how.strict:
             _keep_account(request)
@@ -76,7 +76,7 @@ def _keep_account(request: "Request[core.Pod]") -> None:
     old = request.existing.spec
     if not spec.serviceAccountName and old.serviceAccountName == DEFAULT:
         spec.serviceAccountName = spec.serviceAccount = DEFAULT
-    if token_volume.named(spec) is None and (name := token_volume.left_to_agent(old)):
+    if token_volume.find_token_volume(spec) is None and (name := token_volume.removable_volume_name(old)):
         token_volume.mount(spec, name)
 
 
@@ -89,10 +89,12 @@ class PodPriority(InformedPlugin["core.Pod"]):
     async def mutate(self, request: "Request[core.Pod]") -> None:
         spec = request.obj.spec
         if request.old is not None:
-            priorities.keep(spec, request.old.spec)
+            priorities.keep_on_update(spec, request.old.spec)
             return
         if name := spec.priorityClassName:
-            found = priorities.SYSTEM.get(name) or await self._facts.one(request, PRIORITY_CLASS, name)
+            found = priorities.SYSTEM_CLASSES.get(name) or await self._facts.one(
+                request, PRIORITY_CLASS, name
+            )
         else:
             found = priorities.default_of(await self._facts.all(request, PRIORITY_CLASS, only=_IS_DEFAULT))
         if why := priorities.admit(request.obj, found):
@@ -107,7 +109,7 @@ class PriorityClassRules(InformedPlugin["scheduling.PriorityClass"]):
 
     async def admit(self, request: "Request[scheduling.PriorityClass]") -> None:
         if request.operation is DELETE:
-            if request.name in priorities.SYSTEM:
+            if request.name in priorities.SYSTEM_CLASSES:
                 request.refuse_if_strict("this is a system priority class and cannot be deleted")
         elif request.obj.globalDefault:
             other = priorities.default_of(await self._facts.all(request, PRIORITY_CLASS, only=_IS_DEFAULT))

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.linux.ip import checksum
-from orchestra.objects.pods.path_faults import Fault, Trouble
+from orchestra.objects.pods.path_faults import PathFault, PathFaultType
 from orchestra_agent.network.addressing.layout import gateway_of
 from orchestra_agent.network.routing.paths import probes
 from orchestra_agent.network.routing.paths.checks import PathChecks
@@ -162,7 +162,7 @@ async def test_a_blocked_tunnel_is_named_and_left_for_routes_that_work_again(sta
     await asyncio.sleep(20)
     network.drops = lambda source, to, way, size: way != MACHINES
     await asyncio.sleep(30)
-    assert network.nodes["n1"].said == [[], [Fault(Trouble.PodAddressesDropped, "n2")]]
+    assert network.nodes["n1"].said == [[], [PathFault(PathFaultType.PodAddressesDropped, "n2")]]
     network.drops = lambda source, to, way, size: way == TUNNEL
     await asyncio.sleep(10)
     assert (network.tunnels(), network.each(PathChecks.faults)) == ([0, 0], [[], []])
@@ -184,7 +184,7 @@ async def test_a_network_that_carries_only_tiny_packets_is_named(start):
     network = start(2)
     network.drops = lambda source, to, way, size: size > 500
     await asyncio.sleep(60)
-    assert network.nodes["n1"].said == [[], [Fault(Trouble.LargePacketsLost, "n2")]]
+    assert network.nodes["n1"].said == [[], [PathFault(PathFaultType.LargePacketsLost, "n2")]]
 
 
 async def test_a_path_that_is_broken_one_way_is_named_once_by_its_two_ends(start):
@@ -194,7 +194,11 @@ async def test_a_path_that_is_broken_one_way_is_named_once_by_its_two_ends(start
     await asyncio.sleep(3)
     assert network.each(PathChecks.silent_nodes) == [{"n2"}, {"n1"}, set()]
     await asyncio.sleep(9)
-    faults = [[Fault(Trouble.PacketsDoNotArrive, "n2")], [Fault(Trouble.NoAnswer, "n1")], []]
+    faults = [
+        [PathFault(PathFaultType.PacketsDoNotArrive, "n2")],
+        [PathFault(PathFaultType.NoAnswer, "n1")],
+        [],
+    ]
     assert network.each(PathChecks.faults) == faults
     await asyncio.sleep(60)
     network.drops = lambda *_: False
@@ -209,7 +213,7 @@ async def test_loss_is_named_once_and_changes_no_way(start, seed):
     network.drops = lambda source, to, way, size: "n3" in (source, to) and chance.random() < 0.2
     await asyncio.sleep(120)
     ((fault,),) = network.nodes["n1"].said[1:]
-    assert fault[:2] == (Trouble.PacketLoss, "n3")
+    assert fault[:2] == (PathFaultType.PacketLoss, "n3")
     assert 10 <= fault.percent <= 50
     network.drops = lambda *_: False
     await asyncio.sleep(15)

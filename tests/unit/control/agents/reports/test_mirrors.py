@@ -6,7 +6,7 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import SystemClock
 from orchestra.control.agents.reports.pods import PodReportWriter
 from orchestra.objects.kinds import POD
-from orchestra.objects.pods.static_pods import HASH, mirror_of, mirrored
+from orchestra.objects.pods.static_pods import HASH, mirror_of, mirrored_hash
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.store.informer import Informers
 from orchestra.store.kv.memory import MemoryStore
@@ -44,4 +44,4 @@ async def test_a_new_manifest_gets_its_mirror_while_the_old_mirror_is_reported_a
         writer.take([finished, agent.PodReport(**named, uid="new", manifest=static("new"))])
         writer.begin()
         await writer.flushed()
-    assert [mirrored(each) for each in (await objects.list(POD)).items] == ["new"]
+    assert [mirrored_hash(each) for each in (await objects.list(POD)).items] == ["new"]

@@ -11,7 +11,7 @@ from orchestra.control.scheduling.algorithm.queue import RETRIES_PER_SECOND, Sch
 from orchestra.control.scheduling.algorithm.resource_fit import NodeReasons
 from orchestra.control.scheduling.model.pod_shape import as_placed, shape_of
 from orchestra.control.scheduling.model.work_budget import Paused
-from orchestra.objects.pods.placement import pin
+from orchestra.objects.pods.placement import pin_to_node
 from tests.unit.control.scheduling.algorithm.test_preemption import add
 from tests.unit.control.scheduling.making import ZONE, apart, in_zone, labelled, shape, spread, zoned
 from tests.unit.control.scheduling.test_scheduler import add_node, bound, refused, scheduling
@@ -111,5 +111,5 @@ def test_a_queue_that_nobody_pops_keeps_nothing_of_removed_pods():
 def test_the_placed_pods_of_a_daemon_set_share_one_shape():
     pods = [labelled("daemon"), labelled("daemon")]
     for pod, node in zip(pods, "ab", strict=True):
-        pin(pod.spec, node)
+        pin_to_node(pod.spec, node)
     assert as_placed(shape_of(pods[0])) is as_placed(shape_of(pods[1]))

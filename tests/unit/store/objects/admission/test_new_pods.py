@@ -26,7 +26,9 @@ def tolerating(name: str, seconds: int) -> core.Pod:
 
 
 def stays_for(of: core.Pod) -> list[int]:
-    return [each.tolerationSeconds for each in default_tolerations.written(of) if each.key == LOST]
+    return [
+        each.tolerationSeconds for each in default_tolerations.effective_tolerations(of) if each.key == LOST
+    ]
 
 
 async def test_a_new_pod_looks_as_in_kubernetes(objects: ObjectStore) -> None:
@@ -85,7 +87,7 @@ async def test_an_agent_gets_the_token_volume_only_if_it_is_used_elsewhere(objec
 
 async def test_the_cache_of_valid_specs_is_not_misled_by_the_volumes_name(objects: ObjectStore) -> None:
     first, second = [copy_of(await objects.create(pod(name))) for name in "ab"]
-    assert token_volume.encoded_alike(first.spec) == token_volume.encoded_alike(second.spec)
+    assert token_volume.encode_for_cache(first.spec) == token_volume.encode_for_cache(second.spec)
     first.spec.containers[0].volumeMounts[0].name = "kube-api-access-00000"
     assert [each.reason for each in validate_create(first)] == ["FieldValueNotFound"]
 

@@ -5,7 +5,7 @@ import pytest
 from orchestra.base.errors import Invalid
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.validation import validate_update, warnings_of
-from orchestra.objects.pods.references import config_references, content_references
+from orchestra.objects.pods.references import config_references, volume_and_env_references
 from orchestra.objects.pods.static_pods import MIRROR
 from orchestra.pb import core
 from tests.unit.store.samples import pod
@@ -40,7 +40,7 @@ async def test_a_pod_without_pull_secrets_gets_those_of_its_account(objects):
 
 def test_a_node_gets_pull_secrets_but_not_by_a_static_pod():
     made = with_image("a", "login")
-    assert (config_references(made), content_references(made)) == ({("secret", "login")}, set())
+    assert (config_references(made), volume_and_env_references(made)) == ({("secret", "login")}, set())
     made.metadata.annotations[MIRROR] = "hash"
     assert not config_references(made)
 

@@ -48,7 +48,7 @@ def limit_range():
 
 def without_identity(pod):
     """The pod with its random texts replaced, after a check that the mounts name the volume."""
-    volume = token_volume.named(pod.spec)
+    volume = token_volume.find_token_volume(pod.spec)
     data = pod.SerializeToString(deterministic=True)
     for text in (pod.metadata.name, pod.metadata.uid, volume.name if volume else ""):
         data = data.replace(text.encode(), b"x" * len(text))
@@ -110,7 +110,7 @@ async def test_copies_are_not_admitted_again_and_each_has_its_own_volume(objects
     monkeypatch.setattr(token_volume, "mount", lambda *given: mounts.append(mount(*given)))
     pods = [await series.create(), *await asyncio.gather(*(series.create() for _ in range(9)))]
     assert len(mounts) == 1
-    assert len({token_volume.named(each.spec).name for each in pods}) == 10
+    assert len({token_volume.find_token_volume(each.spec).name for each in pods}) == 10
 
 
 async def test_a_copy_whose_name_is_taken_gets_another(objects):
