@@ -15,7 +15,7 @@ from orchestra.objects.names import dns_subdomain
 from orchestra.objects.patches import clone
 from orchestra.objects.schemas import Schema
 from orchestra.objects.validation.metadata import validate_metadata
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import apiextensions
 
 _RULES = "x-kubernetes-validations"
@@ -57,9 +57,9 @@ def violations_in(schema: Schema, obj: ParsedObject) -> list[Violation]:
     if "status" in obj.custom_kind.served.subresources:
         data.pop("status", None)
     schema.default(data)
-    found = Findings()
+    errors = FieldErrors()
     metadata = copy_of(obj.metadata)
     metadata.name = metadata.name or f"{metadata.generateName}00000"
     metadata.namespace *= obj.custom_kind.namespaced
-    validate_metadata(found, metadata, obj.custom_kind, dns_subdomain)
-    return [*found.violations, *(each.violation() for each in problems), *schema.validate(data)]
+    validate_metadata(errors, metadata, obj.custom_kind, dns_subdomain)
+    return [*errors.violations, *(each.violation() for each in problems), *schema.validate(data)]

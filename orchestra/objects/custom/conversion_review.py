@@ -17,7 +17,7 @@ from orchestra.objects.ownership.packing import public
 from orchestra.objects.syntax.json_values import check_tree
 from orchestra.objects.syntax.tree import VALUES_MAX
 from orchestra.objects.validation.metadata import validate_annotations, validate_labels
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import meta
 
 if TYPE_CHECKING:
@@ -129,9 +129,9 @@ def _take_metadata(metadata: meta.ObjectMeta, given: dict[str, Any]) -> None:
         if (given.get(field) or {}) == dict(values):
             continue
         decoded = decode(meta.ObjectMeta, {field: given.get(field)})
-        found = Findings()
-        validate(found, getattr(decoded.message, field), f"metadata.{field}")
-        for wrong in (*(each.violation("metadata") for each in decoded.problems), *found.violations):
+        errors = FieldErrors()
+        validate(errors, getattr(decoded.message, field), f"metadata.{field}")
+        for wrong in (*(each.violation("metadata") for each in decoded.problems), *errors.violations):
             raise BadRequest(f"invalid metadata: {wrong}")
         values.clear()
         values.update(getattr(decoded.message, field))

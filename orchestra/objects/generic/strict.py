@@ -16,7 +16,7 @@ from orchestra.objects.generic.deletion import FINALIZER_FOREGROUND, FINALIZER_O
 from orchestra.objects.kinds import JOB, ApiObject, Kind, kind_of
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.validation.metadata import validate_metadata
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import meta
 
 # Annotations that give rights or steer agents. The right to write a subresource does not extend to them.
@@ -69,23 +69,23 @@ def check_update(wanted: ApiObject, old: ApiObject, subresource: str) -> None:
     """Refuses changes of metadata that only the server makes. Raises: BadRequest, Invalid."""
     new = wanted.metadata
     stored = old.metadata
-    found = Findings()
+    errors = FieldErrors()
     check_same_name(new, stored)
     if new.resourceVersion not in ("", stored.resourceVersion):
         # The writer has seen another state, and gets a Conflict.
         return
     if new.uid and new.uid != stored.uid:
-        found.immutable("metadata.uid", new.uid)
+        errors.immutable("metadata.uid", new.uid)
     if not subresource:
         if new.deletionTimestamp.seconds and not stored.HasField("deletionTimestamp"):
-            found.immutable("metadata.deletionTimestamp", to_json(new)["deletionTimestamp"])
+            errors.immutable("metadata.deletionTimestamp", to_json(new)["deletionTimestamp"])
         grace: Final = "deletionGracePeriodSeconds"
         if new.HasField(grace) and not (
             stored.HasField(grace) and getattr(new, grace) == getattr(stored, grace)
         ):
-            found.immutable(f"metadata.{grace}", getattr(new, grace))
-    if found.violations:
-        raise invalid(kind_of(old).kind, stored.name, found.violations)
+            errors.immutable(f"metadata.{grace}", getattr(new, grace))
+    if errors.violations:
+        raise invalid(kind_of(old).kind, stored.name, errors.violations)
 
 
 def drop_repeated_owners(metadata: meta.ObjectMeta) -> str:
@@ -137,8 +137,8 @@ def metadata_violations(new: ApiObject, old: ApiObject) -> list[Violation]:
     """What a write of a subresource has made wrong in the metadata."""
     if new.metadata == old.metadata:
         return []
-    now = Findings()
-    before = Findings()
+    now = FieldErrors()
+    before = FieldErrors()
     validate_metadata(now, new.metadata, kind_of(new), lambda name: None)
     validate_metadata(before, old.metadata, kind_of(old), lambda name: None)
     return [each for each in now.violations if each not in before.violations]

@@ -13,7 +13,7 @@ from orchestra.objects.generic.defaults import with_defaults
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.validation.metadata import validate_metadata, validate_metadata_update
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.validation.workload.scale_to_zero import (
     SLEEPING_KINDS,
     sleeping_warnings,
@@ -26,17 +26,17 @@ WARNINGS_MAX = 200
 
 def validate_written(obj: ApiObject, old: ApiObject | None) -> list[Violation]:
     """The violations of an object as its writer has sent it, which its defaults and `old` would hide."""
-    found = Findings()
-    strategy_of(kind_of(obj)).validate_written(found.lenient, obj, old)
-    return found.violations
+    errors = FieldErrors()
+    strategy_of(kind_of(obj)).validate_written(errors.lenient, obj, old)
+    return errors.violations
 
 
 def validate_create(obj: ApiObject, *, compiles: bool = True) -> list[Violation]:
     """The violations of an object that is about to be created. compiles: also those of its CEL."""
-    found = Findings(compiles=compiles)
-    _validate_object(found, obj)
-    strategy_of(kind_of(obj)).validate_create(found, obj)
-    return found.violations
+    errors = FieldErrors(compiles=compiles)
+    _validate_object(errors, obj)
+    strategy_of(kind_of(obj)).validate_create(errors, obj)
+    return errors.violations
 
 
 def validate_update(new: ApiObject, old: ApiObject, subresource: str = "") -> list[Violation]:
@@ -45,27 +45,27 @@ def validate_update(new: ApiObject, old: ApiObject, subresource: str = "") -> li
     subresource: the part of the spec that was written, "" for the whole object. Violations that `old` has too
     are not reported: an object that was stored before a rule existed can still be updated.
     """
-    found = Findings()
+    errors = FieldErrors()
     strategy = strategy_of(kind_of(new))
-    validate_metadata_update(found, new.metadata, old.metadata)
+    validate_metadata_update(errors, new.metadata, old.metadata)
     violations = _object_violations(new)
     if violations:
         known = set(_object_violations(old))
-        found.violations += [violation for violation in violations if violation not in known]
+        errors.violations += [violation for violation in violations if violation not in known]
     if subresource:
-        strategy.subresources[subresource].validate(found, new, old)
+        strategy.subresources[subresource].validate(errors, new, old)
     else:
         has_new_spec = getattr(new, "spec", None) != getattr(old, "spec", None)
-        strategy.validate_update(found, new, with_defaults(old) if has_new_spec else old)
-    return found.violations
+        strategy.validate_update(errors, new, with_defaults(old) if has_new_spec else old)
+    return errors.violations
 
 
 def validate_status_update(new: ApiObject, old: ApiObject) -> list[Violation]:
     """The violations of a written status."""
-    found = Findings()
-    validate_metadata_update(found, new.metadata, old.metadata)
-    strategy_of(kind_of(new)).validate_status_update(found, new, old)
-    return found.violations
+    errors = FieldErrors()
+    validate_metadata_update(errors, new.metadata, old.metadata)
+    strategy_of(kind_of(new)).validate_status_update(errors, new, old)
+    return errors.violations
 
 
 def warnings_of(obj: ApiObject, old: ApiObject | None = None) -> list[Violation]:
@@ -99,14 +99,14 @@ def _name_warnings(name: str, used_in: str) -> Iterator[Violation]:
 
 
 def _object_violations(obj: ApiObject) -> list[Violation]:
-    found = Findings()
-    _validate_object(found, obj)
-    return found.violations
+    errors = FieldErrors()
+    _validate_object(errors, obj)
+    return errors.violations
 
 
-def _validate_object(found: Findings, obj: ApiObject) -> None:
+def _validate_object(errors: FieldErrors, obj: ApiObject) -> None:
     kind = kind_of(obj)
-    validate_metadata(found, obj.metadata, kind, getattr(names, strategy_of(kind).name_syntax))
-    strategy_of(kind).validate(found, obj)
+    validate_metadata(errors, obj.metadata, kind, getattr(names, strategy_of(kind).name_syntax))
+    strategy_of(kind).validate(errors, obj)
     if kind in SLEEPING_KINDS:
-        validate_sleeping(found, obj)
+        validate_sleeping(errors, obj)

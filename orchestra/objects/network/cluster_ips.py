@@ -10,7 +10,7 @@ from typing import Final
 from orchestra.objects.network.ranges import KUBERNETES, ClusterRanges, Network, special_use
 from orchestra.objects.validation.addresses import FAMILIES, family_of, ip_problem
 from orchestra.objects.validation.service_addresses import HEADLESS, PREFER_DUAL, REQUIRE_DUAL, SINGLE
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core, networking
 
 API_SERVICE: Final = ("default", KUBERNETES)
@@ -45,7 +45,7 @@ def is_complete(service: core.Service) -> bool:
     return addresses == list(spec.clusterIPs) and list(map(family_of, addresses)) == list(spec.ipFamilies)
 
 
-def set_families(found: Findings, service: core.Service, networks: Sequence[Network]) -> None:
+def set_families(errors: FieldErrors, service: core.Service, networks: Sequence[Network]) -> None:
     """Completes ipFamilyPolicy and ipFamilies. Leaves out what the cluster lacks, and reports it."""
     spec = service.spec
     named = [family_of(address) for address in addresses_of(service)]
@@ -60,10 +60,10 @@ def set_families(found: Findings, service: core.Service, networks: Sequence[Netw
     lacks = f"this cluster has only an {offered[0]} service range"
     for index, family in enumerate(asked):
         if family not in offered and spec.ipFamilyPolicy != PREFER_DUAL:
-            found.invalid(f"spec.ipFamilies[{index}]", family, f"{lacks}: leave ipFamilies out")
+            errors.invalid(f"spec.ipFamilies[{index}]", family, f"{lacks}: leave ipFamilies out")
     families = [family for family in dict.fromkeys((*asked, *offered)) if family in offered]
     if spec.ipFamilyPolicy == REQUIRE_DUAL and len(families) < 2:
-        found.invalid("spec.ipFamilyPolicy", REQUIRE_DUAL, f"{lacks}: use {PREFER_DUAL}")
+        errors.invalid("spec.ipFamilyPolicy", REQUIRE_DUAL, f"{lacks}: use {PREFER_DUAL}")
     spec.ipFamilies[:] = families[: 1 if spec.ipFamilyPolicy == SINGLE else 2]
 
 

@@ -5,14 +5,14 @@ from typing import Any, Final
 from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.codec import FieldProblem, decode, to_json
-from orchestra.objects.validation.field_checks import kind_name
+from orchestra.objects.validation.field_checks import kind_name_problem
 from orchestra.objects.validation.metadata import (
     validate_annotations,
     validate_finalizer_syntax,
     validate_labels,
     validate_owner_references,
 )
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import meta
 
 OWN_FIELDS: Final = frozenset(("apiVersion", "kind", "metadata"))
@@ -26,36 +26,36 @@ def read_metadata(value: Any, *, strict: bool) -> tuple[dict[str, Any], tuple[Fi
 
 def embedded_violations(value: dict[str, Any]) -> list[Violation]:
     """What is wrong with the apiVersion, the kind and the metadata. Paths start inside the object."""
-    found = Findings()
-    for key, check in (("apiVersion", _api_version), ("kind", kind_name)):
+    errors = FieldErrors()
+    for key, check in (("apiVersion", _api_version), ("kind", kind_name_problem)):
         if key not in value:
-            found.required(key)
+            errors.required(key)
         elif not isinstance(value[key], str):
-            found.invalid(key, value[key], "must be a string")
+            errors.invalid(key, value[key], "must be a string")
         elif not value[key]:
-            found.invalid(key, "", "must not be empty")
+            errors.invalid(key, "", "must not be empty")
         else:
-            found.check(key, value[key], check)
+            errors.check(key, value[key], check)
     if value.get("metadata"):
         decoded = decode(meta.ObjectMeta, value["metadata"], strict=False)
-        found.violations.extend(problem.violation("metadata") for problem in decoded.problems)
-        _metadata(found, decoded.message)
-    return found.violations
+        errors.violations.extend(problem.violation("metadata") for problem in decoded.problems)
+        _metadata(errors, decoded.message)
+    return errors.violations
 
 
 def _api_version(text: str) -> str | None:
     return f"unexpected GroupVersion string: {text[:128]}" if text.count("/") > 1 else None
 
 
-def _metadata(found: Findings, metadata: meta.ObjectMeta) -> None:
-    found.check("metadata.name", metadata.name, names.path_segment)
+def _metadata(errors: FieldErrors, metadata: meta.ObjectMeta) -> None:
+    errors.check("metadata.name", metadata.name, names.path_segment)
     if metadata.generateName not in (".", ".."):
-        found.check("metadata.generateName", metadata.generateName, names.path_segment)
+        errors.check("metadata.generateName", metadata.generateName, names.path_segment)
     if metadata.namespace:
-        found.check("metadata.namespace", metadata.namespace, names.dns_label)
-    found.at_least("metadata.generation", metadata.generation, 0)
-    validate_labels(found, metadata.labels, "metadata.labels")
-    validate_annotations(found, metadata.annotations, "metadata.annotations")
-    validate_owner_references(found, metadata, "metadata.ownerReferences")
+        errors.check("metadata.namespace", metadata.namespace, names.dns_label)
+    errors.at_least("metadata.generation", metadata.generation, 0)
+    validate_labels(errors, metadata.labels, "metadata.labels")
+    validate_annotations(errors, metadata.annotations, "metadata.annotations")
+    validate_owner_references(errors, metadata, "metadata.ownerReferences")
     for index, finalizer in enumerate(metadata.finalizers):
-        validate_finalizer_syntax(found, finalizer, "metadata.finalizers", index)
+        validate_finalizer_syntax(errors, finalizer, "metadata.finalizers", index)

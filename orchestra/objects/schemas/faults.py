@@ -6,7 +6,7 @@ from typing import Any, Final, NamedTuple
 from orchestra.base.errors import Violation
 from orchestra.objects.codec.problems import INVALID, NOT_SUPPORTED, REQUIRED, TYPE_INVALID
 from orchestra.objects.schemas.paths import Link, text_of
-from orchestra.objects.validation.violations import shown
+from orchestra.objects.validation.violations import format_value
 
 DUPLICATE: Final = "FieldValueDuplicate"
 FORBIDDEN: Final = "FieldValueForbidden"
@@ -52,7 +52,7 @@ def violations_of(faults: Iterable[Fault]) -> list[Violation]:
 
     def said(value: Any) -> str:
         if id(value) not in texts:
-            texts[id(value)] = shown(value)
+            texts[id(value)] = format_value(value)
         return texts[id(value)]
 
     violations = []
@@ -60,7 +60,9 @@ def violations_of(faults: Iterable[Fault]) -> list[Violation]:
     for link, reason, value, detail in list(faults):
         path = text_of(link)
         if reason == NOT_SUPPORTED:
-            listed = (said(one) if isinstance(one, str) else shown(said(one)) for one in detail[:_LISTED_MAX])
+            listed = (
+                said(one) if isinstance(one, str) else format_value(said(one)) for one in detail[:_LISTED_MAX]
+            )
             detail = f"supported values: {', '.join(listed)}{', …' if len(detail) > _LISTED_MAX else ''}"
         elif isinstance(detail, tuple):
             detail = "".join(path if part is PATH else str(part)[:_DETAIL_LENGTH_MAX] for part in detail)

@@ -11,7 +11,7 @@ from orchestra.objects.schemas.nodes import Limits
 from orchestra.objects.schemas.paths import Link
 from orchestra.objects.schemas.values import EXACT_MAX
 from orchestra.objects.schemas.work_limit import Effort
-from orchestra.objects.validation.violations import shown
+from orchestra.objects.validation.violations import format_value
 
 _PATTERNS_HELD_MAX: Final = 32
 # A search usually takes one instruction for each character, and at worst all of them.
@@ -45,7 +45,9 @@ def should(link: Link, value: Any, *what: Any) -> Fault:
 
 def wrong_type(link: Link, wanted: str, given: str) -> Fault:
     """The fault of a value that has another type or format. given: its type, or the text itself."""
-    return Fault(link, TYPE_INVALID, given, (PATH, " in body must be of type ", wanted, ": ", shown(given)))
+    return Fault(
+        link, TYPE_INVALID, given, (PATH, " in body must be of type ", wanted, ": ", format_value(given))
+    )
 
 
 def string_faults(limits: Limits, text: str, link: Link, matcher: Matcher) -> Iterator[Fault]:

@@ -6,8 +6,8 @@ from orchestra.objects.docs.extensions import API_SERVICE_DOCS
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.times import time_from_ns
-from orchestra.objects.validation.field_checks import choice, each
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.field_checks import check_supported, with_paths
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.validation.webhooks import set_client_defaults, validate_service
 from orchestra.pb import apiregistration
 
@@ -35,38 +35,40 @@ class ApiServiceStrategy(Strategy[Service]):
                 type=AVAILABLE, status="True", lastTransitionTime=since, reason=reason, message=message
             )
 
-    def validate(self, found: Findings, obj: Service) -> None:
+    def validate(self, errors: FieldErrors, obj: Service) -> None:
         spec = obj.spec
         name = f"{spec.version}.{spec.group}"
         if obj.metadata.name != name:
-            found.invalid(
+            errors.invalid(
                 "metadata.name", obj.metadata.name, f'must be `spec.version+"."+spec.group`: "{name[:320]}"'
             )
         if spec.group or spec.version != "v1":
-            found.check_required(
+            errors.check_required(
                 "spec.group", spec.group, names.dns_subdomain, "only v1 may have an empty group"
             )
-        found.check("spec.version", spec.version, names.dns_1035_label)
+        errors.check("spec.version", spec.version, names.dns_1035_label)
         for field, most in (("groupPriorityMinimum", 20_000), ("versionPriority", 1000)):
             if not 0 < getattr(spec, field) <= most:
-                found.invalid(f"spec.{field}", getattr(spec, field), f"must be positive and less than {most}")
+                errors.invalid(
+                    f"spec.{field}", getattr(spec, field), f"must be positive and less than {most}"
+                )
         if spec.HasField("service"):
-            validate_service(found, spec.service, "spec.service")
+            validate_service(errors, spec.service, "spec.service")
             if spec.insecureSkipTLSVerify and spec.caBundle:
-                found.invalid("spec.insecureSkipTLSVerify", True, "may not be true if caBundle is present")
+                errors.invalid("spec.insecureSkipTLSVerify", True, "may not be true if caBundle is present")
             return
         if spec.caBundle:
-            found.invalid(
+            errors.invalid(
                 "spec.caBundle", f"{len(spec.caBundle)} bytes", "local APIServices may not have a caBundle"
             )
         if spec.insecureSkipTLSVerify:
-            found.invalid(
+            errors.invalid(
                 "spec.insecureSkipTLSVerify", True, "local APIServices may not have insecureSkipTLSVerify"
             )
 
-    def validate_status_update(self, found: Findings, new: Service, old: Service) -> None:
-        for path, condition in each("status.conditions", new.status.conditions):
-            choice(found, f"{path}.status", condition.status, ("True", "False", "Unknown"))
+    def validate_status_update(self, errors: FieldErrors, new: Service, old: Service) -> None:
+        for path, condition in with_paths("status.conditions", new.status.conditions):
+            check_supported(errors, f"{path}.status", condition.status, ("True", "False", "Unknown"))
 
     def row(self, obj: Service, now_ns: int) -> list[str]:
         service = obj.spec.service

@@ -10,7 +10,7 @@ from orchestra.objects.printers.ages import age, duration
 from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.strategies.strategy import WRITERS_METADATA, Strategy, Subresource
 from orchestra.objects.times import time_from_ns
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb.certificates import CertificateSigningRequest as Request
 from orchestra.pb.certificates import CertificateSigningRequestCondition as Condition
 
@@ -71,20 +71,20 @@ def decisions_of(request: Request) -> list[Condition]:
     return [each for each in request.status.conditions if each.type in (APPROVED, DENIED)]
 
 
-def _validate_conditions(found: Findings, new: Request, old: Request) -> None:
+def _validate_conditions(errors: FieldErrors, new: Request, old: Request) -> None:
     seen: set[str] = set()
     for at, each in enumerate(new.status.conditions):
         path = f"status.conditions[{at}]"
         if not each.type:
-            found.required(f"{path}.type")
-        found.unique(f"{path}.type", each.type, seen)
+            errors.required(f"{path}.type")
+        errors.unique(f"{path}.type", each.type, seen)
         states = ("True",) if each.type in _FINAL else ("False", "True", "Unknown")
-        found.one_of(f"{path}.status", each.status, states, optional=False)
+        errors.one_of(f"{path}.status", each.status, states, optional=False)
     if {APPROVED, DENIED} <= seen:
-        found.forbidden("status.conditions", "a request cannot be both Approved and Denied")
+        errors.forbidden("status.conditions", "a request cannot be both Approved and Denied")
     for type_ in _FINAL:
         if has_condition(old, type_) and type_ not in seen:
-            found.forbidden("status.conditions", f"the condition {type_} cannot be removed")
+            errors.forbidden("status.conditions", f"the condition {type_} cannot be removed")
 
 
 def _state(request: Request) -> str:
@@ -111,8 +111,8 @@ class Approval(Subresource[Request]):
         target.status.ClearField("conditions")
         target.status.conditions.extend(source.status.conditions)
 
-    def validate(self, found: Findings, new: Request, old: Request) -> None:
-        _validate_conditions(found, new, old)
+    def validate(self, errors: FieldErrors, new: Request, old: Request) -> None:
+        _validate_conditions(errors, new, old)
 
 
 SUBRESOURCES = {"approval": Approval()}
@@ -155,44 +155,44 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
                 before = since.get((each.type, each.status))
                 each.lastTransitionTime.CopyFrom(before if before is not None and before.seconds else now)
 
-    def validate_create(self, found: Findings, obj: Request) -> None:
+    def validate_create(self, errors: FieldErrors, obj: Request) -> None:
         from orchestra.objects.certificate_requests import applicant_of
 
         spec = obj.spec
         seen = set[str]()
         try:
             if len(spec.request) > _REQUEST_BYTES_MAX:
-                found.too_long("spec.request", _REQUEST_BYTES_MAX)
+                errors.too_long("spec.request", _REQUEST_BYTES_MAX)
             elif b"PRIVATE KEY-----" in spec.request:
-                found.forbidden("spec.request", "it has a private key in it: send only the request")
+                errors.forbidden("spec.request", "it has a private key in it: send only the request")
             else:
                 applicant_of(spec.request)
         except ValueError as problem:
-            found.invalid("spec.request", f"{len(spec.request)} bytes", str(problem))
-        found.check_required(
+            errors.invalid("spec.request", f"{len(spec.request)} bytes", str(problem))
+        errors.check_required(
             "spec.signerName", spec.signerName, names.signer_name, f"such as {CLIENT_SIGNER}"
         )
         if spec.HasField("expirationSeconds"):
-            found.at_least("spec.expirationSeconds", spec.expirationSeconds, _SECONDS_MIN)
+            errors.at_least("spec.expirationSeconds", spec.expirationSeconds, _SECONDS_MIN)
         if not spec.usages:
-            found.required("spec.usages", 'such as "client auth"')
+            errors.required("spec.usages", 'such as "client auth"')
         for at, usage in enumerate(spec.usages[: len(_USAGES) + 1]):
-            found.one_of(f"spec.usages[{at}]", usage, _USAGES, optional=False)
-            found.unique(f"spec.usages[{at}]", usage, seen)
+            errors.one_of(f"spec.usages[{at}]", usage, _USAGES, optional=False)
+            errors.unique(f"spec.usages[{at}]", usage, seen)
 
-    def validate_status_update(self, found: Findings, new: Request, old: Request) -> None:
+    def validate_status_update(self, errors: FieldErrors, new: Request, old: Request) -> None:
         from orchestra.objects.certificate_requests import are_certificates
 
-        _validate_conditions(found, new, old)
+        _validate_conditions(errors, new, old)
         # `prepare_status_update` has kept their content. Their times may differ: release 0.5.0 stored
         # conditions without any, and each update fills those in.
         if [each.type for each in decisions_of(new)] != [each.type for each in decisions_of(old)]:
-            found.forbidden("status.conditions", "only the subresource approval writes Approved and Denied")
+            errors.forbidden("status.conditions", "only the subresource approval writes Approved and Denied")
         pem = new.status.certificate
         if old.status.certificate not in (b"", pem):
-            found.forbidden("status.certificate", "an issued certificate cannot change")
+            errors.forbidden("status.certificate", "an issued certificate cannot change")
         elif pem and not are_certificates(pem):
-            found.invalid("status.certificate", f"{len(pem)} bytes", "must be PEM blocks CERTIFICATE")
+            errors.invalid("status.certificate", f"{len(pem)} bytes", "must be PEM blocks CERTIFICATE")
 
     def warnings(self, obj: Request) -> Iterable[Violation]:
         signer = obj.spec.signerName

@@ -2,7 +2,7 @@
 
 from orchestra.objects.strategies import role
 from orchestra.objects.validation.metadata import validate_label_selector
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import rbac
 
 DOCS = {
@@ -22,14 +22,14 @@ class ClusterRoleStrategy(role.RoleStrategy[rbac.ClusterRole]):
     update_creates = True
     docs = DOCS
 
-    def validate(self, found: Findings, obj: rbac.ClusterRole) -> None:
-        super().validate(found, obj)
+    def validate(self, errors: FieldErrors, obj: rbac.ClusterRole) -> None:
+        super().validate(errors, obj)
         path = "aggregationRule.clusterRoleSelectors"
         selectors = obj.aggregationRule.clusterRoleSelectors
         if obj.HasField("aggregationRule") and not selectors:
-            found.required(path, "at least one clusterRoleSelector required if aggregationRule is non-nil")
+            errors.required(path, "at least one clusterRoleSelector required if aggregationRule is non-nil")
         for index, selector in enumerate(selectors):
-            validate_label_selector(found, selector, f"{path}[{index}]")
+            validate_label_selector(errors, selector, f"{path}[{index}]")
 
 
 STRATEGY = ClusterRoleStrategy()

@@ -3,7 +3,7 @@
 from orchestra.objects import names
 from orchestra.objects.pods.trust_bundles import BUNDLE_BYTES_MAX
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb.certificates import ClusterTrustBundle
 
 DOCS = {
@@ -29,7 +29,7 @@ class ClusterTrustBundleStrategy(Strategy[ClusterTrustBundle]):
     columns = ("NAME", "SIGNERNAME")
     docs = DOCS
 
-    def validate(self, found: Findings, obj: ClusterTrustBundle) -> None:
+    def validate(self, errors: FieldErrors, obj: ClusterTrustBundle) -> None:
         from orchestra.objects.certificate_requests import bundle_problem
 
         name = obj.metadata.name
@@ -37,19 +37,19 @@ class ClusterTrustBundleStrategy(Strategy[ClusterTrustBundle]):
         pem = obj.spec.trustBundle
         prefix = signer and signer.replace("/", ":") + ":"
         if signer:
-            found.check("spec.signerName", signer, names.signer_name)
+            errors.check("spec.signerName", signer, names.signer_name)
         if name.startswith(prefix):
-            found.check("metadata.name", name.removeprefix(prefix), names.dns_subdomain)
+            errors.check("metadata.name", name.removeprefix(prefix), names.dns_subdomain)
         else:
-            found.invalid("metadata.name", name, f'must begin with its signer, as "{prefix}"')
+            errors.invalid("metadata.name", name, f'must begin with its signer, as "{prefix}"')
         if len(pem) > BUNDLE_BYTES_MAX:
-            found.too_long("spec.trustBundle", BUNDLE_BYTES_MAX)
+            errors.too_long("spec.trustBundle", BUNDLE_BYTES_MAX)
         elif problem := bundle_problem(pem):
-            found.invalid("spec.trustBundle", f"{len(pem)} bytes", problem)
+            errors.invalid("spec.trustBundle", f"{len(pem)} bytes", problem)
 
-    def validate_update(self, found: Findings, new: ClusterTrustBundle, old: ClusterTrustBundle) -> None:
+    def validate_update(self, errors: FieldErrors, new: ClusterTrustBundle, old: ClusterTrustBundle) -> None:
         if new.spec.signerName != old.spec.signerName:
-            found.immutable("spec.signerName", new.spec.signerName)
+            errors.immutable("spec.signerName", new.spec.signerName)
 
     def row(self, obj: ClusterTrustBundle, now_ns: int) -> list[str]:
         return [obj.metadata.name, obj.spec.signerName or "<none>"]

@@ -7,7 +7,7 @@ from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.config_data import BYTES_MAX, check_immutable, check_keys
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
 DOCS = {
@@ -29,19 +29,19 @@ class ConfigMapStrategy(Strategy[core.ConfigMap]):
     columns = ("NAME", "DATA", "AGE")
     docs = DOCS
 
-    def validate(self, found: Findings, obj: core.ConfigMap) -> None:
-        check_keys(found, "data", obj.data)
-        check_keys(found, "binaryData", obj.binaryData)
+    def validate(self, errors: FieldErrors, obj: core.ConfigMap) -> None:
+        check_keys(errors, "data", obj.data)
+        check_keys(errors, "binaryData", obj.binaryData)
         for key in obj.data:
             if key in obj.binaryData:
-                found.invalid(f"data[{key}]", key, f"duplicate of key present in binaryData[{key}]")
+                errors.invalid(f"data[{key}]", key, f"duplicate of key present in binaryData[{key}]")
         size = sum(len(text.encode()) for text in obj.data.values())
         if size + sum(map(len, obj.binaryData.values())) > BYTES_MAX:
-            found.too_long("", BYTES_MAX)
+            errors.too_long("", BYTES_MAX)
 
-    def validate_update(self, found: Findings, new: core.ConfigMap, old: core.ConfigMap) -> None:
+    def validate_update(self, errors: FieldErrors, new: core.ConfigMap, old: core.ConfigMap) -> None:
         changed = {"data": new.data != old.data, "binaryData": new.binaryData != old.binaryData}
-        check_immutable(found, new, old, changed)
+        check_immutable(errors, new, old, changed)
 
     def row(self, obj: core.ConfigMap, now_ns: int) -> list[str]:
         return [obj.metadata.name, str(len(obj.data) + len(obj.binaryData)), age(obj.metadata, now_ns)]

@@ -2,7 +2,7 @@
 
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import apps
 
 DOCS = {
@@ -20,20 +20,20 @@ class ControllerRevisionStrategy(Strategy[apps.ControllerRevision]):
     columns = ("NAME", "CONTROLLER", "REVISION", "AGE")
     docs = DOCS
 
-    def validate(self, found: Findings, obj: apps.ControllerRevision) -> None:
+    def validate(self, errors: FieldErrors, obj: apps.ControllerRevision) -> None:
         from orchestra.objects.workloads.controller_revisions import patch_in
 
-        found.at_least("revision", obj.revision, 0)
+        errors.at_least("revision", obj.revision, 0)
         if patch_in(obj) is None:
-            found.required("data", "a JSON object")
+            errors.required("data", "a JSON object")
 
     def validate_update(
-        self, found: Findings, new: apps.ControllerRevision, old: apps.ControllerRevision
+        self, errors: FieldErrors, new: apps.ControllerRevision, old: apps.ControllerRevision
     ) -> None:
         from orchestra.objects.workloads.controller_revisions import patch_in
 
         if patch_in(new) != patch_in(old):
-            found.immutable("data", patch_in(new))
+            errors.immutable("data", patch_in(new))
 
     def row(self, obj: apps.ControllerRevision, now_ns: int) -> list[str]:
         controller = "<none>"

@@ -12,7 +12,7 @@ from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.printers.labels import container_cells, selector_text
 from orchestra.objects.strategies.job import describe_job_spec, job_warnings
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.workloads.jobs import is_indexed
 from orchestra.pb import batch, core, meta
 
@@ -62,36 +62,36 @@ class CronJobStrategy(Strategy[batch.CronJob]):
         if obj.spec.jobTemplate.spec.HasField("template"):
             set_pod_spec_defaults(self.pod_template(obj).spec)
 
-    def validate(self, found: Findings, obj: batch.CronJob) -> None:
+    def validate(self, errors: FieldErrors, obj: batch.CronJob) -> None:
         from orchestra.objects.validation.workload.jobs import validate_job_spec
 
         spec = obj.spec
         template = obj.spec.jobTemplate
         name = obj.metadata.name
         if len(name) > _NAME_LENGTH_MAX:
-            found.invalid("metadata.name", name, f"must be no more than {_NAME_LENGTH_MAX} characters")
-        _validate_schedule(found, spec)
-        found.one_of("spec.concurrencyPolicy", spec.concurrencyPolicy, ("Allow", "Forbid", "Replace"))
+            errors.invalid("metadata.name", name, f"must be no more than {_NAME_LENGTH_MAX} characters")
+        _validate_schedule(errors, spec)
+        errors.one_of("spec.concurrencyPolicy", spec.concurrencyPolicy, ("Allow", "Forbid", "Replace"))
         for field in ("startingDeadlineSeconds", "successfulJobsHistoryLimit", "failedJobsHistoryLimit"):
-            found.at_least(f"spec.{field}", getattr(spec, field), 0)
-        validate_job_spec(found, template.spec, "spec.jobTemplate.spec")
+            errors.at_least(f"spec.{field}", getattr(spec, field), 0)
+        validate_job_spec(errors, template.spec, "spec.jobTemplate.spec")
         if template.spec.HasField("selector"):
             why = "each job gets a generated selector"
-            found.invalid("spec.jobTemplate.spec.selector", template.spec.selector, why)
+            errors.invalid("spec.jobTemplate.spec.selector", template.spec.selector, why)
         if template.spec.manualSelector:
-            found.not_supported("spec.jobTemplate.spec.manualSelector", "true", ("false",))
+            errors.not_supported("spec.jobTemplate.spec.manualSelector", "true", ("false",))
 
     def warnings(self, obj: batch.CronJob) -> Iterable[Violation]:
         from orchestra.objects.validation.metadata import validate_annotations, validate_labels
         from orchestra.objects.validation.pod.warnings import template_warnings
 
-        found = Findings()
+        errors = FieldErrors()
         template = obj.spec.jobTemplate
         if is_indexed(template.spec):
-            _validate_indexed_name(found, obj.metadata.name, template.spec)
-        validate_labels(found, template.metadata.labels, "spec.jobTemplate.metadata.labels")
-        validate_annotations(found, template.metadata.annotations, "spec.jobTemplate.metadata.annotations")
-        for each in found.violations:
+            _validate_indexed_name(errors, obj.metadata.name, template.spec)
+        validate_labels(errors, template.metadata.labels, "spec.jobTemplate.metadata.labels")
+        validate_annotations(errors, template.metadata.annotations, "spec.jobTemplate.metadata.annotations")
+        for each in errors.violations:
             yield Violation(each.path, f"no job can be created: {each.message}")
         yield from template_warnings(self.pod_template(obj), "spec.jobTemplate.spec.template")
         yield from job_warnings(template.spec, "spec.jobTemplate.spec")
@@ -134,32 +134,34 @@ class CronJobStrategy(Strategy[batch.CronJob]):
         out.field("Active Jobs", ", ".join(job.name for job in obj.status.active) or "<none>")
 
 
-def _validate_indexed_name(found: Findings, name: str, job: batch.JobSpec) -> None:
+def _validate_indexed_name(errors: FieldErrors, name: str, job: batch.JobSpec) -> None:
     """Finds a name from which no valid name of an indexed Job follows."""
     most = _NAME_LENGTH_MAX - len(f"-{job.completions - 1}")
     if len(name) > most:
-        found.invalid("metadata.name", name, f"must be no more than {most} characters")
+        errors.invalid("metadata.name", name, f"must be no more than {most} characters")
     if "." in name:
-        found.invalid("metadata.name", name, "must not contain dots: it is in the host names of indexed pods")
+        errors.invalid(
+            "metadata.name", name, "must not contain dots: it is in the host names of indexed pods"
+        )
 
 
-def _validate_schedule(found: Findings, spec: batch.CronJobSpec) -> None:
+def _validate_schedule(errors: FieldErrors, spec: batch.CronJobSpec) -> None:
     from orchestra.objects.schedules import parse_schedule, parse_zone
 
     if not spec.schedule:
-        found.required("spec.schedule")
+        errors.required("spec.schedule")
     elif "TZ=" in spec.schedule:
-        found.invalid("spec.schedule", spec.schedule, "name the zone in spec.timeZone")
+        errors.invalid("spec.schedule", spec.schedule, "name the zone in spec.timeZone")
     else:
         try:
             parse_schedule(spec.schedule)
         except ValueError as problem:
-            found.invalid("spec.schedule", spec.schedule, str(problem))
+            errors.invalid("spec.schedule", spec.schedule, str(problem))
     if spec.HasField("timeZone"):
         try:
             parse_zone(spec.timeZone)
         except ValueError as problem:
-            found.invalid("spec.timeZone", spec.timeZone, str(problem))
+            errors.invalid("spec.timeZone", spec.timeZone, str(problem))
 
 
 def _next_time(spec: batch.CronJobSpec, now_ns: int) -> str:

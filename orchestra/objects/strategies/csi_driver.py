@@ -6,8 +6,8 @@ from orchestra.objects.defaults import default_number
 from orchestra.objects.docs.csi import CSI_DOCS
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.field_checks import choice, each
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.field_checks import check_supported, with_paths
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import storage
 
 _FLAGS = ("attachRequired", "podInfoOnMount", "storageCapacity", "requiresRepublish", "seLinuxMount")
@@ -47,31 +47,31 @@ class CsiDriverStrategy(Strategy[storage.CSIDriver]):
         # Kubernetes counts only the changes of a driver, from 0.
         obj.metadata.ClearField("generation")
 
-    def validate(self, found: Findings, obj: storage.CSIDriver) -> None:
+    def validate(self, errors: FieldErrors, obj: storage.CSIDriver) -> None:
         spec = obj.spec
-        found.choice("spec", spec, "fsGroupPolicy", _GROUP_POLICIES)
+        errors.one_of_if_set("spec", spec, "fsGroupPolicy", _GROUP_POLICIES)
         audiences = set[str]()
-        for path, request in each("spec.tokenRequests", spec.tokenRequests):
-            found.unique(f"{path}.audience", request.audience, audiences)
+        for path, request in with_paths("spec.tokenRequests", spec.tokenRequests):
+            errors.unique(f"{path}.audience", request.audience, audiences)
             seconds = request.expirationSeconds
             at = f"{path}.expirationSeconds"
             if request.HasField("expirationSeconds") and seconds < _TOKEN_SECONDS_MIN:
-                found.invalid(at, seconds, "may not specify a duration less than 10 minutes")
+                errors.invalid(at, seconds, "may not specify a duration less than 10 minutes")
             elif seconds > 2**32:
-                found.invalid(at, seconds, "may not specify a duration larger than 2^32 seconds")
+                errors.invalid(at, seconds, "may not specify a duration larger than 2^32 seconds")
         for mode in spec.volumeLifecycleModes:
-            choice(found, "spec.volumeLifecycleModes", mode, ("Persistent", "Ephemeral"))
+            check_supported(errors, "spec.volumeLifecycleModes", mode, ("Persistent", "Ephemeral"))
         if spec.HasField("nodeAllocatableUpdatePeriodSeconds"):
-            found.at_least(
+            errors.at_least(
                 "spec.nodeAllocatableUpdatePeriodSeconds", spec.nodeAllocatableUpdatePeriodSeconds, 10
             )
 
-    def validate_update(self, found: Findings, new: storage.CSIDriver, old: storage.CSIDriver) -> None:
+    def validate_update(self, errors: FieldErrors, new: storage.CSIDriver, old: storage.CSIDriver) -> None:
         if new.spec.attachRequired != old.spec.attachRequired:
             # The path is misspelt as in Kubernetes, whose causes programs compare.
-            found.immutable("spec.attachedRequired", new.spec.attachRequired)
+            errors.immutable("spec.attachedRequired", new.spec.attachRequired)
         if new.spec.volumeLifecycleModes != old.spec.volumeLifecycleModes:
-            found.immutable("spec.volumeLifecycleModes", list(new.spec.volumeLifecycleModes))
+            errors.immutable("spec.volumeLifecycleModes", list(new.spec.volumeLifecycleModes))
 
     def row(self, obj: storage.CSIDriver, now_ns: int) -> list[str]:
         spec = obj.spec

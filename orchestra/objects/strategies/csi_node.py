@@ -4,8 +4,8 @@ from orchestra.objects import names
 from orchestra.objects.docs.csi import CSI_DOCS
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.field_checks import each, present
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.field_checks import check_not_empty, with_paths
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import storage
 
 _NODE_ID_LENGTH_MAX = 256
@@ -20,28 +20,31 @@ class CsiNodeStrategy(Strategy[storage.CSINode]):
     columns = ("NAME", "DRIVERS", "AGE")
     docs = CSI_DOCS
 
-    def validate(self, found: Findings, obj: storage.CSINode) -> None:
+    def validate(self, errors: FieldErrors, obj: storage.CSINode) -> None:
         drivers = set[str]()
-        for path, driver in each("spec.drivers", obj.spec.drivers):
-            found.check_required(f"{path}.name", driver.name, names.driver_name)
-            found.unique(f"{path}.name", driver.name, drivers)
-            if present(found, f"{path}.nodeID", driver.nodeID) and len(driver.nodeID) > _NODE_ID_LENGTH_MAX:
-                found.invalid(
+        for path, driver in with_paths("spec.drivers", obj.spec.drivers):
+            errors.check_required(f"{path}.name", driver.name, names.driver_name)
+            errors.unique(f"{path}.name", driver.name, drivers)
+            if (
+                check_not_empty(errors, f"{path}.nodeID", driver.nodeID)
+                and len(driver.nodeID) > _NODE_ID_LENGTH_MAX
+            ):
+                errors.invalid(
                     f"{path}.nodeID", driver.nodeID, f"must be {_NODE_ID_LENGTH_MAX} characters or less"
                 )
-            found.at_least(f"{path}.allocatable.count", driver.allocatable.count, 0)
+            errors.at_least(f"{path}.allocatable.count", driver.allocatable.count, 0)
             keys = set[str]()
             for key in driver.topologyKeys:
-                found.check_required(path, key, names.qualified_name)
-                found.unique(path, key, keys)
+                errors.check_required(path, key, names.qualified_name)
+                errors.unique(path, key, keys)
 
-    def validate_update(self, found: Findings, new: storage.CSINode, old: storage.CSINode) -> None:
+    def validate_update(self, errors: FieldErrors, new: storage.CSINode, old: storage.CSINode) -> None:
         from orchestra.objects.codec.zero_values import same
 
         before = {driver.name: driver for driver in old.spec.drivers}
         for driver in new.spec.drivers:
             if not same(driver, before.get(driver.name, driver)):
-                found.immutable("spec.drivers", driver)
+                errors.immutable("spec.drivers", driver)
 
     def row(self, obj: storage.CSINode, now_ns: int) -> list[str]:
         return [obj.metadata.name, str(len(obj.spec.drivers)), age(obj.metadata, now_ns)]

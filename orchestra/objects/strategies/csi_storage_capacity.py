@@ -8,7 +8,7 @@ from orchestra.objects.docs.csi import CSI_DOCS
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.times import format_time
 from orchestra.objects.validation.metadata import validate_label_selector
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import storage
 
 
@@ -19,21 +19,21 @@ class CapacityStrategy(Strategy[storage.CSIStorageCapacity]):
     columns = ("NAME", "CREATED AT")
     docs = CSI_DOCS
 
-    def validate(self, found: Findings, obj: storage.CSIStorageCapacity) -> None:
-        validate_label_selector(found, obj.nodeTopology, "nodeTopology")
-        found.check("storageClassName", obj.storageClassName, names.dns_subdomain)
+    def validate(self, errors: FieldErrors, obj: storage.CSIStorageCapacity) -> None:
+        validate_label_selector(errors, obj.nodeTopology, "nodeTopology")
+        errors.check("storageClassName", obj.storageClassName, names.dns_subdomain)
         if obj.HasField("capacity"):
-            found.quantity("capacity", obj.capacity.string)
+            errors.quantity("capacity", obj.capacity.string)
 
     def validate_update(
-        self, found: Findings, new: storage.CSIStorageCapacity, old: storage.CSIStorageCapacity
+        self, errors: FieldErrors, new: storage.CSIStorageCapacity, old: storage.CSIStorageCapacity
     ) -> None:
         if new.nodeTopology != old.nodeTopology or new.HasField("nodeTopology") != old.HasField(
             "nodeTopology"
         ):
-            found.immutable("nodeTopology", new.nodeTopology)
+            errors.immutable("nodeTopology", new.nodeTopology)
         if new.storageClassName != old.storageClassName:
-            found.immutable("storageClassName", new.storageClassName)
+            errors.immutable("storageClassName", new.storageClassName)
 
     def warnings(self, obj: storage.CSIStorageCapacity) -> Iterator[Violation]:
         from orchestra.objects.validation.deprecations import DEPRECATED_NODE_LABELS, expression_warnings

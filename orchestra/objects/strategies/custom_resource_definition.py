@@ -12,8 +12,8 @@ from orchestra.objects.docs.extensions import DEFINITION_DOCS
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.syntax.tree import VALUES_MAX
 from orchestra.objects.times import format_time, ns_of
-from orchestra.objects.validation.field_checks import each, kind_name, present
-from orchestra.objects.validation.violations import INVALID, Findings, shown
+from orchestra.objects.validation.field_checks import check_not_empty, kind_name_problem, with_paths
+from orchestra.objects.validation.violations import INVALID, FieldErrors, format_value
 from orchestra.objects.validation.webhooks import (
     set_client_defaults,
     validate_client,
@@ -77,44 +77,44 @@ class DefinitionStrategy(Strategy[Definition]):
             metadata.finalizers.append(CLEANUP)
         set_condition(obj, DELETION_PENDING, ns_of(metadata.deletionTimestamp))
 
-    def validate(self, found: Findings, obj: Definition) -> None:
+    def validate(self, errors: FieldErrors, obj: Definition) -> None:
         spec = obj.spec
         if obj.metadata.name != f"{spec.names.plural}.{spec.group}":
-            found.invalid("metadata.name", obj.metadata.name, 'must be spec.names.plural+"."+spec.group')
-        if found.check_required("spec.group", spec.group, names.dns_subdomain) and "." not in spec.group:
-            found.invalid("spec.group", spec.group, "should be a domain with at least one dot")
-        found.with_kubernetes_reason(INVALID).one_of(
+            errors.invalid("metadata.name", obj.metadata.name, 'must be spec.names.plural+"."+spec.group')
+        if errors.check_required("spec.group", spec.group, names.dns_subdomain) and "." not in spec.group:
+            errors.invalid("spec.group", spec.group, "should be a domain with at least one dot")
+        errors.with_kubernetes_reason(INVALID).one_of(
             "spec.scope", spec.scope, ("Cluster", "Namespaced"), optional=False
         )
-        found.at_most("spec.versions", len(spec.versions), VERSIONS_MAX)
-        for path, version in each("spec.versions", spec.versions[:VERSIONS_MAX]):
-            _version(found, version, path)
+        errors.max_items("spec.versions", len(spec.versions), VERSIONS_MAX)
+        for path, version in with_paths("spec.versions", spec.versions[:VERSIONS_MAX]):
+            _version(errors, version, path)
         versions = [version.name for version in spec.versions]
         if len(set(versions)) < len(versions):
-            found.invalid("spec.versions", versions, "must contain unique version names")
+            errors.invalid("spec.versions", versions, "must contain unique version names")
         if sum(version.storage for version in spec.versions) != 1:
-            found.invalid(
+            errors.invalid(
                 "spec.versions", versions, "must have exactly one version marked as storage version"
             )
         for field in ("plural", "singular", "kind", "listKind"):
-            present(found, f"spec.names.{field}", getattr(spec.names, field))
-        _names(found, spec.names, "spec.names")
-        _conversion(found, spec.conversion, "spec.conversion")
+            check_not_empty(errors, f"spec.names.{field}", getattr(spec.names, field))
+        _names(errors, spec.names, "spec.names")
+        _conversion(errors, spec.conversion, "spec.conversion")
         if spec.preserveUnknownFields:
             detail = "cannot set to true, set x-kubernetes-preserve-unknown-fields in the schemas instead"
-            found.invalid("spec.preserveUnknownFields", True, detail)
-        _approval(found, obj)
-        _stored_versions(found, obj)
+            errors.invalid("spec.preserveUnknownFields", True, detail)
+        _approval(errors, obj)
+        _stored_versions(errors, obj)
 
-    def validate_create(self, found: Findings, obj: Definition) -> None:
+    def validate_create(self, errors: FieldErrors, obj: Definition) -> None:
         from orchestra.objects.schemas.checks import check_schemas
 
-        check_schemas(found, obj.spec.versions[:VERSIONS_MAX])
+        check_schemas(errors, obj.spec.versions[:VERSIONS_MAX])
 
-    def validate_update(self, found: Findings, new: Definition, old: Definition) -> None:
+    def validate_update(self, errors: FieldErrors, new: Definition, old: Definition) -> None:
         from orchestra.objects.schemas.checks import check_schemas
 
-        check_schemas(found, new.spec.versions[:VERSIONS_MAX], old.spec.versions)
+        check_schemas(errors, new.spec.versions[:VERSIONS_MAX], old.spec.versions)
         fixed = [
             ("group", new.spec.group, old.spec.group),
             ("names.plural", new.spec.names.plural, old.spec.names.plural),
@@ -124,19 +124,20 @@ class DefinitionStrategy(Strategy[Definition]):
                 ("scope", new.spec.scope, old.spec.scope),
                 ("names.kind", new.spec.names.kind, old.spec.names.kind),
             ]
-            _ca_bundle(found, new, old)
+            _ca_bundle(errors, new, old)
         for path, value, before in fixed:
             if value != before:
-                found.immutable(f"spec.{path}", value)
+                errors.immutable(f"spec.{path}", value)
 
-    def validate_status_update(self, found: Findings, new: Definition, old: Definition) -> None:
-        _names(found, new.status.acceptedNames, "status.acceptedNames")
+    def validate_status_update(self, errors: FieldErrors, new: Definition, old: Definition) -> None:
+        _names(errors, new.status.acceptedNames, "status.acceptedNames")
 
     def warnings(self, obj: Definition) -> list[Violation]:
         from orchestra.objects.schemas.checks import unknown_formats
 
         return [
-            Violation("", f"unrecognized format {shown(name)}") for name in unknown_formats(obj.spec.versions)
+            Violation("", f"unrecognized format {format_value(name)}")
+            for name in unknown_formats(obj.spec.versions)
         ]
 
     def update_warnings(self, new: Definition, old: Definition) -> list[Violation]:
@@ -173,25 +174,29 @@ def _note_storage_version(definition: Definition) -> None:
         stored.append(name)
 
 
-def _stored_versions(found: Findings, definition: Definition) -> None:
+def _stored_versions(errors: FieldErrors, definition: Definition) -> None:
     known = {version.name for version in definition.spec.versions}
-    for path, name in each("status.storedVersions", definition.status.storedVersions):
+    for path, name in with_paths("status.storedVersions", definition.status.storedVersions):
         if name not in known:
             detail = (
                 "missing from spec.versions: objects may be stored in it until it is removed from this list"
             )
-            found.invalid(path, name, detail)
+            errors.invalid(path, name, detail)
 
 
-def _approval(found: Findings, definition: Definition) -> None:
+def _approval(errors: FieldErrors, definition: Definition) -> None:
     """Kubernetes keeps its own domains for APIs that its project has reviewed."""
     if not f".{definition.spec.group}".endswith((".k8s.io", ".kubernetes.io")):
         return
     path = f"metadata.annotations[{_APPROVAL}]"
     text = definition.metadata.annotations.get(_APPROVAL, "")
     detail = f'protected groups must have approval annotation "{_APPROVAL}"'
-    if present(found, path, text, detail) and not text.startswith("unapproved") and not _is_url(text):
-        found.invalid(path, text, f'{detail} with either a URL or a reason starting with "unapproved"')
+    if (
+        check_not_empty(errors, path, text, detail)
+        and not text.startswith("unapproved")
+        and not _is_url(text)
+    ):
+        errors.invalid(path, text, f'{detail} with either a URL or a reason starting with "unapproved"')
 
 
 def _is_url(text: str) -> bool:
@@ -202,42 +207,44 @@ def _is_url(text: str) -> bool:
     return bool(url.scheme and url.netloc)
 
 
-def _names(found: Findings, given: apiextensions.CustomResourceDefinitionNames, path: str) -> None:
+def _names(errors: FieldErrors, given: apiextensions.CustomResourceDefinitionNames, path: str) -> None:
     for field in ("plural", "singular", "kind", "listKind"):
         if text := getattr(given, field):
-            found.check(
-                f"{path}.{field}", text, kind_name if field in ("kind", "listKind") else names.dns_1035_label
+            errors.check(
+                f"{path}.{field}",
+                text,
+                kind_name_problem if field in ("kind", "listKind") else names.dns_1035_label,
             )
     for field in ("shortNames", "categories"):
-        for at, text in each(f"{path}.{field}", getattr(given, field)):
-            found.check(at, text, names.dns_1035_label)
+        for at, text in with_paths(f"{path}.{field}", getattr(given, field)):
+            errors.check(at, text, names.dns_1035_label)
     if given.kind and given.kind == given.listKind:
-        found.invalid(f"{path}.listKind", given.listKind, "kind and listKind may not be the same")
+        errors.invalid(f"{path}.listKind", given.listKind, "kind and listKind may not be the same")
 
 
-def _version(found: Findings, version: apiextensions.CustomResourceDefinitionVersion, path: str) -> None:
-    found.check(f"{path}.name", version.name, names.dns_1035_label)
+def _version(errors: FieldErrors, version: apiextensions.CustomResourceDefinitionVersion, path: str) -> None:
+    errors.check(f"{path}.name", version.name, names.dns_1035_label)
     if version.HasField("deprecationWarning"):
         text = version.deprecationWarning
         at = f"{path}.deprecationWarning"
         if not version.deprecated:
-            found.invalid(at, text, "can only be set for deprecated versions")
+            errors.invalid(at, text, "can only be set for deprecated versions")
         elif not 0 < len(text.encode()) <= _WARNING_LENGTH_MAX or not text.isprintable():
-            found.invalid(at, text, f"must have 1 to {_WARNING_LENGTH_MAX} printable characters")
+            errors.invalid(at, text, f"must have 1 to {_WARNING_LENGTH_MAX} printable characters")
     if version.subresources.HasField("scale"):
-        _scale(found, version.subresources.scale, f"{path}.subresources.scale")
-    for at, column in each(f"{path}.additionalPrinterColumns", version.additionalPrinterColumns):
-        present(found, f"{at}.name", column.name)
+        _scale(errors, version.subresources.scale, f"{path}.subresources.scale")
+    for at, column in with_paths(f"{path}.additionalPrinterColumns", version.additionalPrinterColumns):
+        check_not_empty(errors, f"{at}.name", column.name)
         types, formats = (f"must be one of {','.join(known)}" for known in (_COLUMN_TYPES, _COLUMN_FORMATS))
-        if present(found, f"{at}.type", column.type, types) and column.type not in _COLUMN_TYPES:
-            found.invalid(f"{at}.type", column.type, types)
+        if check_not_empty(errors, f"{at}.type", column.type, types) and column.type not in _COLUMN_TYPES:
+            errors.invalid(f"{at}.type", column.type, types)
         if column.format and column.format not in _COLUMN_FORMATS:
-            found.invalid(f"{at}.format", column.format, formats)
-        if present(found, f"{at}.jsonPath", column.jsonPath) and not column.jsonPath.startswith("."):
-            found.invalid(f"{at}.jsonPath", column.jsonPath, "must be a simple json path starting with .")
+            errors.invalid(f"{at}.format", column.format, formats)
+        if check_not_empty(errors, f"{at}.jsonPath", column.jsonPath) and not column.jsonPath.startswith("."):
+            errors.invalid(f"{at}.jsonPath", column.jsonPath, "must be a simple json path starting with .")
 
 
-def _scale(found: Findings, scale: apiextensions.CustomResourceSubresourceScale, path: str) -> None:
+def _scale(errors: FieldErrors, scale: apiextensions.CustomResourceSubresourceScale, path: str) -> None:
     for field, parts in (
         ("specReplicasPath", (".spec",)),
         ("statusReplicasPath", (".status",)),
@@ -245,32 +252,32 @@ def _scale(found: Findings, scale: apiextensions.CustomResourceSubresourceScale,
     ):
         text = getattr(scale, field)
         if field != "labelSelectorPath":
-            present(found, f"{path}.{field}", text)
+            check_not_empty(errors, f"{path}.{field}", text)
         if text and not text.startswith("."):
-            found.invalid(f"{path}.{field}", text, "must be a simple json path starting with .")
+            errors.invalid(f"{path}.{field}", text, "must be a simple json path starting with .")
         elif text and not any(text.startswith(f"{part}.") for part in parts):
-            found.invalid(f"{path}.{field}", text, f"should be a json path under {' or '.join(parts)}")
+            errors.invalid(f"{path}.{field}", text, f"should be a json path under {' or '.join(parts)}")
 
 
-def _conversion(found: Findings, conversion: apiextensions.CustomResourceConversion, path: str) -> None:
-    found.one_of(f"{path}.strategy", conversion.strategy, ("None", "Webhook"), optional=False)
+def _conversion(errors: FieldErrors, conversion: apiextensions.CustomResourceConversion, path: str) -> None:
+    errors.one_of(f"{path}.strategy", conversion.strategy, ("None", "Webhook"), optional=False)
     webhook = conversion.webhook
     path = f"{path}.webhook"
     if conversion.strategy != "Webhook":
         for field, _ in webhook.ListFields():
-            found.forbidden(f"{path}.{field.name}", "should not be set when strategy is not set to Webhook")
+            errors.forbidden(f"{path}.{field.name}", "should not be set when strategy is not set to Webhook")
         return
-    if present(
-        found,
+    if check_not_empty(
+        errors,
         f"{path}.clientConfig",
         webhook.HasField("clientConfig"),
         "required when strategy is set to Webhook",
     ):
-        validate_client(found, webhook.clientConfig, f"{path}.clientConfig")
-    validate_review_versions(found, webhook.conversionReviewVersions, f"{path}.conversionReviewVersions")
+        validate_client(errors, webhook.clientConfig, f"{path}.clientConfig")
+    validate_review_versions(errors, webhook.conversionReviewVersions, f"{path}.conversionReviewVersions")
 
 
-def _ca_bundle(found: Findings, new: Definition, old: Definition) -> None:
+def _ca_bundle(errors: FieldErrors, new: Definition, old: Definition) -> None:
     """A chart may install a placeholder, which an operator replaces. A served kind cannot get a new one."""
     from orchestra.base.go_x509.pem import bundle_problem
 
@@ -279,7 +286,7 @@ def _ca_bundle(found: Findings, new: Definition, old: Definition) -> None:
         return
     if problem := bundle_problem(bundle):
         detail = f"unable to load root certificates: {problem}"
-        found.invalid(
+        errors.invalid(
             "spec.conversion.webhook.clientConfig.caBundle", bundle.decode(errors="replace"), detail
         )
 

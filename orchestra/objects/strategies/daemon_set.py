@@ -11,7 +11,7 @@ from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.labels import container_cells, labels_text, selector_text
 from orchestra.objects.strategies.strategy import Related, WorkloadStrategy
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import apps
 
 if TYPE_CHECKING:
@@ -95,32 +95,32 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
         if is_changed or _TEMPLATE_GENERATION in old.metadata.annotations:
             new.metadata.annotations[_TEMPLATE_GENERATION] = str(_template_generation(old) + is_changed)
 
-    def validate(self, found: Findings, obj: apps.DaemonSet) -> None:
+    def validate(self, errors: FieldErrors, obj: apps.DaemonSet) -> None:
         from orchestra.objects.validation.workload.replicated import validate_template_and_selector
 
         spec = obj.spec
         strategy = obj.spec.updateStrategy
-        validate_template_and_selector(found, spec)
-        _validate_selected_labels(found, obj)
-        found.at_least("spec.minReadySeconds", spec.minReadySeconds, 0)
-        found.at_least("spec.revisionHistoryLimit", spec.revisionHistoryLimit, 0)
-        found.with_kubernetes_path("spec.updateStrategy.type", "spec.updateStrategy").one_of(
+        validate_template_and_selector(errors, spec)
+        _validate_selected_labels(errors, obj)
+        errors.at_least("spec.minReadySeconds", spec.minReadySeconds, 0)
+        errors.at_least("spec.revisionHistoryLimit", spec.revisionHistoryLimit, 0)
+        errors.with_kubernetes_path("spec.updateStrategy.type", "spec.updateStrategy").one_of(
             "spec.updateStrategy.type", strategy.type, ("OnDelete", "RollingUpdate"), optional=False
         )
         if strategy.type == "RollingUpdate":
-            _validate_rolling(found, obj)
+            _validate_rolling(errors, obj)
 
-    def validate_update(self, found: Findings, new: apps.DaemonSet, old: apps.DaemonSet) -> None:
+    def validate_update(self, errors: FieldErrors, new: apps.DaemonSet, old: apps.DaemonSet) -> None:
         if new.spec.selector != old.spec.selector:
-            found.immutable("spec.selector", new.spec.selector)
+            errors.immutable("spec.selector", new.spec.selector)
 
-    def validate_status_update(self, found: Findings, new: apps.DaemonSet, old: apps.DaemonSet) -> None:
+    def validate_status_update(self, errors: FieldErrors, new: apps.DaemonSet, old: apps.DaemonSet) -> None:
         from orchestra.objects.validation.workload.replicated import validate_collision_count
 
-        validate_collision_count(found, new.status, old.status)
+        validate_collision_count(errors, new.status, old.status)
         for field, value in new.status.ListFields():
             if isinstance(value, int):
-                found.at_least(f"status.{field.name}", value, 0)
+                errors.at_least(f"status.{field.name}", value, 0)
 
     def warnings(self, obj: apps.DaemonSet) -> Iterator[Violation]:
         yield from super().warnings(obj)
@@ -183,7 +183,7 @@ def surges(obj: apps.DaemonSet) -> bool:
     return strategy.type == "RollingUpdate" and bool(share)
 
 
-def _validate_selected_labels(found: Findings, obj: apps.DaemonSet) -> None:
+def _validate_selected_labels(errors: FieldErrors, obj: apps.DaemonSet) -> None:
     """Forbids a selector on the labels that the controller sets.
 
     New pods might not match such a selector, and the controller would then create pods without end.
@@ -193,26 +193,26 @@ def _validate_selected_labels(found: Findings, obj: apps.DaemonSet) -> None:
     selector = obj.spec.selector
     for label in (REVISION_LABEL, GENERATION_LABEL):
         if label in selector.matchLabels or any(each.key == label for each in selector.matchExpressions):
-            found.forbidden("spec.selector", f"may not use the label {label}, which the controller sets")
+            errors.forbidden("spec.selector", f"may not use the label {label}, which the controller sets")
 
 
-def _validate_rolling(found: Findings, obj: apps.DaemonSet) -> None:
+def _validate_rolling(errors: FieldErrors, obj: apps.DaemonSet) -> None:
     from orchestra.objects.pods.fencing import AT_MOST_ONE
     from orchestra.objects.validation.workload.replicated import validate_int_or_percent
 
     rolling = obj.spec.updateStrategy.rollingUpdate
     shares = []
     for name, value in (("maxUnavailable", rolling.maxUnavailable), ("maxSurge", rolling.maxSurge)):
-        shares.append(validate_int_or_percent(found, value, f"{_ROLLING}.{name}"))
+        shares.append(validate_int_or_percent(errors, value, f"{_ROLLING}.{name}"))
         if (intstr.percent(value) or 0) > 100:
-            found.invalid(f"{_ROLLING}.{name}", value.strVal, "must not be greater than 100%")
+            errors.invalid(f"{_ROLLING}.{name}", value.strVal, "must not be greater than 100%")
     if shares == [0, 0]:
-        found.required(f"{_ROLLING}.maxUnavailable", "may not be 0 when `maxSurge` is 0")
+        errors.required(f"{_ROLLING}.maxUnavailable", "may not be 0 when `maxSurge` is 0")
     elif all(shares):
         shown = intstr.value_of(rolling.maxSurge)
-        found.invalid(f"{_ROLLING}.maxSurge", shown, "needs `maxUnavailable: 0`, whose default is 1")
+        errors.invalid(f"{_ROLLING}.maxSurge", shown, "needs `maxUnavailable: 0`, whose default is 1")
     elif surges(obj) and obj.spec.template.metadata.annotations.get(AT_MOST_ONE) == "true":
-        found.forbidden(f"{_ROLLING}.maxSurge", f"must be 0 for pods with the annotation {AT_MOST_ONE}")
+        errors.forbidden(f"{_ROLLING}.maxSurge", f"must be 0 for pods with the annotation {AT_MOST_ONE}")
 
 
 STRATEGY = DaemonSetStrategy()

@@ -9,7 +9,7 @@ from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.printers.labels import container_cells, selector_text
 from orchestra.objects.strategies.strategy import Related, WorkloadStrategy
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.workloads.scale_to_zero import sleep_text
 from orchestra.pb import apps
 
@@ -91,35 +91,35 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
 
         return {**new.metadata.annotations, REVISION: ""} != {**old.metadata.annotations, REVISION: ""}
 
-    def validate(self, found: Findings, obj: apps.Deployment) -> None:
+    def validate(self, errors: FieldErrors, obj: apps.Deployment) -> None:
         from orchestra.objects.validation.workload.replicated import (
             validate_replicas,
             validate_template_and_selector,
         )
 
         spec = obj.spec
-        validate_template_and_selector(found, spec)
-        validate_replicas(found, spec)
-        found.at_least("spec.revisionHistoryLimit", spec.revisionHistoryLimit, 0)
-        _validate_rollout(found, spec.strategy)
+        validate_template_and_selector(errors, spec)
+        validate_replicas(errors, spec)
+        errors.at_least("spec.revisionHistoryLimit", spec.revisionHistoryLimit, 0)
+        _validate_rollout(errors, spec.strategy)
         if not spec.HasField("progressDeadlineSeconds"):
             return
-        found.at_least("spec.progressDeadlineSeconds", spec.progressDeadlineSeconds, 0)
+        errors.at_least("spec.progressDeadlineSeconds", spec.progressDeadlineSeconds, 0)
         if spec.progressDeadlineSeconds <= spec.minReadySeconds:
-            found.invalid(
+            errors.invalid(
                 "spec.progressDeadlineSeconds",
                 spec.progressDeadlineSeconds,
                 "must be greater than minReadySeconds",
             )
 
-    def validate_update(self, found: Findings, new: apps.Deployment, old: apps.Deployment) -> None:
+    def validate_update(self, errors: FieldErrors, new: apps.Deployment, old: apps.Deployment) -> None:
         if new.spec.selector != old.spec.selector:
-            found.immutable("spec.selector", new.spec.selector)
+            errors.immutable("spec.selector", new.spec.selector)
 
-    def validate_status_update(self, found: Findings, new: apps.Deployment, old: apps.Deployment) -> None:
+    def validate_status_update(self, errors: FieldErrors, new: apps.Deployment, old: apps.Deployment) -> None:
         from orchestra.objects.validation.workload.replicated import validate_status_counts
 
-        validate_status_counts(found, new.status, old.status)
+        validate_status_counts(errors, new.status, old.status)
 
     def row(self, obj: apps.Deployment, now_ns: int) -> list[str]:
         return [
@@ -164,32 +164,32 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
         _describe_replica_sets(out, obj, related)
 
 
-def _validate_rollout(found: Findings, strategy: apps.DeploymentStrategy) -> None:
+def _validate_rollout(errors: FieldErrors, strategy: apps.DeploymentStrategy) -> None:
     from orchestra.objects.validation.workload.replicated import validate_int_or_percent
 
     path = "spec.strategy"
-    at_strategy = found.with_kubernetes_path(f"{path}.type", path)
+    at_strategy = errors.with_kubernetes_path(f"{path}.type", path)
     if not at_strategy.one_of(f"{path}.type", strategy.type, ("Recreate", "RollingUpdate"), optional=False):
         return
     if strategy.type == "Recreate":
         if strategy.HasField("rollingUpdate"):
-            found.forbidden(
+            errors.forbidden(
                 f"{path}.rollingUpdate", "may not be specified when strategy `type` is 'Recreate'"
             )
         return
     rolling = strategy.rollingUpdate
     unavailable = validate_int_or_percent(
-        found, rolling.maxUnavailable, f"{path}.rollingUpdate.maxUnavailable"
+        errors, rolling.maxUnavailable, f"{path}.rollingUpdate.maxUnavailable"
     )
-    surge = validate_int_or_percent(found, rolling.maxSurge, f"{path}.rollingUpdate.maxSurge")
+    surge = validate_int_or_percent(errors, rolling.maxSurge, f"{path}.rollingUpdate.maxSurge")
     if unavailable == 0 and surge == 0:
-        found.invalid(
+        errors.invalid(
             f"{path}.rollingUpdate.maxUnavailable",
             intstr.value_of(rolling.maxUnavailable),
             "may not be 0 when `maxSurge` is 0",
         )
     if intstr.is_string(rolling.maxUnavailable) and unavailable is not None and unavailable > 100:
-        found.invalid(
+        errors.invalid(
             f"{path}.rollingUpdate.maxUnavailable",
             rolling.maxUnavailable.strVal,
             "must not be greater than 100%",

@@ -2,7 +2,7 @@
 
 from orchestra.objects import names
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import resource
 
 DOCS = {
@@ -25,14 +25,14 @@ class DeviceClassStrategy(Strategy[resource.DeviceClass]):
 
     docs = DOCS
 
-    def validate(self, found: Findings, obj: resource.DeviceClass) -> None:
+    def validate(self, errors: FieldErrors, obj: resource.DeviceClass) -> None:
         from orchestra.objects.validation.devices import validate_configuration, validate_selectors
 
-        validate_selectors(found, obj.spec.selectors, "spec.selectors")
+        validate_selectors(errors, obj.spec.selectors, "spec.selectors")
         for index, config in enumerate(obj.spec.config):
-            validate_configuration(found, config.deviceConfiguration, f"spec.config[{index}]")
+            validate_configuration(errors, config.deviceConfiguration, f"spec.config[{index}]")
         if obj.spec.HasField("extendedResourceName"):
-            found.check("spec.extendedResourceName", obj.spec.extendedResourceName, names.qualified_name)
+            errors.check("spec.extendedResourceName", obj.spec.extendedResourceName, names.qualified_name)
 
 
 STRATEGY = DeviceClassStrategy()

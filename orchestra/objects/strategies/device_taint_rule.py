@@ -3,7 +3,7 @@
 from orchestra.objects import names
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.times import time_from_ns
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import resource
 
 DOCS = {
@@ -41,15 +41,15 @@ class DeviceTaintRuleStrategy(Strategy[resource.DeviceTaintRule]):
         else:
             taint.timeAdded.CopyFrom(time_from_ns(now_ns))
 
-    def validate(self, found: Findings, obj: resource.DeviceTaintRule) -> None:
+    def validate(self, errors: FieldErrors, obj: resource.DeviceTaintRule) -> None:
         from orchestra.objects.validation.devices import validate_driver, validate_taint
 
         chosen = obj.spec.deviceSelector
         if chosen.HasField("driver"):
-            validate_driver(found, "spec.deviceSelector.driver", chosen.driver)
+            validate_driver(errors, "spec.deviceSelector.driver", chosen.driver)
         if chosen.HasField("device"):
-            found.check("spec.deviceSelector.device", chosen.device, names.dns_label)
-        validate_taint(found, obj.spec.taint, "spec.taint")
+            errors.check("spec.deviceSelector.device", chosen.device, names.dns_label)
+        validate_taint(errors, obj.spec.taint, "spec.taint")
 
 
 STRATEGY = DeviceTaintRuleStrategy()

@@ -17,7 +17,7 @@ from orchestra.objects.validation.addresses import (
     is_plain_ipv4_endpoint,
 )
 from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
-from orchestra.objects.validation.violations import Check, Findings
+from orchestra.objects.validation.violations import Check, FieldErrors
 from orchestra.pb import discovery
 
 DOCS = {
@@ -64,40 +64,40 @@ class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
         return new.metadata.labels != old.metadata.labels
 
     def validate_written(
-        self, found: Findings, obj: discovery.EndpointSlice, old: discovery.EndpointSlice | None
+        self, errors: FieldErrors, obj: discovery.EndpointSlice, old: discovery.EndpointSlice | None
     ) -> None:
         for index, port in enumerate(obj.ports):
-            found.not_blank(f"ports[{index}]", port, "protocol")
+            errors.not_empty_if_set(f"ports[{index}]", port, "protocol")
 
-    def validate(self, found: Findings, obj: discovery.EndpointSlice) -> None:
-        found.one_of("addressType", obj.addressType, _ADDRESS_CHECKS, optional=False)
+    def validate(self, errors: FieldErrors, obj: discovery.EndpointSlice) -> None:
+        errors.one_of("addressType", obj.addressType, _ADDRESS_CHECKS, optional=False)
         if len(obj.endpoints) > _ENDPOINTS_MAX:
-            found.too_many("endpoints", len(obj.endpoints), _ENDPOINTS_MAX)
+            errors.too_many("endpoints", len(obj.endpoints), _ENDPOINTS_MAX)
         else:
             is_ipv4 = obj.addressType == "IPv4"
             for index, endpoint in enumerate(obj.endpoints[:]):
                 if is_ipv4 and _is_usual(endpoint):
                     continue
-                _validate_endpoint(found, endpoint, f"endpoints[{index}]", obj.addressType)
+                _validate_endpoint(errors, endpoint, f"endpoints[{index}]", obj.addressType)
         if len(obj.ports) > PORTS_MAX:
-            found.too_many("ports", len(obj.ports), PORTS_MAX)
+            errors.too_many("ports", len(obj.ports), PORTS_MAX)
             return
         seen = set[str]()
         for index, port in enumerate(obj.ports):
             path = f"ports[{index}]"
             if port.name:
-                found.check(f"{path}.name", port.name, names.dns_label)
-            found.unique(f"{path}.name", port.name, seen)
-            found.one_of(f"{path}.protocol", port.protocol, PROTOCOLS, optional=False)
-            found.lenient.optional(path, port, "appProtocol", names.qualified_name)
+                errors.check(f"{path}.name", port.name, names.dns_label)
+            errors.unique(f"{path}.name", port.name, seen)
+            errors.one_of(f"{path}.protocol", port.protocol, PROTOCOLS, optional=False)
+            errors.lenient.check_if_set(path, port, "appProtocol", names.qualified_name)
             if port.port:
-                validate_port_number(found, f"{path}.port", port.port)
+                validate_port_number(errors, f"{path}.port", port.port)
 
     def validate_update(
-        self, found: Findings, new: discovery.EndpointSlice, old: discovery.EndpointSlice
+        self, errors: FieldErrors, new: discovery.EndpointSlice, old: discovery.EndpointSlice
     ) -> None:
         if new.addressType != old.addressType:
-            found.immutable("addressType", new.addressType)
+            errors.immutable("addressType", new.addressType)
 
     def warnings(self, obj: discovery.EndpointSlice) -> Iterator[Violation]:
         if obj.addressType == "FQDN":
@@ -159,34 +159,36 @@ def _is_usual(endpoint: discovery.Endpoint) -> bool:
     )
 
 
-def _validate_endpoint(found: Findings, endpoint: discovery.Endpoint, path: str, address_type: str) -> None:
+def _validate_endpoint(
+    errors: FieldErrors, endpoint: discovery.Endpoint, path: str, address_type: str
+) -> None:
     if not endpoint.addresses:
-        found.required(f"{path}.addresses", "must contain at least 1 address")
+        errors.required(f"{path}.addresses", "must contain at least 1 address")
     elif len(endpoint.addresses) > _ADDRESSES_MAX:
-        found.too_many(f"{path}.addresses", len(endpoint.addresses), _ADDRESSES_MAX)
+        errors.too_many(f"{path}.addresses", len(endpoint.addresses), _ADDRESSES_MAX)
     elif address_type in _ADDRESS_CHECKS:
         for index, address in enumerate(endpoint.addresses):
             at = f"{path}.addresses[{index}]"
-            if found.check(at, address, _ADDRESS_CHECKS[address_type]):
-                found.lenient.check(at, address, _short_name if address_type == "FQDN" else endpoint_problem)
-    found.optional(path, endpoint, "hostname", names.dns_label)
-    found.optional(path, endpoint, "nodeName", names.dns_subdomain)
+            if errors.check(at, address, _ADDRESS_CHECKS[address_type]):
+                errors.lenient.check(at, address, _short_name if address_type == "FQDN" else endpoint_problem)
+    errors.check_if_set(path, endpoint, "hostname", names.dns_label)
+    errors.check_if_set(path, endpoint, "nodeName", names.dns_subdomain)
     if endpoint.HasField("hints"):
-        _validate_hints(found.lenient, endpoint.hints, f"{path}.hints")
+        _validate_hints(errors.lenient, endpoint.hints, f"{path}.hints")
 
 
 def _short_name(name: str) -> str | None:
     return None if "." in name.removesuffix(".") else "should be a domain with at least two segments"
 
 
-def _validate_hints(found: Findings, hints: discovery.EndpointHints, path: str) -> None:
+def _validate_hints(errors: FieldErrors, hints: discovery.EndpointHints, path: str) -> None:
     for field, check in (("forZones", names.label_value), ("forNodes", names.dns_subdomain)):
         items = getattr(hints, field)
         seen = set[str]()
-        found.at_most(f"{path}.{field}", len(items), _HINTS_MAX)
+        errors.max_items(f"{path}.{field}", len(items), _HINTS_MAX)
         for index, item in enumerate(items):
-            found.check(f"{path}.{field}[{index}].name", item.name, check)
-            found.unique(f"{path}.{field}[{index}].name", item.name, seen)
+            errors.check(f"{path}.{field}[{index}].name", item.name, check)
+            errors.unique(f"{path}.{field}[{index}].name", item.name, seen)
 
 
 def first_few(values: Sequence[str]) -> str:

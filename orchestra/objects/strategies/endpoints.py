@@ -18,7 +18,7 @@ from orchestra.objects.validation.addresses import (
     is_plain_ipv4_endpoint,
 )
 from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
 DOCS = {
@@ -59,16 +59,16 @@ class EndpointsStrategy(Strategy[core.Endpoints]):
             for port in subset.ports:
                 default_text(port, "protocol", "TCP")
 
-    def validate(self, found: Findings, obj: core.Endpoints) -> None:
+    def validate(self, errors: FieldErrors, obj: core.Endpoints) -> None:
         for index, subset in enumerate(obj.subsets):
             path = f"subsets[{index}]"
             if not subset.addresses and not subset.notReadyAddresses:
-                found.required(path, "must specify `addresses` or `notReadyAddresses`")
+                errors.required(path, "must specify `addresses` or `notReadyAddresses`")
             for field in ("addresses", "notReadyAddresses"):
                 for at, address in enumerate(getattr(subset, field)[:]):
                     if not _is_usual(address):
-                        _validate_address(found, address, f"{path}.{field}[{at}]")
-            _validate_ports(found, subset.ports, f"{path}.ports")
+                        _validate_address(errors, address, f"{path}.{field}[{at}]")
+            _validate_ports(errors, subset.ports, f"{path}.ports")
 
     def warnings(self, obj: core.Endpoints) -> Iterator[Violation]:
         for index, subset in enumerate(obj.subsets):
@@ -103,24 +103,24 @@ def _is_usual(address: core.EndpointAddress) -> bool:
     return is_plain and not names.dns_subdomain(address.nodeName)
 
 
-def _validate_address(found: Findings, address: core.EndpointAddress, path: str) -> None:
-    if found.check(f"{path}.ip", address.ip, ip_problem):
-        found.lenient.check(f"{path}.ip", address.ip, endpoint_problem)
+def _validate_address(errors: FieldErrors, address: core.EndpointAddress, path: str) -> None:
+    if errors.check(f"{path}.ip", address.ip, ip_problem):
+        errors.lenient.check(f"{path}.ip", address.ip, endpoint_problem)
     if address.hostname:
-        found.check(f"{path}.hostname", address.hostname, names.dns_label)
-    found.optional(path, address, "nodeName", names.dns_subdomain)
+        errors.check(f"{path}.hostname", address.hostname, names.dns_label)
+    errors.check_if_set(path, address, "nodeName", names.dns_subdomain)
 
 
-def _validate_ports(found: Findings, ports: Sequence[core.EndpointPort], path: str) -> None:
+def _validate_ports(errors: FieldErrors, ports: Sequence[core.EndpointPort], path: str) -> None:
     if len(ports) > PORTS_MAX:
-        found.too_many(path, len(ports), PORTS_MAX)
+        errors.too_many(path, len(ports), PORTS_MAX)
     for index, port in enumerate(ports):
         at = f"{path}[{index}]"
         if port.name or len(ports) > 1:
-            found.check_required(f"{at}.name", port.name, names.dns_label)
-        found.lenient.optional(at, port, "appProtocol", names.qualified_name)
-        validate_port_number(found, f"{at}.port", port.port)
-        found.one_of(f"{at}.protocol", port.protocol, PROTOCOLS, optional=False)
+            errors.check_required(f"{at}.name", port.name, names.dns_label)
+        errors.lenient.check_if_set(at, port, "appProtocol", names.qualified_name)
+        validate_port_number(errors, f"{at}.port", port.port)
+        errors.one_of(f"{at}.protocol", port.protocol, PROTOCOLS, optional=False)
 
 
 STRATEGY = EndpointsStrategy()

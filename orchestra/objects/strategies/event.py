@@ -7,7 +7,7 @@ from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import since
 from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
 DOCS = {
@@ -44,18 +44,18 @@ class EventStrategy(Strategy[core.Event]):
     describes_events = "never"
     docs = DOCS
 
-    def validate(self, found: Findings, obj: core.Event) -> None:
+    def validate(self, errors: FieldErrors, obj: core.Event) -> None:
         namespace = obj.metadata.namespace
         about = obj.involvedObject.namespace
         # Events with an eventTime have the newer form, which may be kept apart from its object.
         is_new = bool(obj.eventTime.seconds)
         if not about and namespace not in _CLUSTER_NAMESPACES:
             why = "does not match event.namespace: events of cluster-scoped objects are in default"
-            found.invalid("involvedObject.namespace", "", why)
+            errors.invalid("involvedObject.namespace", "", why)
         elif about not in ("", namespace) and not is_new:
-            found.invalid("involvedObject.namespace", about, "does not match event.namespace")
+            errors.invalid("involvedObject.namespace", about, "does not match event.namespace")
         if is_new:
-            _validate_newer_form(found.lenient, obj)
+            _validate_newer_form(errors.lenient, obj)
 
     def row(self, obj: core.Event, now_ns: int) -> list[str]:
         first = since(obj.firstTimestamp if obj.HasField("firstTimestamp") else obj.eventTime, now_ns)
@@ -92,14 +92,14 @@ class EventStrategy(Strategy[core.Event]):
         out.field("Message", obj.message.strip())
 
 
-def _validate_newer_form(found: Findings, obj: core.Event) -> None:
-    found.check_required("reportingComponent", obj.reportingComponent, names.qualified_name)
+def _validate_newer_form(errors: FieldErrors, obj: core.Event) -> None:
+    errors.check_required("reportingComponent", obj.reportingComponent, names.qualified_name)
     for field, limit in (("reportingInstance", 128), ("action", 128), ("reason", 128), ("message", 1024)):
         text = getattr(obj, field)
         if len(text) > limit:
-            found.invalid(field, text, f"can have at most {limit} characters")
+            errors.invalid(field, text, f"can have at most {limit} characters")
         elif not text and field != "message":
-            found.required(field)
+            errors.required(field)
 
 
 STRATEGY = EventStrategy()

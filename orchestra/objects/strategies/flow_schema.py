@@ -9,13 +9,13 @@ from orchestra.objects.policies.flow_defaults import MANDATORY, SCHEMAS
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.field_checks import (
-    choice,
-    each,
-    present,
+    check_not_empty,
+    check_supported,
+    check_wildcard_list,
     validate_condition_types,
-    wildcard_alone,
+    with_paths,
 )
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import flowcontrol
 
 _PRECEDENCE_MAX = 10_000
@@ -33,41 +33,41 @@ class FlowSchemaStrategy(Strategy[flowcontrol.FlowSchema]):
     def set_defaults(self, obj: flowcontrol.FlowSchema) -> None:
         obj.spec.matchingPrecedence = obj.spec.matchingPrecedence or 1000
 
-    def validate(self, found: Findings, obj: flowcontrol.FlowSchema) -> None:
+    def validate(self, errors: FieldErrors, obj: flowcontrol.FlowSchema) -> None:
         from orchestra.objects.codec.zero_values import same
 
         spec = obj.spec
         path = "spec.matchingPrecedence"
         if spec.matchingPrecedence <= 0:
-            found.invalid(path, spec.matchingPrecedence, "must be a positive value")
+            errors.invalid(path, spec.matchingPrecedence, "must be a positive value")
         elif spec.matchingPrecedence > _PRECEDENCE_MAX:
-            found.invalid(path, spec.matchingPrecedence, f"must not be greater than {_PRECEDENCE_MAX}")
+            errors.invalid(path, spec.matchingPrecedence, f"must not be greater than {_PRECEDENCE_MAX}")
         elif spec.matchingPrecedence == 1 and obj.metadata.name != "exempt":
-            found.invalid(path, 1, "only the schema named 'exempt' may have matchingPrecedence 1")
+            errors.invalid(path, 1, "only the schema named 'exempt' may have matchingPrecedence 1")
         if spec.HasField("distinguisherMethod"):
-            choice(
-                found,
+            check_supported(
+                errors,
                 "spec.distinguisherMethod.type",
                 spec.distinguisherMethod.type,
                 ("ByNamespace", "ByUser"),
             )
         level = spec.priorityLevelConfiguration.name
-        found.check_required(
+        errors.check_required(
             "spec.priorityLevelConfiguration.name",
             level,
             names.dns_subdomain,
             "must reference a priority level",
         )
-        for path, rule in each("spec.rules", spec.rules):
-            _rule(found, rule, path)
+        for path, rule in with_paths("spec.rules", spec.rules):
+            _rule(errors, rule, path)
         name = obj.metadata.name
         if name in MANDATORY and not same(spec, SCHEMAS[name].spec):
-            found.invalid("spec", spec, f"spec of '{name}' must equal the fixed value")
+            errors.invalid("spec", spec, f"spec of '{name}' must equal the fixed value")
 
     def validate_status_update(
-        self, found: Findings, new: flowcontrol.FlowSchema, old: flowcontrol.FlowSchema
+        self, errors: FieldErrors, new: flowcontrol.FlowSchema, old: flowcontrol.FlowSchema
     ) -> None:
-        validate_condition_types(found, new.status.conditions)
+        validate_condition_types(errors, new.status.conditions)
 
     def row(self, obj: flowcontrol.FlowSchema, now_ns: int) -> list[str]:
         return [
@@ -80,54 +80,56 @@ class FlowSchemaStrategy(Strategy[flowcontrol.FlowSchema]):
         ]
 
 
-def _rule(found: Findings, rule: flowcontrol.PolicyRulesWithSubjects, path: str) -> None:
-    present(found, f"{path}.subjects", rule.subjects, "subjects must contain at least one value")
-    for at, subject in each(f"{path}.subjects", rule.subjects):
-        _subject(found, subject, at)
+def _rule(errors: FieldErrors, rule: flowcontrol.PolicyRulesWithSubjects, path: str) -> None:
+    check_not_empty(errors, f"{path}.subjects", rule.subjects, "subjects must contain at least one value")
+    for at, subject in with_paths(f"{path}.subjects", rule.subjects):
+        _subject(errors, subject, at)
     detail = "at least one of resourceRules and nonResourceRules has to be non-empty"
-    present(found, path, rule.resourceRules or rule.nonResourceRules, detail)
-    for at, one in each(f"{path}.resourceRules", rule.resourceRules):
-        _verbs(found, one.verbs, f"{at}.verbs")
-        wildcard_alone(found, f"{at}.apiGroups", one.apiGroups, "api groups")
-        wildcard_alone(found, f"{at}.resources", one.resources, "resources")
+    check_not_empty(errors, path, rule.resourceRules or rule.nonResourceRules, detail)
+    for at, one in with_paths(f"{path}.resourceRules", rule.resourceRules):
+        _verbs(errors, one.verbs, f"{at}.verbs")
+        check_wildcard_list(errors, f"{at}.apiGroups", one.apiGroups, "api groups")
+        check_wildcard_list(errors, f"{at}.resources", one.resources, "resources")
         detail = "resource rules that are not cluster scoped must supply at least one namespace"
-        if (one.namespaces or not one.clusterScope) and wildcard_alone(
-            found, f"{at}.namespaces", one.namespaces, "namespaces", detail
+        if (one.namespaces or not one.clusterScope) and check_wildcard_list(
+            errors, f"{at}.namespaces", one.namespaces, "namespaces", detail
         ):
-            for name_path, name in each(f"{at}.namespaces", one.namespaces):
-                found.with_kubernetes_path(name_path, f"{at}.namespace").check(
+            for name_path, name in with_paths(f"{at}.namespaces", one.namespaces):
+                errors.with_kubernetes_path(name_path, f"{at}.namespace").check(
                     name_path, name, names.dns_label
                 )
-    for at, url_rule in each(f"{path}.nonResourceRules", rule.nonResourceRules):
-        _verbs(found, url_rule.verbs, f"{at}.verbs")
-        if wildcard_alone(found, f"{at}.nonResourceURLs", url_rule.nonResourceURLs, "non-resource URLs"):
-            for url_path, url in each(f"{at}.nonResourceURLs", url_rule.nonResourceURLs):
-                found.check(url_path, url, _url)
+    for at, url_rule in with_paths(f"{path}.nonResourceRules", rule.nonResourceRules):
+        _verbs(errors, url_rule.verbs, f"{at}.verbs")
+        if check_wildcard_list(
+            errors, f"{at}.nonResourceURLs", url_rule.nonResourceURLs, "non-resource URLs"
+        ):
+            for url_path, url in with_paths(f"{at}.nonResourceURLs", url_rule.nonResourceURLs):
+                errors.check(url_path, url, _url)
 
 
-def _subject(found: Findings, subject: Any, path: str) -> None:
-    if not choice(found, f"{path}.kind", subject.kind, tuple(_SUBJECTS)):
+def _subject(errors: FieldErrors, subject: Any, path: str) -> None:
+    if not check_supported(errors, f"{path}.kind", subject.kind, tuple(_SUBJECTS)):
         return
     for kind, field in _SUBJECTS.items():
         at = f"{path}.{field}"
         if kind != subject.kind:
             if subject.HasField(field):
-                found.forbidden(at, f"{field} is forbidden when subject kind is not '{kind}'")
-        elif present(
-            found, at, subject.HasField(field), f"{field} is required when subject kind is '{kind}'"
+                errors.forbidden(at, f"{field} is forbidden when subject kind is not '{kind}'")
+        elif check_not_empty(
+            errors, at, subject.HasField(field), f"{field} is required when subject kind is '{kind}'"
         ):
             named = getattr(subject, field)
-            present(found, f"{at}.name", named.name)
+            check_not_empty(errors, f"{at}.name", named.name)
             if kind == "ServiceAccount":
                 if named.name not in ("", "*"):
-                    found.check(f"{at}.name", named.name, names.dns_subdomain)
-                found.check_required(f"{at}.namespace", named.namespace, names.dns_label)
+                    errors.check(f"{at}.name", named.name, names.dns_subdomain)
+                errors.check_required(f"{at}.namespace", named.namespace, names.dns_label)
 
 
-def _verbs(found: Findings, verbs: Sequence[str], path: str) -> None:
-    if wildcard_alone(found, path, verbs, "verbs", "verbs must contain at least one value"):
+def _verbs(errors: FieldErrors, verbs: Sequence[str], path: str) -> None:
+    if check_wildcard_list(errors, path, verbs, "verbs", "verbs must contain at least one value"):
         for verb in verbs:
-            choice(found, path, verb, _VERBS)
+            check_supported(errors, path, verb, _VERBS)
 
 
 def _url(text: str) -> str | None:

@@ -7,7 +7,7 @@ from orchestra.objects.defaults import default_number
 from orchestra.objects.docs.autoscalers import AUTOSCALER_DOCS
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import autoscaling_v2 as v2
 
 if TYPE_CHECKING:
@@ -56,16 +56,16 @@ class AutoscalerStrategy(Strategy[v2.HorizontalPodAutoscaler]):
             _default_rules(spec.behavior.scaleUp, Pods=4, Percent=100)
             _default_rules(spec.behavior.scaleDown, Percent=100)
 
-    def validate(self, found: Findings, obj: v2.HorizontalPodAutoscaler) -> None:
+    def validate(self, errors: FieldErrors, obj: v2.HorizontalPodAutoscaler) -> None:
         from orchestra.objects.validation.workload.autoscalers import validate_autoscaler
 
-        validate_autoscaler(found, obj.spec)
+        validate_autoscaler(errors, obj.spec)
 
     def validate_status_update(
-        self, found: Findings, new: v2.HorizontalPodAutoscaler, old: v2.HorizontalPodAutoscaler
+        self, errors: FieldErrors, new: v2.HorizontalPodAutoscaler, old: v2.HorizontalPodAutoscaler
     ) -> None:
-        found.at_least("status.currentReplicas", new.status.currentReplicas, 0)
-        found.at_least("status.desiredReplicas", new.status.desiredReplicas, 0)
+        errors.at_least("status.currentReplicas", new.status.currentReplicas, 0)
+        errors.at_least("status.desiredReplicas", new.status.desiredReplicas, 0)
 
     def row(self, obj: v2.HorizontalPodAutoscaler, now_ns: int) -> list[str]:
         spec = obj.spec

@@ -14,9 +14,9 @@ from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.service import endpoints_text
 from orchestra.objects.strategies.strategy import Related, Strategy
 from orchestra.objects.validation.addresses import ip_problem, ip_warnings
-from orchestra.objects.validation.field_checks import choice, each, present
+from orchestra.objects.validation.field_checks import check_not_empty, check_supported, with_paths
 from orchestra.objects.validation.ports import validate_port_number
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import networking
 
 if TYPE_CHECKING:
@@ -34,43 +34,43 @@ class IngressStrategy(Strategy[networking.Ingress]):
     columns = ("NAME", "CLASS", "HOSTS", "ADDRESS", "PORTS", "AGE")
     docs = TRAFFIC_DOCS
 
-    def validate(self, found: Findings, obj: networking.Ingress) -> None:
+    def validate(self, errors: FieldErrors, obj: networking.Ingress) -> None:
         spec = obj.spec
         if spec.HasField("defaultBackend"):
-            _backend(found, spec.defaultBackend, "spec.defaultBackend")
+            _backend(errors, spec.defaultBackend, "spec.defaultBackend")
         elif not spec.rules:
-            found.invalid("spec", None, "either `defaultBackend` or `rules` must be specified")
-        for path, rule in each("spec.rules", spec.rules):
+            errors.invalid("spec", None, "either `defaultBackend` or `rules` must be specified")
+        for path, rule in with_paths("spec.rules", spec.rules):
             if rule.host:
-                found.check(f"{path}.host", rule.host, lambda host: _no_address(host) or _host(host))
+                errors.check(f"{path}.host", rule.host, lambda host: _no_address(host) or _host(host))
             if rule.ingressRuleValue.HasField("http"):
-                present(found, f"{path}.http.paths", rule.ingressRuleValue.http.paths)
-            for at, route in each(f"{path}.http.paths", rule.ingressRuleValue.http.paths):
-                _route(found, route, at)
-        for path, tls in each("spec.tls", spec.tls):
-            for at, host in each(f"{path}.hosts", tls.hosts):
-                found.check(at, host, _host)
+                check_not_empty(errors, f"{path}.http.paths", rule.ingressRuleValue.http.paths)
+            for at, route in with_paths(f"{path}.http.paths", rule.ingressRuleValue.http.paths):
+                _route(errors, route, at)
+        for path, tls in with_paths("spec.tls", spec.tls):
+            for at, host in with_paths(f"{path}.hosts", tls.hosts):
+                errors.check(at, host, _host)
             if tls.secretName:
-                found.check(f"{path}.secretName", tls.secretName, names.dns_subdomain)
-        found.optional("spec", spec, "ingressClassName", names.dns_subdomain)
+                errors.check(f"{path}.secretName", tls.secretName, names.dns_subdomain)
+        errors.check_if_set("spec", spec, "ingressClassName", names.dns_subdomain)
 
-    def validate_create(self, found: Findings, obj: networking.Ingress) -> None:
+    def validate_create(self, errors: FieldErrors, obj: networking.Ingress) -> None:
         named = obj.metadata.annotations.get(CLASS_ANNOTATION)
         if named is not None and obj.spec.HasField("ingressClassName") and named != obj.spec.ingressClassName:
-            found.invalid(
+            errors.invalid(
                 f"annotations.{CLASS_ANNOTATION}",
                 named,
                 "must match `ingressClassName` when both are specified",
             )
 
     def validate_status_update(
-        self, found: Findings, new: networking.Ingress, old: networking.Ingress
+        self, errors: FieldErrors, new: networking.Ingress, old: networking.Ingress
     ) -> None:
-        for path, entry in each("status.loadBalancer.ingress", new.status.loadBalancer.ingress):
+        for path, entry in with_paths("status.loadBalancer.ingress", new.status.loadBalancer.ingress):
             if entry.ip:
-                found.check(f"{path}.ip", entry.ip, ip_problem)
+                errors.check(f"{path}.ip", entry.ip, ip_problem)
             if entry.hostname:
-                found.check(
+                errors.check(
                     f"{path}.hostname",
                     entry.hostname,
                     lambda host: _no_address(host) or names.dns_subdomain(host),
@@ -174,11 +174,11 @@ def _addresses_text(ingress: networking.Ingress) -> str:
     return ",".join(sorted({each.ip or each.hostname for each in ingress.status.loadBalancer.ingress} - {""}))
 
 
-def validate_object_reference(found: Findings, reference: Any, path: str) -> None:
+def validate_object_reference(errors: FieldErrors, reference: Any, path: str) -> None:
     """Checks the apiGroup, kind and name of an object of any kind."""
-    found.optional(path, reference, "apiGroup", names.dns_subdomain)
-    found.check_required(f"{path}.kind", reference.kind, names.path_segment)
-    found.check_required(f"{path}.name", reference.name, names.path_segment)
+    errors.check_if_set(path, reference, "apiGroup", names.dns_subdomain)
+    errors.check_required(f"{path}.kind", reference.kind, names.path_segment)
+    errors.check_required(f"{path}.name", reference.name, names.path_segment)
 
 
 def _hosts_text(rules: Sequence[networking.IngressRule]) -> str:
@@ -200,41 +200,41 @@ def _host(text: str) -> str | None:
     return None
 
 
-def _route(found: Findings, route: networking.HTTPIngressPath, path: str) -> None:
+def _route(errors: FieldErrors, route: networking.HTTPIngressPath, path: str) -> None:
     if not route.HasField("pathType"):
-        found.required(f"{path}.pathType", "pathType must be specified")
+        errors.required(f"{path}.pathType", "pathType must be specified")
         return
     text = route.path
     is_literal = route.pathType in ("Exact", "Prefix")
-    is_known = choice(found, f"{path}.pathType", route.pathType, _PATH_TYPES)
+    is_known = check_supported(errors, f"{path}.pathType", route.pathType, _PATH_TYPES)
     if is_known and (text or is_literal) and not text.startswith("/"):
-        found.invalid(f"{path}.path", text, "must be an absolute path")
+        errors.invalid(f"{path}.path", text, "must be an absolute path")
     if is_literal:
         for part in ("//", "/./", "/../", "%2f", "%2F"):
             if part in text:
-                found.invalid(f"{path}.path", text, f"must not contain '{part}'")
+                errors.invalid(f"{path}.path", text, f"must not contain '{part}'")
         for end in ("/..", "/."):
             if text.endswith(end):
-                found.invalid(f"{path}.path", text, f"cannot end with '{end}'")
-    _backend(found, route.backend, f"{path}.backend")
+                errors.invalid(f"{path}.path", text, f"cannot end with '{end}'")
+    _backend(errors, route.backend, f"{path}.backend")
 
 
-def _backend(found: Findings, backend: networking.IngressBackend, path: str) -> None:
+def _backend(errors: FieldErrors, backend: networking.IngressBackend, path: str) -> None:
     if backend.HasField("resource") and backend.HasField("service"):
-        found.invalid(path, "", "cannot set both resource and service backends")
+        errors.invalid(path, "", "cannot set both resource and service backends")
     elif backend.HasField("resource"):
-        validate_object_reference(found, backend.resource, f"{path}.resource")
+        validate_object_reference(errors, backend.resource, f"{path}.resource")
     elif not backend.HasField("service"):
-        found.invalid(path, "", "resource or service backend is required")
+        errors.invalid(path, "", "resource or service backend is required")
     else:
         port = backend.service.port
-        found.check_required(f"{path}.service.name", backend.service.name, names.dns_1035_label)
+        errors.check_required(f"{path}.service.name", backend.service.name, names.dns_1035_label)
         if port.name and port.number:
-            found.invalid(path, "", "cannot set both port name & port number")
+            errors.invalid(path, "", "cannot set both port name & port number")
         elif port.name:
-            found.check(f"{path}.service.port.name", port.name, names.port_name)
-        elif present(found, path, port.number, "port name or number is required"):
-            validate_port_number(found, f"{path}.service.port.number", port.number)
+            errors.check(f"{path}.service.port.name", port.name, names.port_name)
+        elif check_not_empty(errors, path, port.number, "port name or number is required"):
+            validate_port_number(errors, f"{path}.service.port.number", port.number)
 
 
 STRATEGY = IngressStrategy()

@@ -9,8 +9,8 @@ from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.ingress import validate_object_reference
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.field_checks import choice, domain_path
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.field_checks import check_supported, domain_path_problem
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import networking
 
 _CONTROLLER_LENGTH_MAX = 250
@@ -26,27 +26,27 @@ class IngressClassStrategy(Strategy[networking.IngressClass]):
         if obj.spec.HasField("parameters") and not obj.spec.parameters.HasField("scope"):
             obj.spec.parameters.scope = "Cluster"
 
-    def validate(self, found: Findings, obj: networking.IngressClass) -> None:
+    def validate(self, errors: FieldErrors, obj: networking.IngressClass) -> None:
         if len(obj.spec.controller) > _CONTROLLER_LENGTH_MAX:
-            found.too_long("spec.controller", _CONTROLLER_LENGTH_MAX)
-        found.check_required("spec.controller", obj.spec.controller, domain_path)
+            errors.too_long("spec.controller", _CONTROLLER_LENGTH_MAX)
+        errors.check_required("spec.controller", obj.spec.controller, domain_path_problem)
         if not obj.spec.HasField("parameters"):
             return
         parameters = obj.spec.parameters
         path = "spec.parameters"
-        validate_object_reference(found, parameters, path)
-        choice(found, f"{path}.scope", parameters.scope, ("Cluster", "Namespace"))
+        validate_object_reference(errors, parameters, path)
+        check_supported(errors, f"{path}.scope", parameters.scope, ("Cluster", "Namespace"))
         why = f"`parameters.scope` is set to '{parameters.scope}'"
         if parameters.scope == "Namespace":
-            found.check_required(f"{path}.namespace", parameters.namespace, names.dns_label, why)
+            errors.check_required(f"{path}.namespace", parameters.namespace, names.dns_label, why)
         elif parameters.scope == "Cluster" and parameters.HasField("namespace"):
-            found.forbidden(f"{path}.namespace", why)
+            errors.forbidden(f"{path}.namespace", why)
 
     def validate_update(
-        self, found: Findings, new: networking.IngressClass, old: networking.IngressClass
+        self, errors: FieldErrors, new: networking.IngressClass, old: networking.IngressClass
     ) -> None:
         if new.spec.controller != old.spec.controller:
-            found.immutable("spec.controller", new.spec.controller)
+            errors.immutable("spec.controller", new.spec.controller)
 
     def row(self, obj: networking.IngressClass, now_ns: int) -> list[str]:
         given = obj.spec.parameters

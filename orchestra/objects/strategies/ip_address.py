@@ -5,7 +5,7 @@ from ipaddress import ip_address
 from orchestra.objects import names
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.addresses import ip_problem
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import networking
 
 DOCS = {
@@ -25,20 +25,22 @@ class IPAddressStrategy(Strategy[networking.IPAddress]):
     columns = ("NAME", "PARENTREF")
     docs = DOCS
 
-    def validate(self, found: Findings, obj: networking.IPAddress) -> None:
+    def validate(self, errors: FieldErrors, obj: networking.IPAddress) -> None:
         name = obj.metadata.name
         parent = obj.spec.parentRef
-        if found.check("metadata.name", name, ip_problem) and str(ip_address(name)) != name:
-            found.invalid("metadata.name", name, f'must be in canonical form ("{ip_address(name)}")')
-        found.check_required("spec.parentRef.resource", parent.resource, names.path_segment)
-        found.check_required("spec.parentRef.name", parent.name, names.path_segment)
-        found.check("spec.parentRef.namespace", parent.namespace, names.path_segment)
+        if errors.check("metadata.name", name, ip_problem) and str(ip_address(name)) != name:
+            errors.invalid("metadata.name", name, f'must be in canonical form ("{ip_address(name)}")')
+        errors.check_required("spec.parentRef.resource", parent.resource, names.path_segment)
+        errors.check_required("spec.parentRef.name", parent.name, names.path_segment)
+        errors.check("spec.parentRef.namespace", parent.namespace, names.path_segment)
         if parent.group:
-            found.check("spec.parentRef.group", parent.group, names.dns_subdomain)
+            errors.check("spec.parentRef.group", parent.group, names.dns_subdomain)
 
-    def validate_update(self, found: Findings, new: networking.IPAddress, old: networking.IPAddress) -> None:
+    def validate_update(
+        self, errors: FieldErrors, new: networking.IPAddress, old: networking.IPAddress
+    ) -> None:
         if new.spec.parentRef != old.spec.parentRef:
-            found.immutable("spec.parentRef", new.spec.parentRef)
+            errors.immutable("spec.parentRef", new.spec.parentRef)
 
     def row(self, obj: networking.IPAddress, now_ns: int) -> list[str]:
         return [obj.metadata.name, parent_text(obj)]

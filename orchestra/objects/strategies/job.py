@@ -15,7 +15,7 @@ from orchestra.objects.printers.ages import age, duration
 from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.printers.labels import container_cells, selector_text
 from orchestra.objects.strategies.strategy import WorkloadStrategy
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.workloads import jobs
 from orchestra.pb import batch
 
@@ -79,31 +79,31 @@ class JobStrategy(WorkloadStrategy[batch.Job]):
     def prepare_update(self, new: batch.Job, old: batch.Job, now_ns: int) -> None:
         _generate_labels(new)
 
-    def validate_written(self, found: Findings, obj: batch.Job, old: batch.Job | None) -> None:
+    def validate_written(self, errors: FieldErrors, obj: batch.Job, old: batch.Job | None) -> None:
         for field in ("completionMode", "podReplacementPolicy"):
-            found.not_blank("spec", obj.spec, field)
+            errors.not_empty_if_set("spec", obj.spec, field)
 
-    def validate(self, found: Findings, obj: batch.Job) -> None:
+    def validate(self, errors: FieldErrors, obj: batch.Job) -> None:
         from orchestra.objects.validation.workload.jobs import validate_job_selector, validate_job_spec
 
         name = obj.metadata.name
         if len(name) > names.LABEL_LENGTH_MAX:
-            found.check("metadata.name", name, names.label_value)
+            errors.check("metadata.name", name, names.label_value)
         elif jobs.is_indexed(obj.spec):
             host = f"{name}-{max(obj.spec.completions - 1, 0)}"
-            found.check("metadata.name", host, names.dns_label, "the host name of an indexed pod: ")
-        validate_job_spec(found, obj.spec, "spec")
-        validate_job_selector(found, obj)
+            errors.check("metadata.name", host, names.dns_label, "the host name of an indexed pod: ")
+        validate_job_spec(errors, obj.spec, "spec")
+        validate_job_selector(errors, obj)
 
-    def validate_update(self, found: Findings, new: batch.Job, old: batch.Job) -> None:
+    def validate_update(self, errors: FieldErrors, new: batch.Job, old: batch.Job) -> None:
         from orchestra.objects.validation.workload.jobs import validate_job_update
 
-        validate_job_update(found, new, old)
+        validate_job_update(errors, new, old)
 
-    def validate_status_update(self, found: Findings, new: batch.Job, old: batch.Job) -> None:
+    def validate_status_update(self, errors: FieldErrors, new: batch.Job, old: batch.Job) -> None:
         from orchestra.objects.validation.workload.job_status import validate_job_status
 
-        validate_job_status(found, new, old)
+        validate_job_status(errors, new, old)
 
     def warnings(self, obj: batch.Job) -> Iterator[Violation]:
         yield from super().warnings(obj)

@@ -3,7 +3,7 @@
 from orchestra.objects import names
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import coordination
 
 DOCS = {
@@ -33,17 +33,17 @@ class LeaseStrategy(Strategy[coordination.Lease]):
     columns = ("NAME", "HOLDER", "AGE")
     docs = DOCS
 
-    def validate(self, found: Findings, obj: coordination.Lease) -> None:
+    def validate(self, errors: FieldErrors, obj: coordination.Lease) -> None:
         spec = obj.spec
         if spec.HasField("leaseDurationSeconds") and spec.leaseDurationSeconds <= 0:
-            found.invalid("spec.leaseDurationSeconds", spec.leaseDurationSeconds, "must be greater than 0")
-        found.at_least("spec.leaseTransitions", spec.leaseTransitions, 0)
+            errors.invalid("spec.leaseDurationSeconds", spec.leaseDurationSeconds, "must be greater than 0")
+        errors.at_least("spec.leaseTransitions", spec.leaseTransitions, 0)
         if "/" in spec.strategy:
-            found.check("spec.strategy", spec.strategy, names.qualified_name)
+            errors.check("spec.strategy", spec.strategy, names.qualified_name)
         else:
-            found.choice("spec", spec, "strategy", ("OldestEmulationVersion",))
+            errors.one_of_if_set("spec", spec, "strategy", ("OldestEmulationVersion",))
         if spec.preferredHolder and not spec.strategy:
-            found.forbidden("spec.preferredHolder", "may only be specified if `strategy` is defined")
+            errors.forbidden("spec.preferredHolder", "may only be specified if `strategy` is defined")
 
     def row(self, obj: coordination.Lease, now_ns: int) -> list[str]:
         return [obj.metadata.name, obj.spec.holderIdentity, age(obj.metadata, now_ns)]

@@ -10,7 +10,7 @@ from orchestra.objects.printers.description import Description
 from orchestra.objects.quantity import NANO, ZERO
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.times import format_time
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
 DOCS = {
@@ -58,20 +58,20 @@ class LimitRangeStrategy(Strategy[core.LimitRange]):
     def prepare_create(self, obj: core.LimitRange, now_ns: int) -> None:
         obj.metadata.name = obj.metadata.name or obj.metadata.uid
 
-    def validate(self, found: Findings, obj: core.LimitRange) -> None:
+    def validate(self, errors: FieldErrors, obj: core.LimitRange) -> None:
         types: set[str] = set()
         for index, item in enumerate(obj.spec.limits):
             path = f"spec.limits[{index}]"
             if item.type not in ("Container", _CLAIM, "Pod") and (
                 "/" not in item.type or qualified_name(item.type)
             ):
-                found.invalid(
+                errors.invalid(
                     f"{path}.type", item.type, f"must be Container, Pod, {_CLAIM}, or have a domain"
                 )
-            found.unique(f"{path}.type", item.type, types)
-            _fields(found, path, item)
-            if all(each.lenient for each in found.violations):
-                _order(found, path, item)
+            errors.unique(f"{path}.type", item.type, types)
+            _fields(errors, path, item)
+            if all(each.lenient for each in errors.violations):
+                _order(errors, path, item)
 
     def row(self, obj: core.LimitRange, now_ns: int) -> list[str]:
         return [obj.metadata.name, format_time(obj.metadata.creationTimestamp)]
@@ -87,22 +87,22 @@ class LimitRangeStrategy(Strategy[core.LimitRange]):
         out.table(("Type", "Resource", *_TITLES.values()), rows)
 
 
-def _fields(found: Findings, path: str, item: core.LimitRangeItem) -> None:
+def _fields(errors: FieldErrors, path: str, item: core.LimitRangeItem) -> None:
     from orchestra.objects.validation.pod.resources import validate_resource_name
 
     for field in _TITLES:
         amounts = getattr(item, field)
         if item.type == "Pod" and amounts and field.startswith("default"):
-            found.forbidden(f"{path}.{field}", "only the type Container has defaults")
+            errors.forbidden(f"{path}.{field}", "only the type Container has defaults")
         for name, quantity in sorted(amounts.items()):
             if name != "storage" or item.type in ("Container", "Pod"):
-                validate_resource_name(found, name, f"{path}.{field}[{name}]")
-            found.quantity(f"{path}.{field}[{name}]", quantity.string)
+                validate_resource_name(errors, name, f"{path}.{field}[{name}]")
+            errors.quantity(f"{path}.{field}[{name}]", quantity.string)
     if item.type == _CLAIM and "storage" not in item.min and "storage" not in item.max:
-        found.required(f"{path}.max", "a minimum or a maximum of storage")
+        errors.required(f"{path}.max", "a minimum or a maximum of storage")
 
 
-def _order(found: Findings, path: str, item: core.LimitRangeItem) -> None:
+def _order(errors: FieldErrors, path: str, item: core.LimitRangeItem) -> None:
     from orchestra.objects.validation.pod.resources import may_overcommit
 
     fields = {field: parsed(getattr(item, field)) for field in ("min", "defaultRequest", "default", "max")}
@@ -113,20 +113,20 @@ def _order(found: Findings, path: str, item: core.LimitRangeItem) -> None:
                 # A default may be a mere copy of max. The message then names max, which is what the author
                 # wrote.
                 named = "max" if most == fields["max"].get(name) else above
-                found.invalid(f"{path}.{field}[{name}]", str(amount), f"must not be above {named}, {most}")
+                errors.invalid(f"{path}.{field}[{name}]", str(amount), f"must not be above {named}, {most}")
     for name, ratio in parsed(item.maxLimitRequestRatio).items():
         if ratio.nanos < NANO:
-            found.invalid(f"{path}.maxLimitRequestRatio[{name}]", str(ratio), "must be at least 1")
+            errors.invalid(f"{path}.maxLimitRequestRatio[{name}]", str(ratio), "must be at least 1")
         elif (
             name in fields["max"]
             and ratio.nanos * fields["min"].get(name, ZERO).nanos > fields["max"][name].nanos * NANO
         ):
             why = "must not be greater than max/min"
-            found.lenient.invalid(f"{path}.maxLimitRequestRatio[{name}]", str(ratio), why)
+            errors.lenient.invalid(f"{path}.maxLimitRequestRatio[{name}]", str(ratio), why)
     for name, request in fields["defaultRequest"].items():
         if not may_overcommit(name) and fields["default"].get(name, request) != request:
             why = "must be equal to default, since the resource cannot be overcommitted"
-            found.lenient.invalid(f"{path}.defaultRequest[{name}]", str(request), why)
+            errors.lenient.invalid(f"{path}.defaultRequest[{name}]", str(request), why)
 
 
 STRATEGY = LimitRangeStrategy()

@@ -11,7 +11,7 @@ from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.strategies.strategy import WRITERS_METADATA, Strategy, Subresource
 from orchestra.objects.validation.metadata import validate_finalizers
-from orchestra.objects.validation.violations import INVALID, Findings
+from orchestra.objects.validation.violations import INVALID, FieldErrors
 from orchestra.pb import core
 
 # Stays in spec.finalizers until the namespace controller has deleted the content.
@@ -79,30 +79,30 @@ class NamespaceStrategy(Strategy[core.Namespace]):
     def is_held(self, obj: core.Namespace) -> bool:
         return bool(obj.spec.finalizers)
 
-    def validate(self, found: Findings, obj: core.Namespace) -> None:
-        validate_finalizers(found, list(obj.spec.finalizers), "spec.finalizers")
+    def validate(self, errors: FieldErrors, obj: core.Namespace) -> None:
+        validate_finalizers(errors, list(obj.spec.finalizers), "spec.finalizers")
         for key in (LABEL_PREFIX + mode for mode in MODES):
             if key in obj.metadata.labels:
-                found.with_kubernetes_reason(INVALID).one_of(
+                errors.with_kubernetes_reason(INVALID).one_of(
                     f"metadata.labels[{key}]", obj.metadata.labels[key], LEVELS, optional=False
                 )
             version = obj.metadata.labels.get(f"{key}-version", "latest")
             if not re.fullmatch(r"latest|v1\.(0|[1-9][0-9]*)", version):
-                found.lenient.invalid(
+                errors.lenient.invalid(
                     f"metadata.labels[{key}-version]", version, 'must be "latest" or "v1.x"'
                 )
 
-    def validate_status_update(self, found: Findings, new: core.Namespace, old: core.Namespace) -> None:
+    def validate_status_update(self, errors: FieldErrors, new: core.Namespace, old: core.Namespace) -> None:
         is_deleted = new.metadata.HasField("deletionTimestamp")
         phase = new.status.phase
-        if not found.one_of("status.phase", phase, _PHASES):
+        if not errors.one_of("status.phase", phase, _PHASES):
             return
         if is_deleted and phase == "Active":
-            found.invalid(
+            errors.invalid(
                 "status.phase", phase, "may only be 'Terminating' if `deletionTimestamp` is not empty"
             )
         elif not is_deleted and phase == "Terminating":
-            found.invalid("status.phase", phase, "may only be 'Active' if `deletionTimestamp` is empty")
+            errors.invalid("status.phase", phase, "may only be 'Active' if `deletionTimestamp` is empty")
 
     def row(self, obj: core.Namespace, now_ns: int) -> list[str]:
         return [obj.metadata.name, obj.status.phase, age(obj.metadata, now_ns)]

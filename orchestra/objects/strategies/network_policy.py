@@ -15,13 +15,13 @@ from orchestra.objects.printers.network_policies import describe_spec
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.addresses import cidr_problem, cidr_warnings
 from orchestra.objects.validation.field_checks import (
-    choice,
-    each,
-    present,
+    check_not_empty,
+    check_supported,
+    with_paths,
 )
 from orchestra.objects.validation.metadata import validate_label_selector
 from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import meta, networking
 
 # Each rule and each peer with a selector makes rules in a node's kernel.
@@ -50,29 +50,29 @@ class NetworkPolicyStrategy(Strategy[networking.NetworkPolicy]):
                 if not port.HasField("protocol"):
                     port.protocol = "TCP"
 
-    def validate(self, found: Findings, obj: networking.NetworkPolicy) -> None:
+    def validate(self, errors: FieldErrors, obj: networking.NetworkPolicy) -> None:
         spec = obj.spec
         if why := _why_too_large(spec):
-            found.forbidden("spec", f"{why}: split it into several policies")
+            errors.forbidden("spec", f"{why}: split it into several policies")
             return
-        validate_label_selector(found, spec.podSelector, "spec.podSelector")
+        validate_label_selector(errors, spec.podSelector, "spec.podSelector")
         for path, rule, peers in _rules(spec):
-            for at, port in each(f"{path}.ports", rule.ports):
-                _port(found, port, at)
-            for at, peer in each(f"{path}.{peers}", getattr(rule, peers)):
-                _peer(found, peer, at)
+            for at, port in with_paths(f"{path}.ports", rule.ports):
+                _port(errors, port, at)
+            for at, peer in with_paths(f"{path}.{peers}", getattr(rule, peers)):
+                _peer(errors, peer, at)
         if len(spec.policyTypes) > len(_DIRECTIONS):
-            found.invalid(
+            errors.invalid(
                 "spec.policyTypes", list(spec.policyTypes), "may not specify more than two policyTypes"
             )
             return
-        for path, direction in each("spec.policyTypes", spec.policyTypes):
-            choice(found, path, direction, _DIRECTIONS)
+        for path, direction in with_paths("spec.policyTypes", spec.policyTypes):
+            check_supported(errors, path, direction, _DIRECTIONS)
 
     def warnings(self, obj: networking.NetworkPolicy) -> Iterator[Violation]:
         for path, rule, peers in _rules(obj.spec):
-            for at, peer in each(f"{path}.{peers}", getattr(rule, peers)):
-                gaps = each(f"{at}.ipBlock.except", getattr(peer.ipBlock, "except"))
+            for at, peer in with_paths(f"{path}.{peers}", getattr(rule, peers)):
+                gaps = with_paths(f"{at}.ipBlock.except", getattr(peer.ipBlock, "except"))
                 for where, text in ((f"{at}.ipBlock.cidr", peer.ipBlock.cidr), *gaps):
                     yield from cidr_warnings(text, where)
                     if text.lower().startswith("::ffff:"):
@@ -92,7 +92,7 @@ class NetworkPolicyStrategy(Strategy[networking.NetworkPolicy]):
 def _rules(spec: networking.NetworkPolicySpec) -> Iterator[tuple[str, Any, str]]:
     """The rules of both directions, each with its path and the name of its list of peers."""
     for field, peers in (("ingress", "from"), ("egress", "to")):
-        for path, rule in each(f"spec.{field}", getattr(spec, field)):
+        for path, rule in with_paths(f"spec.{field}", getattr(spec, field)):
             yield path, rule, peers
 
 
@@ -123,40 +123,40 @@ def _entries(selector: meta.LabelSelector) -> int:
     return len(selector.matchLabels) + sum(len(each.values) or 1 for each in selector.matchExpressions)
 
 
-def _port(found: Findings, port: networking.NetworkPolicyPort, path: str) -> None:
-    found.choice(path, port, "protocol", PROTOCOLS)
+def _port(errors: FieldErrors, port: networking.NetworkPolicyPort, path: str) -> None:
+    errors.one_of_if_set(path, port, "protocol", PROTOCOLS)
     first = intstr.value_of(port.port) if port.HasField("port") else None
     if isinstance(first, str):
-        found.check(f"{path}.port", first, names.port_name)
+        errors.check(f"{path}.port", first, names.port_name)
     elif first is not None:
-        validate_port_number(found, f"{path}.port", first)
+        validate_port_number(errors, f"{path}.port", first)
     if not port.HasField("endPort"):
         return
     if isinstance(first, int):
         if port.endPort < first:
-            found.invalid(f"{path}.endPort", first, "must be greater than or equal to `port`")
-        validate_port_number(found, f"{path}.endPort", port.endPort)
+            errors.invalid(f"{path}.endPort", first, "must be greater than or equal to `port`")
+        validate_port_number(errors, f"{path}.endPort", port.endPort)
     else:
         why = "not specified" if first is None else "non-numeric"
-        found.invalid(f"{path}.endPort", port.endPort, f"may not be specified when `port` is {why}")
+        errors.invalid(f"{path}.endPort", port.endPort, f"may not be specified when `port` is {why}")
 
 
-def _peer(found: Findings, peer: Any, path: str) -> None:
+def _peer(errors: FieldErrors, peer: Any, path: str) -> None:
     selectors = [field for field in _SELECTORS if peer.HasField(field)]
     for field in selectors:
-        validate_label_selector(found, getattr(peer, field), f"{path}.{field}")
+        validate_label_selector(errors, getattr(peer, field), f"{path}.{field}")
     if not peer.HasField("ipBlock"):
-        present(found, path, selectors, "must specify a peer")
+        check_not_empty(errors, path, selectors, "must specify a peer")
         return
     if selectors:
-        found.forbidden(path, "may not specify both ipBlock and another peer")
-    if found.check_required(f"{path}.ipBlock.cidr", peer.ipBlock.cidr, cidr_problem):
+        errors.forbidden(path, "may not specify both ipBlock and another peer")
+    if errors.check_required(f"{path}.ipBlock.cidr", peer.ipBlock.cidr, cidr_problem):
         block = ip_network(peer.ipBlock.cidr, strict=False)
-        for at, text in each(f"{path}.ipBlock.except", getattr(peer.ipBlock, "except")):
-            if found.check(at, text, cidr_problem):
+        for at, text in with_paths(f"{path}.ipBlock.except", getattr(peer.ipBlock, "except")):
+            if errors.check(at, text, cidr_problem):
                 gap = ip_network(text, strict=False)
                 if gap.network_address not in block or gap.prefixlen <= block.prefixlen:
-                    found.invalid(at, text, "must be a strict subset of `cidr`")
+                    errors.invalid(at, text, "must be a strict subset of `cidr`")
 
 
 STRATEGY = NetworkPolicyStrategy()

@@ -12,7 +12,7 @@ from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.quantity import NANO, ZERO, Quantity, parse_quantity
 from orchestra.objects.strategies.strategy import Related, Strategy
 from orchestra.objects.validation.addresses import cidr_problem, cidr_warnings, family_of
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core, meta
 
 DOCS = {
@@ -87,11 +87,11 @@ class NodeStrategy(Strategy[core.Node]):
             ):
                 after.allocatable[name].CopyFrom(capacity)
 
-    def validate(self, found: Findings, obj: core.Node) -> None:
+    def validate(self, errors: FieldErrors, obj: core.Node) -> None:
         seen = set[tuple[str, str]]()
         for index, taint in enumerate(obj.spec.taints):
             path = f"spec.taints[{index}]"
-            taint_errors = found.with_kubernetes_path(path, f"metadata.taints[{index}]")
+            taint_errors = errors.with_kubernetes_path(path, f"metadata.taints[{index}]")
             taint_errors.check(f"{path}.key", taint.key, names.qualified_name)
             taint_errors.check(f"{path}.value", taint.value, names.label_value)
             taint_errors.one_of(
@@ -106,24 +106,24 @@ class NodeStrategy(Strategy[core.Node]):
             seen.add(key)
         blocks = obj.spec.podCIDRs
         for index, block in enumerate(blocks):
-            found.check(f"spec.podCIDRs[{index}]", block, cidr_problem)
+            errors.check(f"spec.podCIDRs[{index}]", block, cidr_problem)
         if len(set(map(family_of, blocks))) < len(blocks):
             why = "may specify no more than one CIDR for each IP family"
-            found.lenient.invalid("spec.podCIDRs", list(blocks), why)
-        _validate_status(found, obj.status)
+            errors.lenient.invalid("spec.podCIDRs", list(blocks), why)
+        _validate_status(errors, obj.status)
 
-    def validate_update(self, found: Findings, new: core.Node, old: core.Node) -> None:
+    def validate_update(self, errors: FieldErrors, new: core.Node, old: core.Node) -> None:
         if old.spec.podCIDR and list(new.spec.podCIDRs) != list(old.spec.podCIDRs):
-            found.forbidden("spec.podCIDRs", 'node updates may not change podCIDR except from "" to valid')
+            errors.forbidden("spec.podCIDRs", 'node updates may not change podCIDR except from "" to valid')
         if old.spec.providerID and new.spec.providerID != old.spec.providerID:
-            found.forbidden(
+            errors.forbidden(
                 "spec.providerID", 'node updates may not change providerID except from "" to valid'
             )
         if new.spec.externalID != old.spec.externalID:
-            found.lenient.forbidden("spec.externalID", "may not be updated")
+            errors.lenient.forbidden("spec.externalID", "may not be updated")
 
-    def validate_status_update(self, found: Findings, new: core.Node, old: core.Node) -> None:
-        _validate_status(found, new.status)
+    def validate_status_update(self, errors: FieldErrors, new: core.Node, old: core.Node) -> None:
+        _validate_status(errors, new.status)
 
     def warnings(self, obj: core.Node) -> Iterator[Violation]:
         if obj.spec.HasField("configSource"):
@@ -185,18 +185,18 @@ def node_status(node: core.Node) -> str:
     return status + (",SchedulingDisabled" if node.spec.unschedulable else "")
 
 
-def _validate_status(found: Findings, status: core.NodeStatus) -> None:
+def _validate_status(errors: FieldErrors, status: core.NodeStatus) -> None:
     for field, amounts in (("capacity", status.capacity), ("allocatable", status.allocatable)):
         for name, quantity in sorted(amounts.items()):
             path = f"status.{field}[{name}]"
-            amount = found.quantity(path, quantity.string)
+            amount = errors.quantity(path, quantity.string)
             if amount and amount.nanos % NANO and (name == "pods" or "/" in name):
-                found.lenient.invalid(path, quantity.string, "must be an integer")
+                errors.lenient.invalid(path, quantity.string, "must be an integer")
     seen = set[tuple[str, str]]()
     for index, address in enumerate(status.addresses):
         path = f"status.addresses[{index}]"
         if (address.type, address.address) in seen:
-            found.duplicate(path, f"{address.type}:{address.address}")
+            errors.duplicate(path, f"{address.type}:{address.address}")
         seen.add((address.type, address.address))
 
 

@@ -12,7 +12,7 @@ from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.storage import access_modes, describe_phase, phase, storage_amount
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.times import time_from_ns
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.volumes import class_of, node_of
 from orchestra.pb import storage
 
@@ -82,11 +82,11 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
             copy_field("lastPhaseTransitionTime", new.status, old.status)
 
     def validate_written(
-        self, found: Findings, obj: storage.PersistentVolume, old: storage.PersistentVolume | None
+        self, errors: FieldErrors, obj: storage.PersistentVolume, old: storage.PersistentVolume | None
     ) -> None:
-        found.not_blank("spec", obj.spec, "volumeMode")
+        errors.not_empty_if_set("spec", obj.spec, "volumeMode")
 
-    def validate(self, found: Findings, obj: storage.PersistentVolume) -> None:
+    def validate(self, errors: FieldErrors, obj: storage.PersistentVolume) -> None:
         from orchestra.objects.validation.pod.affinity import validate_node_selector
         from orchestra.objects.validation.storage import (
             VOLUME_MODES,
@@ -96,38 +96,38 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
         )
 
         spec = obj.spec
-        validate_access_modes(found, spec.accessModes, "spec.accessModes", "")
+        validate_access_modes(errors, spec.accessModes, "spec.accessModes", "")
         if not spec.capacity:
-            found.required("spec.capacity")
+            errors.required("spec.capacity")
         elif list(spec.capacity) != ["storage"]:
-            found.not_supported("spec.capacity", ", ".join(sorted(spec.capacity)), ("storage",))
+            errors.not_supported("spec.capacity", ", ".join(sorted(spec.capacity)), ("storage",))
         for name, quantity in sorted(spec.capacity.items()):
-            validate_positive(found, f"spec.capacity[{name}]", quantity.string)
-        found.one_of(
+            validate_positive(errors, f"spec.capacity[{name}]", quantity.string)
+        errors.one_of(
             "spec.persistentVolumeReclaimPolicy",
             spec.persistentVolumeReclaimPolicy,
             ("Delete", "Recycle", "Retain"),
         )
-        found.one_of("spec.volumeMode", spec.volumeMode, VOLUME_MODES)
-        validate_class_name(found, "spec.storageClassName", spec.storageClassName)
+        errors.one_of("spec.volumeMode", spec.volumeMode, VOLUME_MODES)
+        validate_class_name(errors, "spec.storageClassName", spec.storageClassName)
         if spec.HasField("nodeAffinity"):
             if spec.nodeAffinity.HasField("required"):
-                validate_node_selector(found, spec.nodeAffinity.required, "spec.nodeAffinity.required")
+                validate_node_selector(errors, spec.nodeAffinity.required, "spec.nodeAffinity.required")
             else:
-                found.required("spec.nodeAffinity.required", "must specify required node constraints")
-        _validate_source(found, spec)
+                errors.required("spec.nodeAffinity.required", "must specify required node constraints")
+        _validate_source(errors, spec)
         if spec.HasField("volumeAttributesClassName"):
-            found.check_required(
+            errors.check_required(
                 "spec.volumeAttributesClassName",
                 spec.volumeAttributesClassName,
                 names.dns_subdomain,
                 "an empty string is disallowed",
             )
             if not spec.persistentVolumeSource.HasField("csi"):
-                found.required("spec.csi", "has to be specified when using volumeAttributesClassName")
+                errors.required("spec.csi", "has to be specified when using volumeAttributesClassName")
 
     def validate_update(
-        self, found: Findings, new: storage.PersistentVolume, old: storage.PersistentVolume
+        self, errors: FieldErrors, new: storage.PersistentVolume, old: storage.PersistentVolume
     ) -> None:
         changed = storage.PersistentVolumeSource()
         before = old.spec.persistentVolumeSource
@@ -135,11 +135,11 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
         if before.HasField("csi") and not before.csi.HasField("controllerExpandSecretRef"):
             changed.csi.ClearField("controllerExpandSecretRef")
         if changed != before:
-            found.forbidden(
+            errors.forbidden(
                 "spec.persistentvolumesource", "spec.persistentvolumesource is immutable after creation"
             )
         if new.spec.volumeMode != old.spec.volumeMode:
-            found.with_kubernetes_path("spec.volumeMode", "volumeMode").immutable(
+            errors.with_kubernetes_path("spec.volumeMode", "volumeMode").immutable(
                 "spec.volumeMode", new.spec.volumeMode
             )
         may_move = node_of(old) and node_of(new)
@@ -149,12 +149,12 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
             and not may_move
         ):
             why = "field is immutable, except for updating from beta label to GA"
-            found.with_kubernetes_path("spec.nodeAffinity", "nodeAffinity").invalid(
+            errors.with_kubernetes_path("spec.nodeAffinity", "nodeAffinity").invalid(
                 "spec.nodeAffinity", new.spec.nodeAffinity, why
             )
         if old.spec.volumeAttributesClassName and not new.spec.HasField("volumeAttributesClassName"):
             why = "update from non-nil value to nil is forbidden"
-            found.lenient.forbidden("spec.volumeAttributesClassName", why)
+            errors.lenient.forbidden("spec.volumeAttributesClassName", why)
 
     def warnings(self, obj: storage.PersistentVolume) -> Iterator[Violation]:
         from orchestra.objects.validation.deprecations import (
@@ -218,16 +218,16 @@ def _claim_text(spec: storage.PersistentVolumeSpec) -> str:
     return f"{spec.claimRef.namespace}/{spec.claimRef.name}" if spec.HasField("claimRef") else ""
 
 
-def _validate_source(found: Findings, spec: storage.PersistentVolumeSpec) -> None:
+def _validate_source(errors: FieldErrors, spec: storage.PersistentVolumeSpec) -> None:
     from orchestra.objects.validation.volume_sources import validate_source
 
     source = spec.persistentVolumeSource
-    if validate_source(found, source, "spec", ran_in_0_4=True) == "csi":
-        found.needs("spec.csi", source.csi, "volumeHandle")
+    if validate_source(errors, source, "spec", ran_in_0_4=True) == "csi":
+        errors.require_fields("spec.csi", source.csi, "volumeHandle")
     if source.HasField("local") and not spec.nodeAffinity.required.nodeSelectorTerms:
-        found.required("spec.nodeAffinity", "Local volume requires node affinity")
+        errors.required("spec.nodeAffinity", "Local volume requires node affinity")
     if spec.persistentVolumeReclaimPolicy == "Recycle" and source.hostPath.path == "/":
-        found.forbidden(
+        errors.forbidden(
             "spec.persistentVolumeReclaimPolicy", "may not be 'recycle' for a hostPath mount of '/'"
         )
 

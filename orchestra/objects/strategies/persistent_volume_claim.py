@@ -10,7 +10,7 @@ from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.storage import access_modes, describe_phase, phase, storage_amount
 from orchestra.objects.strategies.strategy import Related, Strategy
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.volumes import CLASS_ANNOTATION, claim_names, class_of, storage_bytes
 from orchestra.pb import core, storage
 
@@ -65,21 +65,24 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
                 setattr(new.spec, field, getattr(old.spec, field))
 
     def validate_written(
-        self, found: Findings, obj: storage.PersistentVolumeClaim, old: storage.PersistentVolumeClaim | None
+        self,
+        errors: FieldErrors,
+        obj: storage.PersistentVolumeClaim,
+        old: storage.PersistentVolumeClaim | None,
     ) -> None:
-        found.not_blank("spec", obj.spec, "volumeMode")
+        errors.not_empty_if_set("spec", obj.spec, "volumeMode")
         for field in ("volumeName", "storageClassName"):
             if old is not None and getattr(old.spec, field) and not obj.spec.HasField(field):
                 why = f"{_IMMUTABLE}: repeat the value {getattr(old.spec, field)}"
-                found.with_kubernetes_path(f"spec.{field}", "spec").forbidden(f"spec.{field}", why)
+                errors.with_kubernetes_path(f"spec.{field}", "spec").forbidden(f"spec.{field}", why)
 
-    def validate(self, found: Findings, obj: storage.PersistentVolumeClaim) -> None:
+    def validate(self, errors: FieldErrors, obj: storage.PersistentVolumeClaim) -> None:
         from orchestra.objects.validation.storage import validate_claim_spec
 
-        validate_claim_spec(found, obj.spec, "spec")
+        validate_claim_spec(errors, obj.spec, "spec")
 
     def validate_update(
-        self, found: Findings, new: storage.PersistentVolumeClaim, old: storage.PersistentVolumeClaim
+        self, errors: FieldErrors, new: storage.PersistentVolumeClaim, old: storage.PersistentVolumeClaim
     ) -> None:
         """A volume and a class are set once. A bound claim can ask for more, and for other attributes."""
         # The new spec without the changes that are allowed. It has to equal the old one.
@@ -97,22 +100,22 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
             if "storage" in reverted.resources.requests:
                 reverted.resources.requests["storage"].CopyFrom(old.spec.resources.requests["storage"])
         if reverted != old.spec:
-            found.forbidden("spec", _IMMUTABLE)
+            errors.forbidden("spec", _IMMUTABLE)
         named, before = (each.metadata.annotations.get(CLASS_ANNOTATION, "") for each in (new, old))
         # The class may move from the annotation to the field.
         if named != before and (named or new.spec.storageClassName != before):
-            found.lenient.immutable(f"metadata.annotations[{CLASS_ANNOTATION}]", named)
+            errors.lenient.immutable(f"metadata.annotations[{CLASS_ANNOTATION}]", named)
         asked = storage_bytes(new.spec.resources.requests)
         had = storage_bytes(old.spec.resources.requests)
         if asked < had and asked <= storage_bytes(old.status.capacity):
-            found.forbidden("spec.resources.requests.storage", "field can not be less than status.capacity")
+            errors.forbidden("spec.resources.requests.storage", "field can not be less than status.capacity")
 
     def validate_status_update(
-        self, found: Findings, new: storage.PersistentVolumeClaim, old: storage.PersistentVolumeClaim
+        self, errors: FieldErrors, new: storage.PersistentVolumeClaim, old: storage.PersistentVolumeClaim
     ) -> None:
         for field in ("capacity", "allocatedResources"):
             for name, quantity in sorted(getattr(new.status, field).items()):
-                found.lenient.quantity(f"status.{field}[{name}]", quantity.string)
+                errors.lenient.quantity(f"status.{field}[{name}]", quantity.string)
 
     def warnings(self, obj: storage.PersistentVolumeClaim) -> Iterator[Violation]:
         from orchestra.objects.validation.pod.warnings import fractional_byte_warnings

@@ -15,7 +15,7 @@ from orchestra.pb import core, meta
 if TYPE_CHECKING:
     from orchestra.base.errors import Violation
     from orchestra.objects.printers.description import Description
-    from orchestra.objects.validation.violations import Findings
+    from orchestra.objects.validation.violations import FieldErrors
 
 DOCS = {
     "Pod": {
@@ -47,10 +47,10 @@ class Resize(Subresource[core.Pod]):
                 if wanted.HasField("resources"):
                     container.resources.CopyFrom(wanted.resources)
 
-    def validate(self, found: "Findings", new: core.Pod, old: core.Pod) -> None:
+    def validate(self, errors: "FieldErrors", new: core.Pod, old: core.Pod) -> None:
         from orchestra.objects.validation.pod.resize import validate_pod_resize
 
-        validate_pod_resize(found, new, old)
+        validate_pod_resize(errors, new, old)
 
 
 class EphemeralContainers(Subresource[core.Pod]):
@@ -60,10 +60,10 @@ class EphemeralContainers(Subresource[core.Pod]):
         del target.spec.ephemeralContainers[:]
         target.spec.ephemeralContainers.extend(source.spec.ephemeralContainers)
 
-    def validate(self, found: "Findings", new: core.Pod, old: core.Pod) -> None:
+    def validate(self, errors: "FieldErrors", new: core.Pod, old: core.Pod) -> None:
         from orchestra.objects.validation.pod.ephemeral_containers import validate_ephemeral_update
 
-        validate_ephemeral_update(found, new, old)
+        validate_ephemeral_update(errors, new, old)
 
 
 SUBRESOURCES = {"resize": Resize(), "ephemeralcontainers": EphemeralContainers()}
@@ -144,40 +144,42 @@ class PodStrategy(Strategy[core.Pod]):
         )
         return 1 if grace < 0 else min(int(grace), GRACE_SECONDS_MAX)
 
-    def validate_written(self, found: "Findings", obj: core.Pod, old: core.Pod | None) -> None:
+    def validate_written(self, errors: "FieldErrors", obj: core.Pod, old: core.Pod | None) -> None:
         for index, volume in enumerate(obj.spec.volumes):
             if volume.volumeSource.HasField("ephemeral"):
                 path = f"spec.volumes[{index}].ephemeral.volumeClaimTemplate.spec"
-                found.not_blank(path, volume.volumeSource.ephemeral.volumeClaimTemplate.spec, "volumeMode")
+                errors.not_empty_if_set(
+                    path, volume.volumeSource.ephemeral.volumeClaimTemplate.spec, "volumeMode"
+                )
         stored = old.spec.containers if old is not None else ()
         for index, (container, known) in enumerate(zip(obj.spec.containers, stored, strict=False)):
             if len(container.resizePolicy) < len(known.resizePolicy):
                 why = "pod updates may not change fields such as this one: repeat the stored policies"
                 path = f"spec.containers[{index}].resizePolicy"
-                found.with_kubernetes_path(path, "spec").forbidden(path, why)
+                errors.with_kubernetes_path(path, "spec").forbidden(path, why)
 
-    def validate(self, found: "Findings", obj: core.Pod) -> None:
+    def validate(self, errors: "FieldErrors", obj: core.Pod) -> None:
         from orchestra.objects.validation.pod.spec import validate_pod
 
-        validate_pod(found, obj)
+        validate_pod(errors, obj)
 
-    def validate_create(self, found: "Findings", obj: core.Pod) -> None:
+    def validate_create(self, errors: "FieldErrors", obj: core.Pod) -> None:
         if obj.spec.ephemeralContainers:
-            found.forbidden("spec.ephemeralContainers", "cannot be set on create")
+            errors.forbidden("spec.ephemeralContainers", "cannot be set on create")
         if obj.spec.nodeName and obj.spec.schedulingGates:
-            found.lenient.forbidden(
+            errors.lenient.forbidden(
                 "spec.nodeName", "cannot be set until all schedulingGates have been cleared"
             )
 
-    def validate_update(self, found: "Findings", new: core.Pod, old: core.Pod) -> None:
+    def validate_update(self, errors: "FieldErrors", new: core.Pod, old: core.Pod) -> None:
         from orchestra.objects.validation.pod.updates import validate_pod_update
 
-        validate_pod_update(found, new, old)
+        validate_pod_update(errors, new, old)
 
-    def validate_status_update(self, found: "Findings", new: core.Pod, old: core.Pod) -> None:
+    def validate_status_update(self, errors: "FieldErrors", new: core.Pod, old: core.Pod) -> None:
         from orchestra.objects.validation.pod.status import validate_pod_status_update
 
-        validate_pod_status_update(found, new, old)
+        validate_pod_status_update(errors, new, old)
 
     def warnings(self, obj: core.Pod) -> "Iterable[Violation]":
         from orchestra.objects.validation.pod.warnings import template_warnings

@@ -12,7 +12,7 @@ from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.labels import selector_text
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.metadata import validate_conditions, validate_label_selector
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import meta, policy
 
 DOCS = {
@@ -57,29 +57,31 @@ class PodDisruptionBudgetStrategy(Strategy[policy.PodDisruptionBudget]):
     columns = ("NAME", "MIN AVAILABLE", "MAX UNAVAILABLE", "ALLOWED DISRUPTIONS", "AGE")
     docs = DOCS
 
-    def validate(self, found: Findings, obj: policy.PodDisruptionBudget) -> None:
+    def validate(self, errors: FieldErrors, obj: policy.PodDisruptionBudget) -> None:
         bounds = _bounds(obj)
         if len(bounds) > 1:
-            found.invalid(
+            errors.invalid(
                 "spec.maxUnavailable",
                 obj.spec.maxUnavailable,
                 "minAvailable and maxUnavailable cannot be both set",
             )
         for field, value in bounds.items():
             if not intstr.is_string(value):
-                found.at_least(f"spec.{field}", value.intVal, 0)
+                errors.at_least(f"spec.{field}", value.intVal, 0)
             elif (share := intstr.percent(value)) is None or share > 100:
-                found.invalid(f"spec.{field}", value.strVal, "must be a number, or a percentage up to 100%")
-        validate_label_selector(found, obj.spec.selector, "spec.selector")
-        found.choice("spec", obj.spec, "unhealthyPodEvictionPolicy", ("AlwaysAllow", "IfHealthyBudget"))
+                errors.invalid(f"spec.{field}", value.strVal, "must be a number, or a percentage up to 100%")
+        validate_label_selector(errors, obj.spec.selector, "spec.selector")
+        errors.one_of_if_set(
+            "spec", obj.spec, "unhealthyPodEvictionPolicy", ("AlwaysAllow", "IfHealthyBudget")
+        )
 
     def validate_status_update(
-        self, found: Findings, new: policy.PodDisruptionBudget, old: policy.PodDisruptionBudget
+        self, errors: FieldErrors, new: policy.PodDisruptionBudget, old: policy.PodDisruptionBudget
     ) -> None:
         for field in _COUNTS:
-            found.at_least(f"status.{field}", getattr(new.status, field), 0)
+            errors.at_least(f"status.{field}", getattr(new.status, field), 0)
         if new.status.conditions != old.status.conditions:
-            validate_conditions(found.lenient, new.status.conditions, "status.conditions")
+            validate_conditions(errors.lenient, new.status.conditions, "status.conditions")
 
     def row(self, obj: policy.PodDisruptionBudget, now_ns: int) -> list[str]:
         bounds = _bounds(obj)

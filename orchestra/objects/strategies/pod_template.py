@@ -6,7 +6,7 @@ from orchestra.base.errors import Violation
 from orchestra.objects.defaults import set_pod_spec_defaults
 from orchestra.objects.printers.labels import container_cells, labels_text
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
 DOCS = {
@@ -27,10 +27,10 @@ class PodTemplateStrategy(Strategy[core.PodTemplate]):
     def set_defaults(self, obj: core.PodTemplate) -> None:
         set_pod_spec_defaults(obj.template.spec)
 
-    def validate(self, found: Findings, obj: core.PodTemplate) -> None:
+    def validate(self, errors: FieldErrors, obj: core.PodTemplate) -> None:
         from orchestra.objects.validation.pod.spec import validate_pod_template
 
-        validate_pod_template(found, obj.template, "template")
+        validate_pod_template(errors, obj.template, "template")
 
     def warnings(self, obj: core.PodTemplate) -> Iterable[Violation]:
         from orchestra.objects.validation.pod.warnings import template_warnings

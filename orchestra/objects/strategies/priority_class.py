@@ -4,7 +4,7 @@ from orchestra.objects.defaults import default_text
 from orchestra.objects.pods.admission import priorities
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import scheduling
 
 DOCS = {
@@ -30,33 +30,33 @@ class PriorityClassStrategy(Strategy[scheduling.PriorityClass]):
         default_text(obj, "preemptionPolicy", "PreemptLowerPriority")
 
     def validate_written(
-        self, found: Findings, obj: scheduling.PriorityClass, old: scheduling.PriorityClass | None
+        self, errors: FieldErrors, obj: scheduling.PriorityClass, old: scheduling.PriorityClass | None
     ) -> None:
         if obj.HasField("preemptionPolicy") and not obj.preemptionPolicy:
-            found.required("preemptionPolicy", "leave the field out for its default")
+            errors.required("preemptionPolicy", "leave the field out for its default")
 
-    def validate(self, found: Findings, obj: scheduling.PriorityClass) -> None:
+    def validate(self, errors: FieldErrors, obj: scheduling.PriorityClass) -> None:
         system = priorities.SYSTEM_CLASSES.get(obj.metadata.name)
         if system is not None and (obj.value, obj.globalDefault) == (system.value, False):
             return
         if obj.metadata.name.startswith("system-"):
-            found.forbidden(
+            errors.forbidden(
                 "metadata.name",
                 "priority class names with 'system-' prefix are reserved for system use only",
             )
         if obj.value > priorities.USER_PRIORITY_MAX:
-            found.forbidden(
+            errors.forbidden(
                 "value", f"maximum allowed value of a user defined priority is {priorities.USER_PRIORITY_MAX}"
             )
-        found.one_of("preemptionPolicy", obj.preemptionPolicy, ("PreemptLowerPriority", "Never"))
+        errors.one_of("preemptionPolicy", obj.preemptionPolicy, ("PreemptLowerPriority", "Never"))
 
     def validate_update(
-        self, found: Findings, new: scheduling.PriorityClass, old: scheduling.PriorityClass
+        self, errors: FieldErrors, new: scheduling.PriorityClass, old: scheduling.PriorityClass
     ) -> None:
         if new.value != old.value:
-            found.forbidden("value", "field is immutable: it may not be changed in an update")
+            errors.forbidden("value", "field is immutable: it may not be changed in an update")
         if new.preemptionPolicy != old.preemptionPolicy:
-            found.immutable("preemptionPolicy", new.preemptionPolicy)
+            errors.immutable("preemptionPolicy", new.preemptionPolicy)
 
     def row(self, obj: scheduling.PriorityClass, now_ns: int) -> list[str]:
         default = str(obj.globalDefault).lower()

@@ -8,8 +8,12 @@ from orchestra.objects.docs.flow_control import FLOW_CONTROL_DOCS
 from orchestra.objects.policies.flow_defaults import CATCH_ALL, LEVELS
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.field_checks import choice, present, validate_condition_types
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.field_checks import (
+    check_not_empty,
+    check_supported,
+    validate_condition_types,
+)
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import flowcontrol
 
 Level = flowcontrol.PriorityLevelConfiguration
@@ -38,30 +42,32 @@ class PriorityLevelStrategy(Strategy[Level]):
             for field, value in _QUEUING.items():
                 setattr(response.queuing, field, getattr(response.queuing, field) or value)
 
-    def validate(self, found: Findings, obj: Level) -> None:
+    def validate(self, errors: FieldErrors, obj: Level) -> None:
         from orchestra.objects.codec.zero_values import same
 
         spec = obj.spec
         if (obj.metadata.name == "exempt") != (spec.type == "Exempt"):
-            found.invalid("spec.type", spec.type, "must be 'Exempt' if and only if `name` is 'exempt'")
+            errors.invalid("spec.type", spec.type, "must be 'Exempt' if and only if `name` is 'exempt'")
         if obj.metadata.name == CATCH_ALL and not same(spec, LEVELS[CATCH_ALL].spec):
-            found.invalid("spec", spec, f"spec of '{CATCH_ALL}' must equal the fixed value")
-        if not choice(found, "spec.type", spec.type, ("Exempt", "Limited")):
+            errors.invalid("spec", spec, f"spec of '{CATCH_ALL}' must equal the fixed value")
+        if not check_supported(errors, "spec.type", spec.type, ("Exempt", "Limited")):
             return
         if spec.type == "Exempt":
             if spec.HasField("limited"):
-                found.forbidden("spec.limited", "must be nil if the type is not Limited")
-            _share(found, spec.exempt, "spec.exempt")
+                errors.forbidden("spec.limited", "must be nil if the type is not Limited")
+            _share(errors, spec.exempt, "spec.exempt")
             return
         if spec.HasField("exempt"):
-            found.forbidden("spec.exempt", "must be nil if the type is Limited")
-        if present(found, "spec.limited", spec.HasField("limited"), "must not be empty when type is Limited"):
-            _share(found, spec.limited, "spec.limited")
-            found.at_least("spec.limited.borrowingLimitPercent", spec.limited.borrowingLimitPercent, 0)
-            _response(found, spec.limited.limitResponse, "spec.limited.limitResponse")
+            errors.forbidden("spec.exempt", "must be nil if the type is Limited")
+        if check_not_empty(
+            errors, "spec.limited", spec.HasField("limited"), "must not be empty when type is Limited"
+        ):
+            _share(errors, spec.limited, "spec.limited")
+            errors.at_least("spec.limited.borrowingLimitPercent", spec.limited.borrowingLimitPercent, 0)
+            _response(errors, spec.limited.limitResponse, "spec.limited.limitResponse")
 
-    def validate_status_update(self, found: Findings, new: Level, old: Level) -> None:
-        validate_condition_types(found, new.status.conditions)
+    def validate_status_update(self, errors: FieldErrors, new: Level, old: Level) -> None:
+        validate_condition_types(errors, new.status.conditions)
 
     def row(self, obj: Level, now_ns: int) -> list[str]:
         limited = obj.spec.limited
@@ -78,41 +84,41 @@ class PriorityLevelStrategy(Strategy[Level]):
         ]
 
 
-def _share(found: Findings, share: Any, path: str) -> None:
-    found.at_least(f"{path}.nominalConcurrencyShares", share.nominalConcurrencyShares, 0)
+def _share(errors: FieldErrors, share: Any, path: str) -> None:
+    errors.at_least(f"{path}.nominalConcurrencyShares", share.nominalConcurrencyShares, 0)
     if not 0 <= share.lendablePercent <= 100:
-        found.invalid(
+        errors.invalid(
             f"{path}.lendablePercent", share.lendablePercent, "must be between 0 and 100, inclusive"
         )
 
 
-def _response(found: Findings, response: flowcontrol.LimitResponse, path: str) -> None:
-    if not choice(found, f"{path}.type", response.type, ("Queue", "Reject")):
+def _response(errors: FieldErrors, response: flowcontrol.LimitResponse, path: str) -> None:
+    if not check_supported(errors, f"{path}.type", response.type, ("Queue", "Reject")):
         return
     path = f"{path}.queuing"
     queuing = response.queuing
     if response.type == "Reject":
         if response.HasField("queuing"):
-            found.forbidden(path, "must be nil if limited.limitResponse.type is not Queue")
+            errors.forbidden(path, "must be nil if limited.limitResponse.type is not Queue")
         return
-    if not present(
-        found, path, response.HasField("queuing"), "must not be empty if limited.limitResponse.type is Queue"
+    if not check_not_empty(
+        errors, path, response.HasField("queuing"), "must not be empty if limited.limitResponse.type is Queue"
     ):
         return
     for field in _QUEUING:
         if getattr(queuing, field) <= 0:
-            found.invalid(f"{path}.{field}", getattr(queuing, field), "must be positive")
+            errors.invalid(f"{path}.{field}", getattr(queuing, field), "must be positive")
     if queuing.queues > _QUEUES_MAX:
-        found.invalid(f"{path}.queues", queuing.queues, f"must not be greater than {_QUEUES_MAX}")
+        errors.invalid(f"{path}.queues", queuing.queues, f"must not be greater than {_QUEUES_MAX}")
     if queuing.handSize > queuing.queues:
-        found.invalid(
+        errors.invalid(
             f"{path}.handSize", queuing.handSize, f"should not be greater than queues ({queuing.queues})"
         )
     elif queuing.handSize > 0 and math.log2(queuing.queues) * queuing.handSize > _HASH_BITS:
         detail = (
             f"is too large for {queuing.queues} queues: dealing a hand may take at most {_HASH_BITS} bits"
         )
-        found.invalid(f"{path}.handSize", queuing.handSize, detail)
+        errors.invalid(f"{path}.handSize", queuing.handSize, detail)
 
 
 STRATEGY = PriorityLevelStrategy()

@@ -9,7 +9,7 @@ from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.labels import container_cells, selector_text
 from orchestra.objects.strategies.strategy import Related, WorkloadStrategy
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.workloads.scale_to_zero import sleep_text
 from orchestra.pb import apps, core
 
@@ -53,10 +53,10 @@ class ReplicasStrategy(WorkloadStrategy[ReplicasT]):
     columns = ("NAME", "DESIRED", "CURRENT", "READY", "AGE")
     wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")
 
-    def validate_status_update(self, found: Findings, new: ReplicasT, old: ReplicasT) -> None:
+    def validate_status_update(self, errors: FieldErrors, new: ReplicasT, old: ReplicasT) -> None:
         from orchestra.objects.validation.workload.replicated import validate_status_counts
 
-        validate_status_counts(found, new.status, old.status)
+        validate_status_counts(errors, new.status, old.status)
 
     def row(self, obj: ReplicasT, now_ns: int) -> list[str]:
         return [
@@ -104,18 +104,18 @@ class ReplicaSetStrategy(ReplicasStrategy[apps.ReplicaSet]):
         if obj.spec.HasField("template"):
             set_pod_spec_defaults(obj.spec.template.spec)
 
-    def validate(self, found: Findings, obj: apps.ReplicaSet) -> None:
+    def validate(self, errors: FieldErrors, obj: apps.ReplicaSet) -> None:
         from orchestra.objects.validation.workload.replicated import (
             validate_replicas,
             validate_template_and_selector,
         )
 
-        validate_template_and_selector(found, obj.spec)
-        validate_replicas(found, obj.spec)
+        validate_template_and_selector(errors, obj.spec)
+        validate_replicas(errors, obj.spec)
 
-    def validate_update(self, found: Findings, new: apps.ReplicaSet, old: apps.ReplicaSet) -> None:
+    def validate_update(self, errors: FieldErrors, new: apps.ReplicaSet, old: apps.ReplicaSet) -> None:
         if new.spec.selector != old.spec.selector:
-            found.immutable("spec.selector", new.spec.selector)
+            errors.immutable("spec.selector", new.spec.selector)
 
 
 def describe_pods(out: Description, pods: Sequence[core.Pod]) -> None:

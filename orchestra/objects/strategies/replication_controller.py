@@ -3,7 +3,7 @@
 from orchestra.objects.defaults import default_number, set_pod_spec_defaults
 from orchestra.objects.printers.labels import labels_text
 from orchestra.objects.strategies.replica_set import ReplicasStrategy
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
 DOCS = {
@@ -39,7 +39,7 @@ class ReplicationControllerStrategy(ReplicasStrategy[core.ReplicationController]
         if spec.HasField("template"):
             set_pod_spec_defaults(spec.template.spec)
 
-    def validate(self, found: Findings, obj: core.ReplicationController) -> None:
+    def validate(self, errors: FieldErrors, obj: core.ReplicationController) -> None:
         from orchestra.objects.validation.metadata import validate_labels
         from orchestra.objects.validation.workload.replicated import (
             SELECTOR_MISMATCH,
@@ -48,17 +48,17 @@ class ReplicationControllerStrategy(ReplicasStrategy[core.ReplicationController]
         )
 
         spec = obj.spec
-        validate_labels(found, spec.selector, "spec.selector")
+        validate_labels(errors, spec.selector, "spec.selector")
         if not spec.selector:
-            found.required("spec.selector")
+            errors.required("spec.selector")
         if not spec.HasField("template"):
-            found.required("spec.template")
+            errors.required("spec.template")
         else:
             labels = spec.template.metadata.labels
             if any(labels.get(key) != value for key, value in spec.selector.items()):
-                found.invalid("spec.template.metadata.labels", dict(labels), SELECTOR_MISMATCH)
-            validate_template(found, spec.template)
-        validate_replicas(found, spec)
+                errors.invalid("spec.template.metadata.labels", dict(labels), SELECTOR_MISMATCH)
+            validate_template(errors, spec.template)
+        validate_replicas(errors, spec)
 
     def pod_selector(self, obj: core.ReplicationController) -> str:
         from orchestra.objects.selectors import selector_from_map

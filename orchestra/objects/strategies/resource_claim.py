@@ -3,7 +3,7 @@
 from orchestra.objects.defaults import set_device_claim_defaults
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import resource
 
 DOCS = {
@@ -36,41 +36,41 @@ class ResourceClaimStrategy(Strategy[resource.ResourceClaim]):
     def set_defaults(self, obj: resource.ResourceClaim) -> None:
         set_device_claim_defaults(obj.spec.devices)
 
-    def validate(self, found: Findings, obj: resource.ResourceClaim) -> None:
+    def validate(self, errors: FieldErrors, obj: resource.ResourceClaim) -> None:
         from orchestra.objects.validation.devices import validate_claim_spec
 
-        validate_claim_spec(found, obj.spec, "spec")
+        validate_claim_spec(errors, obj.spec, "spec")
 
     def validate_update(
-        self, found: Findings, new: resource.ResourceClaim, old: resource.ResourceClaim
+        self, errors: FieldErrors, new: resource.ResourceClaim, old: resource.ResourceClaim
     ) -> None:
         if new.spec != old.spec:
-            found.immutable("spec", new.spec)
+            errors.immutable("spec", new.spec)
 
     def validate_status_update(
-        self, found: Findings, new: resource.ResourceClaim, old: resource.ResourceClaim
+        self, errors: FieldErrors, new: resource.ResourceClaim, old: resource.ResourceClaim
     ) -> None:
         """An allocation can be removed, and not replaced in one step."""
         status = new.status
         if len(status.reservedFor) > _RESERVED_MAX:
-            found.too_many("status.reservedFor", len(status.reservedFor), _RESERVED_MAX)
+            errors.too_many("status.reservedFor", len(status.reservedFor), _RESERVED_MAX)
         seen = set[str]()
         for index, user in enumerate(status.reservedFor):
             path = f"status.reservedFor[{index}]"
             for field in ("resource", "name", "uid"):
                 if not getattr(user, field):
-                    found.required(f"{path}.{field}")
-            found.unique(f"{path}.uid", user.uid, seen)
+                    errors.required(f"{path}.{field}")
+            errors.unique(f"{path}.uid", user.uid, seen)
         if status.reservedFor and not status.HasField("allocation"):
-            found.forbidden("status.reservedFor", "may not be specified when `allocated` is not set")
+            errors.forbidden("status.reservedFor", "may not be specified when `allocated` is not set")
         had = old.status.HasField("allocation")
         has = status.HasField("allocation")
         if had and has and status.allocation != old.status.allocation:
-            found.immutable("status.allocation", status.allocation)
+            errors.immutable("status.allocation", status.allocation)
         allocated = {(each.driver, each.pool, each.device) for each in status.allocation.devices.results}
         for index, device in enumerate(status.devices):
             if (device.driver, device.pool, device.device) not in allocated:
-                found.invalid(
+                errors.invalid(
                     f"status.devices[{index}]", device.device, "must be an allocated device in the claim"
                 )
 

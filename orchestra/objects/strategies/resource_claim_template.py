@@ -2,7 +2,7 @@
 
 from orchestra.objects.defaults import set_device_claim_defaults
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import resource
 
 DOCS = {
@@ -22,18 +22,18 @@ class ResourceClaimTemplateStrategy(Strategy[resource.ResourceClaimTemplate]):
     def set_defaults(self, obj: resource.ResourceClaimTemplate) -> None:
         set_device_claim_defaults(obj.spec.spec.devices)
 
-    def validate(self, found: Findings, obj: resource.ResourceClaimTemplate) -> None:
+    def validate(self, errors: FieldErrors, obj: resource.ResourceClaimTemplate) -> None:
         from orchestra.objects.validation.devices import validate_claim_spec
         from orchestra.objects.validation.metadata import validate_template_metadata
 
-        validate_template_metadata(found.lenient, obj.spec.metadata, "spec.metadata")
-        validate_claim_spec(found, obj.spec.spec, "spec.spec")
+        validate_template_metadata(errors.lenient, obj.spec.metadata, "spec.metadata")
+        validate_claim_spec(errors, obj.spec.spec, "spec.spec")
 
     def validate_update(
-        self, found: Findings, new: resource.ResourceClaimTemplate, old: resource.ResourceClaimTemplate
+        self, errors: FieldErrors, new: resource.ResourceClaimTemplate, old: resource.ResourceClaimTemplate
     ) -> None:
         if new.spec != old.spec:
-            found.immutable("spec", new.spec)
+            errors.immutable("spec", new.spec)
 
 
 STRATEGY = ResourceClaimTemplateStrategy()

@@ -11,7 +11,7 @@ from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.quantity import NANO
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.violations import INVALID, REQUIRED, Findings
+from orchestra.objects.validation.violations import INVALID, REQUIRED, FieldErrors
 from orchestra.pb import core
 
 DOCS = {
@@ -55,9 +55,9 @@ class ResourceQuotaStrategy(Strategy[core.ResourceQuota]):
         for name in set(new.status.used) - set(new.spec.hard):
             del new.status.used[name]
 
-    def validate(self, found: Findings, obj: core.ResourceQuota) -> None:
+    def validate(self, errors: FieldErrors, obj: core.ResourceQuota) -> None:
         for name, quantity in sorted(obj.spec.hard.items()):
-            _bound(found, name, quantity.string)
+            _bound(errors, name, quantity.string)
         requirements = requirements_of(obj)
         scopes = {each.scopeName for each in requirements}
         # The requirements begin with those of spec.scopes. Kubernetes leaves their indexes out of its paths.
@@ -69,23 +69,23 @@ class ResourceQuotaStrategy(Strategy[core.ResourceQuota]):
                 list_path = "spec.scopeSelector.matchExpressions"
                 kubernetes_name_path = f"{list_path}.scopeName"
                 path = f"{list_path}[{index - len(obj.spec.scopes)}]"
-            at_list = found.with_kubernetes_path(path, list_path)
-            at_name = found.with_kubernetes_path(path, kubernetes_name_path).with_kubernetes_reason(INVALID)
+            at_list = errors.with_kubernetes_path(path, list_path)
+            at_name = errors.with_kubernetes_path(path, kubernetes_name_path).with_kubernetes_reason(INVALID)
             if at_name.one_of(path, each.scopeName, SCOPES, optional=False):
                 _scope(at_list, path, each, sorted(obj.spec.hard))
             if f"Not{each.scopeName}" in scopes:
                 at_list.invalid(path, each.scopeName, f"conflicts with the scope Not{each.scopeName}")
 
-    def validate_update(self, found: Findings, new: core.ResourceQuota, old: core.ResourceQuota) -> None:
+    def validate_update(self, errors: FieldErrors, new: core.ResourceQuota, old: core.ResourceQuota) -> None:
         if set(new.spec.scopes) != set(old.spec.scopes):
-            found.immutable("spec.scopes", list(new.spec.scopes))
+            errors.immutable("spec.scopes", list(new.spec.scopes))
 
     def validate_status_update(
-        self, found: Findings, new: core.ResourceQuota, old: core.ResourceQuota
+        self, errors: FieldErrors, new: core.ResourceQuota, old: core.ResourceQuota
     ) -> None:
         for field in ("hard", "used"):
             for name, quantity in sorted(getattr(new.status, field).items()):
-                found.quantity(f"status.{field}[{name}]", quantity.string)
+                errors.quantity(f"status.{field}[{name}]", quantity.string)
 
     def warnings(self, obj: core.ResourceQuota) -> Iterable[Violation]:
         for name in sorted(obj.spec.hard):
@@ -113,25 +113,28 @@ def _rows(quota: core.ResourceQuota) -> list[tuple[str, str, str]]:
     return [(name, used.get(name, "?"), most.string) for name, most in sorted(quota.spec.hard.items())]
 
 
-def _bound(found: Findings, name: str, text: str) -> None:
+def _bound(errors: FieldErrors, name: str, text: str) -> None:
     path = f"spec.hard[{name}]"
-    if found.check(path, name, names.qualified_name) and "/" not in name and kind_using(name) is None:
-        found.invalid(path, name, f"must be a resource of quotas, such as {_EXAMPLES}")
-    amount = found.quantity(path, text)
+    if errors.check(path, name, names.qualified_name) and "/" not in name and kind_using(name) is None:
+        errors.invalid(path, name, f"must be a resource of quotas, such as {_EXAMPLES}")
+    amount = errors.quantity(path, text)
     if amount is not None and amount.nanos % NANO and not name.endswith(("cpu", "memory", "storage")):
-        found.invalid(path, text, "must be an integer")
+        errors.invalid(path, text, "must be an integer")
 
 
 def _scope(
-    found: Findings, path: str, requirement: core.ScopedResourceSelectorRequirement, resources: Iterable[str]
+    errors: FieldErrors,
+    path: str,
+    requirement: core.ScopedResourceSelectorRequirement,
+    resources: Iterable[str],
 ) -> None:
     name = requirement.scopeName
     operator = requirement.operator
     scope = SCOPES[name]
     operators = ("DoesNotExist", "Exists", "In", "NotIn") if scope.has_names else ("Exists",)
-    found.with_kubernetes_reason(INVALID).one_of(f"{path}.operator", operator, operators, optional=False)
+    errors.with_kubernetes_reason(INVALID).one_of(f"{path}.operator", operator, operators, optional=False)
     if bool(requirement.values) != (operator in ("In", "NotIn")):
-        values_errors = found if requirement.values else found.with_kubernetes_reason(REQUIRED)
+        values_errors = errors if requirement.values else errors.with_kubernetes_reason(REQUIRED)
         values_errors.invalid(
             f"{path}.values", list(requirement.values), "must be set for In and NotIn, and only then"
         )
@@ -139,7 +142,7 @@ def _scope(
         is_never_used = name == "BestEffort" and resource.endswith(("cpu", "memory"))
         # A count of other objects stays 0.
         if "/" not in resource and (is_never_used or kind_using(resource) not in (scope.kind, None)):
-            found.invalid(path, name, f"the scope does not apply to {resource}")
+            errors.invalid(path, name, f"the scope does not apply to {resource}")
 
 
 STRATEGY = ResourceQuotaStrategy()

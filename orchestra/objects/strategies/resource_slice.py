@@ -3,7 +3,7 @@
 from orchestra.objects import names
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import resource
 
 DOCS = {
@@ -31,52 +31,54 @@ class ResourceSliceStrategy(Strategy[resource.ResourceSlice]):
     columns = ("NAME", "NODE", "DRIVER", "POOL", "AGE")
     docs = DOCS
 
-    def validate(self, found: Findings, obj: resource.ResourceSlice) -> None:
+    def validate(self, errors: FieldErrors, obj: resource.ResourceSlice) -> None:
         from orchestra.objects.validation.devices import validate_device, validate_driver, validate_taint
         from orchestra.objects.validation.pod.affinity import validate_node_selector
 
         spec = obj.spec
-        validate_driver(found, "spec.driver", spec.driver)
+        validate_driver(errors, "spec.driver", spec.driver)
         if not spec.pool.name:
-            found.required("spec.pool.name")
+            errors.required("spec.pool.name")
         for part in filter(None, spec.pool.name.split("/")):
-            found.check("spec.pool.name", part, names.dns_subdomain)
-        found.at_least("spec.pool.generation", spec.pool.generation, 0)
+            errors.check("spec.pool.name", part, names.dns_subdomain)
+        errors.at_least("spec.pool.generation", spec.pool.generation, 0)
         if spec.pool.resourceSliceCount <= 0:
-            found.invalid(
+            errors.invalid(
                 "spec.pool.resourceSliceCount", spec.pool.resourceSliceCount, "must be greater than zero"
             )
         given = [field.name for field, value in spec.ListFields() if field.name in _PLACES and value]
         if not given:
-            found.required("spec", f"exactly one of {', '.join(f'`{name}`' for name in _PLACES)} is required")
+            errors.required(
+                "spec", f"exactly one of {', '.join(f'`{name}`' for name in _PLACES)} is required"
+            )
         elif len(given) > 1:
-            found.invalid("spec", given, "exactly one of them is required, but multiple fields are set")
+            errors.invalid("spec", given, "exactly one of them is required, but multiple fields are set")
         if spec.HasField("nodeSelector"):
-            validate_node_selector(found, spec.nodeSelector, "spec.nodeSelector")
+            validate_node_selector(errors, spec.nodeSelector, "spec.nodeSelector")
             if (count := len(spec.nodeSelector.nodeSelectorTerms)) > 1:
                 why = "must have exactly one node selector term"
-                found.lenient.invalid("spec.nodeSelector.nodeSelectorTerms", count, why)
-        found.lenient.optional("spec", spec, "nodeName", names.dns_subdomain)
+                errors.lenient.invalid("spec.nodeSelector.nodeSelectorTerms", count, why)
+        errors.lenient.check_if_set("spec", spec, "nodeName", names.dns_subdomain)
         if len(spec.devices) > _DEVICES_MAX:
-            found.too_many("spec.devices", len(spec.devices), _DEVICES_MAX)
+            errors.too_many("spec.devices", len(spec.devices), _DEVICES_MAX)
         seen = set[str]()
         for index, device in enumerate(spec.devices):
             path = f"spec.devices[{index}]"
-            if found.check(f"{path}.name", device.name, names.dns_label):
-                found.unique(f"{path}.name", device.name, seen)
-            validate_device(found.lenient, device, path)
+            if errors.check(f"{path}.name", device.name, names.dns_label):
+                errors.unique(f"{path}.name", device.name, seen)
+            validate_device(errors.lenient, device, path)
             for number, taint in enumerate(device.taints):
-                validate_taint(found, taint, f"{path}.taints[{number}]")
+                validate_taint(errors, taint, f"{path}.taints[{number}]")
 
     def validate_update(
-        self, found: Findings, new: resource.ResourceSlice, old: resource.ResourceSlice
+        self, errors: FieldErrors, new: resource.ResourceSlice, old: resource.ResourceSlice
     ) -> None:
         if new.spec.driver != old.spec.driver:
-            found.immutable("spec.driver", new.spec.driver)
+            errors.immutable("spec.driver", new.spec.driver)
         if new.spec.pool.name != old.spec.pool.name:
-            found.immutable("spec.pool.name", new.spec.pool.name)
+            errors.immutable("spec.pool.name", new.spec.pool.name)
         if new.spec.nodeName != old.spec.nodeName:
-            found.immutable("spec.nodeName", new.spec.nodeName)
+            errors.immutable("spec.nodeName", new.spec.nodeName)
 
     def row(self, obj: resource.ResourceSlice, now_ns: int) -> list[str]:
         spec = obj.spec

@@ -7,7 +7,7 @@ from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.times import format_time
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import rbac
 
 RULE_COLUMNS = ("Resources", "Non-Resource URLs", "Resource Names", "Verbs")
@@ -55,23 +55,23 @@ class RoleStrategy(Strategy[RoleT]):
     describes_events = "never"
     docs = DOCS
 
-    def validate(self, found: Findings, obj: RoleT) -> None:
+    def validate(self, errors: FieldErrors, obj: RoleT) -> None:
         for index, rule in enumerate(obj.rules):
             path = f"rules[{index}]"
             urls = list(rule.nonResourceURLs)
             if not rule.verbs:
-                found.required(f"{path}.verbs", "verbs must contain at least one value")
+                errors.required(f"{path}.verbs", "verbs must contain at least one value")
             if urls and isinstance(obj, rbac.Role):
-                found.invalid(
+                errors.invalid(
                     f"{path}.nonResourceURLs", urls, "namespaced rules cannot apply to non-resource URLs"
                 )
             elif urls and (rule.apiGroups or rule.resources or rule.resourceNames):
                 detail = "rules cannot apply to both regular resources and non-resource URLs"
-                found.invalid(f"{path}.nonResourceURLs", urls, detail)
+                errors.invalid(f"{path}.nonResourceURLs", urls, detail)
             if not urls and not rule.apiGroups:
-                found.required(f"{path}.apiGroups", "resource rules must supply at least one api group")
+                errors.required(f"{path}.apiGroups", "resource rules must supply at least one api group")
             if not urls and not rule.resources:
-                found.required(f"{path}.resources", "resource rules must supply at least one resource")
+                errors.required(f"{path}.resources", "resource rules must supply at least one resource")
 
     def row(self, obj: RoleT, now_ns: int) -> list[str]:
         return [obj.metadata.name, format_time(obj.metadata.creationTimestamp)]

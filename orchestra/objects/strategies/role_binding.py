@@ -9,7 +9,7 @@ from orchestra.objects.kinds import ROLE, ApiObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import rbac
 
 if TYPE_CHECKING:
@@ -53,30 +53,30 @@ class RoleBindingStrategy(Strategy["RoleBindingLike"]):
             if subject.kind in ("User", "Group"):
                 default_text(subject, "apiGroup", ROLE.group)
 
-    def validate(self, found: Findings, obj: "RoleBindingLike") -> None:
+    def validate(self, errors: FieldErrors, obj: "RoleBindingLike") -> None:
         is_namespaced = isinstance(obj, rbac.RoleBinding)
         roles = ("Role", "ClusterRole") if is_namespaced else ("ClusterRole",)
-        found.one_of("roleRef.apiGroup", obj.roleRef.apiGroup, (ROLE.group,))
+        errors.one_of("roleRef.apiGroup", obj.roleRef.apiGroup, (ROLE.group,))
         if obj.roleRef.kind not in roles:
-            found.not_supported("roleRef.kind", obj.roleRef.kind, roles)
-        found.check_required("roleRef.name", obj.roleRef.name, names.path_segment)
+            errors.not_supported("roleRef.kind", obj.roleRef.kind, roles)
+        errors.check_required("roleRef.name", obj.roleRef.name, names.path_segment)
         for index, subject in enumerate(obj.subjects):
             path = f"subjects[{index}]"
             is_account = subject.kind == "ServiceAccount"
             if subject.kind in _SUBJECTS:
-                found.one_of(f"{path}.apiGroup", subject.apiGroup, ("" if is_account else ROLE.group,))
+                errors.one_of(f"{path}.apiGroup", subject.apiGroup, ("" if is_account else ROLE.group,))
             else:
-                found.not_supported(f"{path}.kind", subject.kind, _SUBJECTS)
+                errors.not_supported(f"{path}.kind", subject.kind, _SUBJECTS)
             if not subject.name:
-                found.required(f"{path}.name")
+                errors.required(f"{path}.name")
             elif is_account:
-                found.check(f"{path}.name", subject.name, names.dns_subdomain)
+                errors.check(f"{path}.name", subject.name, names.dns_subdomain)
             if is_account and not is_namespaced and not subject.namespace:
-                found.required(f"{path}.namespace")
+                errors.required(f"{path}.namespace")
 
-    def validate_update(self, found: Findings, new: "RoleBindingLike", old: "RoleBindingLike") -> None:
+    def validate_update(self, errors: FieldErrors, new: "RoleBindingLike", old: "RoleBindingLike") -> None:
         if new.roleRef != old.roleRef:
-            found.invalid("roleRef", new.roleRef, "cannot change roleRef")
+            errors.invalid("roleRef", new.roleRef, "cannot change roleRef")
 
     def row(self, obj: "RoleBindingLike", now_ns: int) -> list[str]:
         subjects = [

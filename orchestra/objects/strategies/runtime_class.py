@@ -7,7 +7,7 @@ from orchestra.objects import names
 from orchestra.objects.pods.admission.runtime_classes import handler_warning
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import node
 
 DOCS = {
@@ -38,25 +38,25 @@ class RuntimeClassStrategy(Strategy[node.RuntimeClass]):
     columns = ("NAME", "HANDLER", "AGE")
     docs = DOCS
 
-    def validate(self, found: Findings, obj: node.RuntimeClass) -> None:
+    def validate(self, errors: FieldErrors, obj: node.RuntimeClass) -> None:
         from orchestra.objects.validation.metadata import validate_labels
         from orchestra.objects.validation.pod.resources import validate_resource_list
         from orchestra.objects.validation.pod.spec import validate_tolerations
 
-        found.check("handler", obj.handler, names.dns_label)
-        validate_resource_list(found, obj.overhead.podFixed, "overhead.podFixed")
-        validate_labels(found, obj.scheduling.nodeSelector, "scheduling.nodeSelector")
+        errors.check("handler", obj.handler, names.dns_label)
+        validate_resource_list(errors, obj.overhead.podFixed, "overhead.podFixed")
+        validate_labels(errors, obj.scheduling.nodeSelector, "scheduling.nodeSelector")
         # Kubernetes repeats the field's name in the paths of these errors.
-        toleration_errors = found.with_kubernetes_path("scheduling", "scheduling.tolerations")
+        toleration_errors = errors.with_kubernetes_path("scheduling", "scheduling.tolerations")
         validate_tolerations(toleration_errors, obj.scheduling, "scheduling")
         seen = set[tuple[str, ...]]()
         for index, each in enumerate(obj.scheduling.tolerations):
             identity = (each.key, each.operator, each.value, each.effect)
-            found.lenient.unique(f"scheduling.tolerations[{index}]", identity, seen)
+            errors.lenient.unique(f"scheduling.tolerations[{index}]", identity, seen)
 
-    def validate_update(self, found: Findings, new: node.RuntimeClass, old: node.RuntimeClass) -> None:
+    def validate_update(self, errors: FieldErrors, new: node.RuntimeClass, old: node.RuntimeClass) -> None:
         if new.handler != old.handler:
-            found.immutable("handler", new.handler)
+            errors.immutable("handler", new.handler)
 
     def warnings(self, obj: node.RuntimeClass) -> Iterator[Violation]:
         from orchestra.objects.validation.deprecations import DEPRECATED_NODE_LABELS

@@ -10,7 +10,7 @@ from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.config_data import BYTES_MAX, check_immutable, check_keys
-from orchestra.objects.validation.violations import Findings, WholeSentence
+from orchestra.objects.validation.violations import FieldErrors, WarningWithoutPath
 from orchestra.pb import core
 
 DOCS = {
@@ -53,16 +53,16 @@ class SecretStrategy(Strategy[core.Secret]):
         default_text(obj, "type", "Opaque")
         fold_string_data(obj)
 
-    def validate(self, found: Findings, obj: core.Secret) -> None:
-        check_keys(found, "data", obj.data)
+    def validate(self, errors: FieldErrors, obj: core.Secret) -> None:
+        check_keys(errors, "data", obj.data)
         if sum(map(len, obj.data.values())) > BYTES_MAX:
-            found.too_long("data", BYTES_MAX)
-        _keys_of_type(found, obj)
+            errors.too_long("data", BYTES_MAX)
+        _keys_of_type(errors, obj)
 
-    def validate_update(self, found: Findings, new: core.Secret, old: core.Secret) -> None:
+    def validate_update(self, errors: FieldErrors, new: core.Secret, old: core.Secret) -> None:
         if new.type != old.type:
-            found.immutable("type", new.type)
-        check_immutable(found, new, old, {"data": new.data != old.data})
+            errors.immutable("type", new.type)
+        check_immutable(errors, new, old, {"data": new.data != old.data})
 
     def warnings(self, obj: core.Secret) -> Iterator[Violation]:
         if obj.type != _TLS:
@@ -76,7 +76,7 @@ class SecretStrategy(Strategy[core.Secret]):
         )
         if problem := key_pair_problem(chain, key):
             is_certificate = "certificate input" in problem or problem.startswith("x509")
-            yield WholeSentence("data[tls.crt]" if is_certificate else "data[tls.key]", problem)
+            yield WarningWithoutPath("data[tls.crt]" if is_certificate else "data[tls.key]", problem)
 
     def row(self, obj: core.Secret, now_ns: int) -> list[str]:
         return [obj.metadata.name, obj.type, str(len(obj.data)), age(obj.metadata, now_ns)]
@@ -97,18 +97,18 @@ def fold_string_data(secret: core.Secret) -> None:
     secret.ClearField("stringData")
 
 
-def _keys_of_type(found: Findings, secret: core.Secret) -> None:
+def _keys_of_type(errors: FieldErrors, secret: core.Secret) -> None:
     needed = _KEYS_OF_TYPE.get(secret.type, ())
     if secret.type == _BASIC_AUTH and any(key in secret.data for key in needed):
         needed = ()
     for key in needed:
         value = secret.data.get(key)
         if value is None or (key == _SSH_KEY and not value):
-            found.required(f"data[{key}]")
+            errors.required(f"data[{key}]")
         elif key in _JSON_KEYS and not _is_json(value):
-            found.invalid(f"data[{key}]", "<secret contents redacted>", "must be a JSON object")
+            errors.invalid(f"data[{key}]", "<secret contents redacted>", "must be a JSON object")
     if secret.type == _ACCOUNT_TOKEN and not secret.metadata.annotations.get(_ACCOUNT):
-        found.required(f"metadata.annotations[{_ACCOUNT}]")
+        errors.required(f"metadata.annotations[{_ACCOUNT}]")
 
 
 def _is_json(value: bytes) -> bool:

@@ -27,7 +27,7 @@ from orchestra.objects.validation.services import (
     validate_service,
     validate_service_status,
 )
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.workloads.scale_to_zero import is_waiting
 from orchestra.pb import core, discovery
 
@@ -121,31 +121,31 @@ class ServiceStrategy(Strategy[core.Service]):
             if ingress.ip and new.spec.type == "LoadBalancer":
                 default_text(ingress, "ipMode", "VIP")
 
-    def validate_written(self, found: Findings, obj: core.Service, old: core.Service | None) -> None:
-        found.not_blank("spec", obj.spec, "internalTrafficPolicy")
+    def validate_written(self, errors: FieldErrors, obj: core.Service, old: core.Service | None) -> None:
+        errors.not_empty_if_set("spec", obj.spec, "internalTrafficPolicy")
         for field in ("ipFamilies", "ipFamilyPolicy") if obj.spec.type == "ExternalName" else ():
             value = getattr(obj.spec, field)
             if value and (old is None or value != getattr(old.spec, field)):
-                found.forbidden(f"spec.{field}", "may not be set for ExternalName services")
+                errors.forbidden(f"spec.{field}", "may not be set for ExternalName services")
 
-    def validate(self, found: Findings, obj: core.Service) -> None:
-        validate_service(found, obj)
+    def validate(self, errors: FieldErrors, obj: core.Service) -> None:
+        validate_service(errors, obj)
 
-    def validate_update(self, found: Findings, new: core.Service, old: core.Service) -> None:
-        validate_addresses_update(found, new.spec, old.spec)
+    def validate_update(self, errors: FieldErrors, new: core.Service, old: core.Service) -> None:
+        validate_addresses_update(errors, new.spec, old.spec)
         port = new.spec.healthCheckNodePort
         if (
             has_health_check(new.spec)
             and has_health_check(old.spec)
             and old.spec.healthCheckNodePort not in (0, port)
         ):
-            found.forbidden("spec.healthCheckNodePort", "field is immutable")
+            errors.forbidden("spec.healthCheckNodePort", "field is immutable")
         both = new.spec.type == old.spec.type == "LoadBalancer"
         if both and new.spec.loadBalancerClass != old.spec.loadBalancerClass:
-            found.immutable("spec.loadBalancerClass", new.spec.loadBalancerClass)
+            errors.immutable("spec.loadBalancerClass", new.spec.loadBalancerClass)
 
-    def validate_status_update(self, found: Findings, new: core.Service, old: core.Service) -> None:
-        validate_service_status(found, new, old)
+    def validate_status_update(self, errors: FieldErrors, new: core.Service, old: core.Service) -> None:
+        validate_service_status(errors, new, old)
 
     def warnings(self, obj: core.Service) -> Iterable[Violation]:
         return service_warnings(obj)

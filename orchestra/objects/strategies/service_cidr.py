@@ -6,7 +6,7 @@ from orchestra.objects.network import ranges
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.times import time_from_ns
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import networking
 
 DOCS = {
@@ -55,11 +55,11 @@ class ServiceCIDRStrategy(Strategy[networking.ServiceCIDR]):
             former = ranges.split(before.get(ranges.FORMER_POOL, "")) + ranges.split(pool)
             after[ranges.FORMER_POOL] = ",".join(dict.fromkeys(former))
 
-    def validate(self, found: Findings, obj: networking.ServiceCIDR) -> None:
+    def validate(self, errors: FieldErrors, obj: networking.ServiceCIDR) -> None:
         try:
             ranges.parse_service_cidrs(obj.spec.cidrs)
         except ValueError as problem:
-            found.invalid("spec.cidrs", list(obj.spec.cidrs), str(problem))
+            errors.invalid("spec.cidrs", list(obj.spec.cidrs), str(problem))
         if obj.metadata.name != ranges.KUBERNETES:
             return
         for key, parse in _ANNOTATIONS.items():
@@ -67,14 +67,14 @@ class ServiceCIDRStrategy(Strategy[networking.ServiceCIDR]):
             try:
                 parse(text)
             except ValueError as problem:
-                found.invalid(f"metadata.annotations[{key}]", text, str(problem))
+                errors.invalid(f"metadata.annotations[{key}]", text, str(problem))
 
     def validate_update(
-        self, found: Findings, new: networking.ServiceCIDR, old: networking.ServiceCIDR
+        self, errors: FieldErrors, new: networking.ServiceCIDR, old: networking.ServiceCIDR
     ) -> None:
         before = old.spec.cidrs[:]
         if new.metadata.name != ranges.KUBERNETES and new.spec.cidrs[: len(before)] != before:
-            found.immutable("spec.cidrs", list(new.spec.cidrs))
+            errors.immutable("spec.cidrs", list(new.spec.cidrs))
 
     def row(self, obj: networking.ServiceCIDR, now_ns: int) -> list[str]:
         return [obj.metadata.name, ",".join(obj.spec.cidrs), age(obj.metadata, now_ns)]

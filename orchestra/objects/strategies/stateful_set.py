@@ -13,7 +13,7 @@ from orchestra.objects.printers.labels import container_cells, selector_text
 from orchestra.objects.printers.storage import storage_amount
 from orchestra.objects.strategies.replica_set import describe_pods
 from orchestra.objects.strategies.strategy import Related, WorkloadStrategy
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.workloads.scale_to_zero import sleep_text
 from orchestra.pb import apps, storage
 
@@ -113,37 +113,41 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
         if update.type == "OnDelete" and update.rollingUpdate == old.spec.updateStrategy.rollingUpdate:
             update.ClearField("rollingUpdate")
 
-    def validate_written(self, found: Findings, obj: apps.StatefulSet, old: apps.StatefulSet | None) -> None:
+    def validate_written(
+        self, errors: FieldErrors, obj: apps.StatefulSet, old: apps.StatefulSet | None
+    ) -> None:
         for index, claim in enumerate(obj.spec.volumeClaimTemplates):
-            found.not_blank(f"spec.volumeClaimTemplates[{index}].spec", claim.spec, "volumeMode")
+            errors.not_empty_if_set(f"spec.volumeClaimTemplates[{index}].spec", claim.spec, "volumeMode")
 
-    def validate(self, found: Findings, obj: apps.StatefulSet) -> None:
+    def validate(self, errors: FieldErrors, obj: apps.StatefulSet) -> None:
         from orchestra.objects.validation.workload.stateful_sets import validate_stateful_set
 
-        validate_stateful_set(found, obj)
+        validate_stateful_set(errors, obj)
 
-    def validate_update(self, found: Findings, new: apps.StatefulSet, old: apps.StatefulSet) -> None:
+    def validate_update(self, errors: FieldErrors, new: apps.StatefulSet, old: apps.StatefulSet) -> None:
         from orchestra.objects.codec import to_json
 
         for field in ("selector", "serviceName", "podManagementPolicy"):
             if getattr(new.spec, field) != getattr(old.spec, field):
-                found.with_kubernetes_path(f"spec.{field}", "spec").forbidden(
+                errors.with_kubernetes_path(f"spec.{field}", "spec").forbidden(
                     f"spec.{field}", f"field is immutable: {_ONLY}"
                 )
         # The templates are compared as JSON, where equal quantities such as 1024Mi and 1Gi are spelt alike.
         if list(map(to_json, new.spec.volumeClaimTemplates)) != list(
             map(to_json, old.spec.volumeClaimTemplates)
         ):
-            found.with_kubernetes_path("spec.volumeClaimTemplates", "spec").forbidden(
+            errors.with_kubernetes_path("spec.volumeClaimTemplates", "spec").forbidden(
                 "spec.volumeClaimTemplates",
                 "field is immutable: change the claims themselves, or delete the set with --cascade=orphan "
                 f"and create it again; {_ONLY}",
             )
 
-    def validate_status_update(self, found: Findings, new: apps.StatefulSet, old: apps.StatefulSet) -> None:
+    def validate_status_update(
+        self, errors: FieldErrors, new: apps.StatefulSet, old: apps.StatefulSet
+    ) -> None:
         from orchestra.objects.validation.workload.replicated import validate_status_counts
 
-        validate_status_counts(found, new.status, old.status)
+        validate_status_counts(errors, new.status, old.status)
 
     def warnings(self, obj: apps.StatefulSet) -> Iterator[Violation]:
         if len(obj.metadata.name) > _NAME_LENGTH_MAX:

@@ -9,7 +9,7 @@ from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.volumes import (
     FOLDER_PARAMETER,
     PROVISIONER,
@@ -48,29 +48,31 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
         default_text(obj, "volumeBindingMode", "Immediate")
 
     def validate_written(
-        self, found: Findings, obj: storage.StorageClass, old: storage.StorageClass | None
+        self, errors: FieldErrors, obj: storage.StorageClass, old: storage.StorageClass | None
     ) -> None:
-        found.not_blank("", obj, "volumeBindingMode")
+        errors.not_empty_if_set("", obj, "volumeBindingMode")
 
-    def validate(self, found: Findings, obj: storage.StorageClass) -> None:
+    def validate(self, errors: FieldErrors, obj: storage.StorageClass) -> None:
         from orchestra.objects.validation.storage import validate_parameters
 
-        found.check_required("provisioner", obj.provisioner, lambda text: names.qualified_name(text.lower()))
-        validate_parameters(found, obj.parameters)
+        errors.check_required("provisioner", obj.provisioner, lambda text: names.qualified_name(text.lower()))
+        validate_parameters(errors, obj.parameters)
         folder = obj.parameters.get(FOLDER_PARAMETER, "/")
         if obj.provisioner == PROVISIONER and (not folder.startswith("/") or ".." in folder.split("/")):
-            found.invalid(f"parameters[{FOLDER_PARAMETER}]", folder, "must be an absolute path without '..'")
-        found.one_of(f"metadata.annotations[{SPACE}]", space_rule(obj), SPACE_RULES, optional=False)
-        found.one_of("reclaimPolicy", obj.reclaimPolicy, ("Delete", "Retain"))
-        found.one_of("volumeBindingMode", obj.volumeBindingMode, _BINDING_MODES, optional=False)
-        _validate_topologies(found, obj)
+            errors.invalid(f"parameters[{FOLDER_PARAMETER}]", folder, "must be an absolute path without '..'")
+        errors.one_of(f"metadata.annotations[{SPACE}]", space_rule(obj), SPACE_RULES, optional=False)
+        errors.one_of("reclaimPolicy", obj.reclaimPolicy, ("Delete", "Retain"))
+        errors.one_of("volumeBindingMode", obj.volumeBindingMode, _BINDING_MODES, optional=False)
+        _validate_topologies(errors, obj)
 
-    def validate_update(self, found: Findings, new: storage.StorageClass, old: storage.StorageClass) -> None:
+    def validate_update(
+        self, errors: FieldErrors, new: storage.StorageClass, old: storage.StorageClass
+    ) -> None:
         for field in ("parameters", "provisioner", "reclaimPolicy"):
             if getattr(new, field) != getattr(old, field):
-                found.forbidden(field, f"updates to {field} are forbidden.")
+                errors.forbidden(field, f"updates to {field} are forbidden.")
         if new.volumeBindingMode != old.volumeBindingMode:
-            found.immutable("volumeBindingMode", new.volumeBindingMode)
+            errors.immutable("volumeBindingMode", new.volumeBindingMode)
 
     def warnings(self, obj: storage.StorageClass) -> Iterator[Violation]:
         from orchestra.objects.validation.deprecations import DEPRECATED_NODE_LABELS
@@ -105,7 +107,7 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
         out.field("VolumeBindingMode", obj.volumeBindingMode)
 
 
-def _validate_topologies(found: Findings, obj: storage.StorageClass) -> None:
+def _validate_topologies(errors: FieldErrors, obj: storage.StorageClass) -> None:
     # Kubernetes takes an empty term for a repeated one.
     terms: set[frozenset[object]] = {frozenset()}
     for index, term in enumerate(obj.allowedTopologies):
@@ -114,14 +116,14 @@ def _validate_topologies(found: Findings, obj: storage.StorageClass) -> None:
         for number, expression in enumerate(term.matchLabelExpressions):
             path = f"{at}[{number}]"
             values = set[str]()
-            found.check(f"{path}.key", expression.key, names.qualified_name)
-            found.needs(path, expression, "values")
-            found.lenient.unique(f"{path}.key", expression.key, keys)
+            errors.check(f"{path}.key", expression.key, names.qualified_name)
+            errors.require_fields(path, expression, "values")
+            errors.lenient.unique(f"{path}.key", expression.key, keys)
             for place, value in enumerate(expression.values):
-                found.lenient.unique(f"{path}.values[{place}]", value, values)
+                errors.lenient.unique(f"{path}.values[{place}]", value, values)
         meaning = frozenset((each.key, frozenset(each.values)) for each in term.matchLabelExpressions)
         if meaning in terms:
-            found.lenient.duplicate(at, term)
+            errors.lenient.duplicate(at, term)
         terms.add(meaning)
 
 

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from orchestra.base.errors import Violation
     from orchestra.objects.kinds.families import WorkloadObject
     from orchestra.objects.printers.description import Description
-    from orchestra.objects.validation.violations import Findings
+    from orchestra.objects.validation.violations import FieldErrors
     from orchestra.pb import core, meta
 
 
@@ -43,7 +43,7 @@ class Subresource(Generic[ObjectT]):
         """Copies the part from the written object to a copy of the stored one."""
         raise NotImplementedError
 
-    def validate(self, found: "Findings", new: ObjectT, old: ObjectT) -> None:
+    def validate(self, errors: "FieldErrors", new: ObjectT, old: ObjectT) -> None:
         """Checks a write of the subresource."""
 
 
@@ -117,22 +117,22 @@ class Strategy(Generic[ObjectT]):
         """Whether something other than metadata.finalizers keeps a deleted object."""
         return False
 
-    def validate_written(self, found: "Findings", obj: ObjectT, old: ObjectT | None) -> None:
+    def validate_written(self, errors: "FieldErrors", obj: ObjectT, old: ObjectT | None) -> None:
         """Checks for mistakes that `set_defaults` or a `prepare_` method is going to mend.
 
         Kubernetes refuses them, and so does a strict write. old: the stored object, None at a create.
         """
 
-    def validate(self, found: "Findings", obj: ObjectT) -> None:
+    def validate(self, errors: "FieldErrors", obj: ObjectT) -> None:
         """Checks the fields of an object, at each create and update."""
 
-    def validate_create(self, found: "Findings", obj: ObjectT) -> None:
+    def validate_create(self, errors: "FieldErrors", obj: ObjectT) -> None:
         """Checks what holds for new objects only."""
 
-    def validate_update(self, found: "Findings", new: ObjectT, old: ObjectT) -> None:
+    def validate_update(self, errors: "FieldErrors", new: ObjectT, old: ObjectT) -> None:
         """Checks that fields which cannot change have not changed."""
 
-    def validate_status_update(self, found: "Findings", new: ObjectT, old: ObjectT) -> None:
+    def validate_status_update(self, errors: "FieldErrors", new: ObjectT, old: ObjectT) -> None:
         """Checks a written status."""
 
     def warnings(self, obj: ObjectT) -> "Iterable[Violation]":

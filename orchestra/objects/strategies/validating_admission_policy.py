@@ -8,12 +8,12 @@ from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation import webhooks
 from orchestra.objects.validation.field_checks import (
-    each,
-    kind_name,
-    present,
+    check_not_empty,
+    kind_name_problem,
+    with_paths,
 )
 from orchestra.objects.validation.metadata import validate_conditions
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import admissionregistration as admission
 
 Policy = admission.ValidatingAdmissionPolicy
@@ -59,33 +59,37 @@ class PolicyStrategy(Strategy[Policy]):
         if obj.spec.HasField("matchConstraints"):
             webhooks.set_resources_defaults(obj.spec.matchConstraints)
 
-    def validate(self, found: Findings, obj: Policy) -> None:
+    def validate(self, errors: FieldErrors, obj: Policy) -> None:
         spec = obj.spec
-        found.choice("spec", spec, "failurePolicy", webhooks.FAILURE_POLICIES)
+        errors.one_of_if_set("spec", spec, "failurePolicy", webhooks.FAILURE_POLICIES)
         if spec.HasField("paramKind"):
-            found.check_required("spec.paramKind.apiVersion", spec.paramKind.apiVersion, _api_version)
-            found.check_required("spec.paramKind.kind", spec.paramKind.kind, kind_name)
-        if present(found, "spec.matchConstraints", spec.HasField("matchConstraints")):
-            webhooks.validate_match_resources(found, spec.matchConstraints, "spec.matchConstraints")
-            present(found, "spec.matchConstraints.resourceRules", spec.matchConstraints.resourceRules)
-        webhooks.validate_match_conditions(found, spec.matchConditions, "spec.matchConditions")
-        for path, variable in each("spec.variables", spec.variables):
-            found.check_required(f"{path}.name", variable.name, _identifier, "name is not specified")
-            present(found, f"{path}.expression", variable.expression.strip(), "expression is not specified")
+            errors.check_required("spec.paramKind.apiVersion", spec.paramKind.apiVersion, _api_version)
+            errors.check_required("spec.paramKind.kind", spec.paramKind.kind, kind_name_problem)
+        if check_not_empty(errors, "spec.matchConstraints", spec.HasField("matchConstraints")):
+            webhooks.validate_match_resources(errors, spec.matchConstraints, "spec.matchConstraints")
+            check_not_empty(
+                errors, "spec.matchConstraints.resourceRules", spec.matchConstraints.resourceRules
+            )
+        webhooks.validate_match_conditions(errors, spec.matchConditions, "spec.matchConditions")
+        for path, variable in with_paths("spec.variables", spec.variables):
+            errors.check_required(f"{path}.name", variable.name, _identifier, "name is not specified")
+            check_not_empty(
+                errors, f"{path}.expression", variable.expression.strip(), "expression is not specified"
+            )
         for field in ("validations", "auditAnnotations"):
             detail = "validations or auditAnnotations must contain at least one item"
-            present(found, f"spec.{field}", spec.validations or spec.auditAnnotations, detail)
-        for path, validation in each("spec.validations", spec.validations):
-            _validation(found, validation, path)
-        _audit_annotations(found, obj)
-        webhooks.validate_expressions(found, obj)
+            check_not_empty(errors, f"spec.{field}", spec.validations or spec.auditAnnotations, detail)
+        for path, validation in with_paths("spec.validations", spec.validations):
+            _validation(errors, validation, path)
+        _audit_annotations(errors, obj)
+        webhooks.validate_expressions(errors, obj)
 
-    def validate_status_update(self, found: Findings, new: Policy, old: Policy) -> None:
-        validate_conditions(found, new.status.conditions, "status.conditions")
+    def validate_status_update(self, errors: FieldErrors, new: Policy, old: Policy) -> None:
+        validate_conditions(errors, new.status.conditions, "status.conditions")
         warnings = new.status.typeChecking.expressionWarnings
-        for path, warning in each("status.typeChecking.expressionWarnings", warnings):
-            present(found, f"{path}.warning", warning.warning)
-            present(found, f"{path}.fieldRef", warning.fieldRef.strip())
+        for path, warning in with_paths("status.typeChecking.expressionWarnings", warnings):
+            check_not_empty(errors, f"{path}.warning", warning.warning)
+            check_not_empty(errors, f"{path}.fieldRef", warning.fieldRef.strip())
 
     def row(self, obj: Policy, now_ns: int) -> list[str]:
         kind = obj.spec.paramKind
@@ -103,28 +107,30 @@ def _identifier(text: str) -> str | None:
     return None if is_valid else "must be a valid CEL identifier"
 
 
-def _validation(found: Findings, validation: admission.Validation, path: str) -> None:
-    present(found, f"{path}.expression", validation.expression.strip(), "expression is not specified")
+def _validation(errors: FieldErrors, validation: admission.Validation, path: str) -> None:
+    check_not_empty(
+        errors, f"{path}.expression", validation.expression.strip(), "expression is not specified"
+    )
     for field in ("message", "messageExpression"):
         if getattr(validation, field).isspace():
-            found.invalid(f"{path}.{field}", getattr(validation, field), "must be non-empty if specified")
+            errors.invalid(f"{path}.{field}", getattr(validation, field), "must be non-empty if specified")
     if "\n" in validation.message.strip():
-        found.invalid(f"{path}.message", validation.message, "must not contain line breaks")
-    found.choice(path, validation, "reason", _REASONS)
+        errors.invalid(f"{path}.message", validation.message, "must not contain line breaks")
+    errors.one_of_if_set(path, validation, "reason", _REASONS)
 
 
-def _audit_annotations(found: Findings, policy: Policy) -> None:
+def _audit_annotations(errors: FieldErrors, policy: Policy) -> None:
     annotations = policy.spec.auditAnnotations
     if len(annotations) > _AUDIT_ANNOTATIONS_MAX:
-        found.too_many("spec.auditAnnotations", len(annotations), _AUDIT_ANNOTATIONS_MAX)
+        errors.too_many("spec.auditAnnotations", len(annotations), _AUDIT_ANNOTATIONS_MAX)
     keys = set[str]()
-    for path, annotation in each("spec.auditAnnotations", annotations):
-        found.check(f"{path}.key", f"{policy.metadata.name}/{annotation.key}", names.qualified_name)
-        found.unique(f"{path}.key", annotation.key, keys)
+    for path, annotation in with_paths("spec.auditAnnotations", annotations):
+        errors.check(f"{path}.key", f"{policy.metadata.name}/{annotation.key}", names.qualified_name)
+        errors.unique(f"{path}.key", annotation.key, keys)
         value = annotation.valueExpression.strip()
-        present(found, f"{path}.valueExpression", value, "valueExpression is not specified")
+        check_not_empty(errors, f"{path}.valueExpression", value, "valueExpression is not specified")
         if len(value.encode()) > _AUDIT_VALUE_BYTES_MAX:
-            found.too_long(f"{path}.valueExpression", _AUDIT_VALUE_BYTES_MAX)
+            errors.too_long(f"{path}.valueExpression", _AUDIT_VALUE_BYTES_MAX)
 
 
 STRATEGY = PolicyStrategy()

@@ -7,12 +7,12 @@ from orchestra.objects.printers.labels import selector_text
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation import webhooks
 from orchestra.objects.validation.field_checks import (
-    choice,
-    each,
-    present,
+    check_not_empty,
+    check_supported,
+    with_paths,
 )
 from orchestra.objects.validation.metadata import validate_label_selector
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import admissionregistration as admission
 
 Binding = admission.ValidatingAdmissionPolicyBinding
@@ -29,20 +29,20 @@ class PolicyBindingStrategy(Strategy[Binding]):
         if obj.spec.HasField("matchResources"):
             webhooks.set_resources_defaults(obj.spec.matchResources)
 
-    def validate(self, found: Findings, obj: Binding) -> None:
+    def validate(self, errors: FieldErrors, obj: Binding) -> None:
         spec = obj.spec
-        found.check_required("spec.policyName", spec.policyName, names.dns_subdomain)
+        errors.check_required("spec.policyName", spec.policyName, names.dns_subdomain)
         if spec.HasField("paramRef"):
-            _parameters(found, spec.paramRef, "spec.paramRef")
-        webhooks.validate_match_resources(found, spec.matchResources, "spec.matchResources")
+            _parameters(errors, spec.paramRef, "spec.paramRef")
+        webhooks.validate_match_resources(errors, spec.matchResources, "spec.matchResources")
         path = "spec.validationActions"
         actions = set[str]()
-        present(found, path, spec.validationActions, "at least one validation action is required")
-        for at, action in each(path, spec.validationActions):
-            choice(found, at, action, ("Audit", "Deny", "Warn"))
-            found.unique(at, action, actions)
+        check_not_empty(errors, path, spec.validationActions, "at least one validation action is required")
+        for at, action in with_paths(path, spec.validationActions):
+            check_supported(errors, at, action, ("Audit", "Deny", "Warn"))
+            errors.unique(at, action, actions)
         if {"Deny", "Warn"} <= actions:
-            found.invalid(path, list(spec.validationActions), "must not contain both Deny and Warn")
+            errors.invalid(path, list(spec.validationActions), "must not contain both Deny and Warn")
 
     def row(self, obj: Binding, now_ns: int) -> list[str]:
         reference = obj.spec.paramRef
@@ -52,16 +52,16 @@ class PolicyBindingStrategy(Strategy[Binding]):
         return [obj.metadata.name, obj.spec.policyName, parameters, age(obj.metadata, now_ns)]
 
 
-def _parameters(found: Findings, reference: admission.ParamRef, path: str) -> None:
+def _parameters(errors: FieldErrors, reference: admission.ParamRef, path: str) -> None:
     selects = reference.HasField("selector")
     if reference.name:
-        found.check(f"{path}.name", reference.name, names.path_segment)
-    validate_label_selector(found, reference.selector, f"{path}.selector")
+        errors.check(f"{path}.name", reference.name, names.path_segment)
+    validate_label_selector(errors, reference.selector, f"{path}.selector")
     if reference.name and selects:
         for field in ("name", "selector"):
-            found.forbidden(f"{path}.{field}", "name and selector are mutually exclusive")
-    present(found, path, reference.name or selects, "one of name or selector must be specified")
-    found.one_of(
+            errors.forbidden(f"{path}.{field}", "name and selector are mutually exclusive")
+    check_not_empty(errors, path, reference.name or selects, "one of name or selector must be specified")
+    errors.one_of(
         f"{path}.parameterNotFoundAction",
         reference.parameterNotFoundAction,
         ("Deny", "Allow"),

@@ -8,8 +8,8 @@ from orchestra.objects.docs.admission import ADMISSION_DOCS
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation import webhooks
-from orchestra.objects.validation.field_checks import each
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.field_checks import with_paths
+from orchestra.objects.validation.violations import FieldErrors
 
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import WebhookConfigurationLike, WebhookLike
@@ -34,14 +34,14 @@ class WebhooksStrategy(Strategy[_ConfigurationT]):
             webhooks.set_match_defaults(hook, hook.rules)
             webhooks.set_client_defaults(hook.clientConfig)
 
-    def validate(self, found: Findings, obj: _ConfigurationT) -> None:
+    def validate(self, errors: FieldErrors, obj: _ConfigurationT) -> None:
         seen = set[str]()
         hooks: Sequence[WebhookLike] = obj.webhooks
-        for path, hook in each("webhooks", hooks):
-            webhooks.validate_webhook(found, hook, path)
+        for path, hook in with_paths("webhooks", hooks):
+            webhooks.validate_webhook(errors, hook, path)
             if hook.name:
-                found.unique(f"{path}.name", hook.name, seen)
-        webhooks.validate_expressions(found, obj)
+                errors.unique(f"{path}.name", hook.name, seen)
+        webhooks.validate_expressions(errors, obj)
 
     def row(self, obj: _ConfigurationT, now_ns: int) -> list[str]:
         return [obj.metadata.name, str(len(obj.webhooks)), age(obj.metadata, now_ns)]

@@ -3,7 +3,7 @@
 from orchestra.objects import names
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import storage
 
 DOCS = {
@@ -21,20 +21,20 @@ class VolumeAttributesClassStrategy(Strategy[storage.VolumeAttributesClass]):
     columns = ("NAME", "DRIVERNAME", "AGE")
     docs = DOCS
 
-    def validate(self, found: Findings, obj: storage.VolumeAttributesClass) -> None:
+    def validate(self, errors: FieldErrors, obj: storage.VolumeAttributesClass) -> None:
         from orchestra.objects.validation.storage import validate_parameters
 
-        found.check_required("driverName", obj.driverName, lambda text: names.qualified_name(text.lower()))
+        errors.check_required("driverName", obj.driverName, lambda text: names.qualified_name(text.lower()))
         if not obj.parameters:
-            found.required("parameters", "must contain at least one key/value pair")
-        validate_parameters(found, obj.parameters)
+            errors.required("parameters", "must contain at least one key/value pair")
+        validate_parameters(errors, obj.parameters)
 
     def validate_update(
-        self, found: Findings, new: storage.VolumeAttributesClass, old: storage.VolumeAttributesClass
+        self, errors: FieldErrors, new: storage.VolumeAttributesClass, old: storage.VolumeAttributesClass
     ) -> None:
         for field in ("driverName", "parameters"):
             if getattr(new, field) != getattr(old, field):
-                found.forbidden(field, f"updates to {field} are forbidden.")
+                errors.forbidden(field, f"updates to {field} are forbidden.")
 
     def row(self, obj: storage.VolumeAttributesClass, now_ns: int) -> list[str]:
         return [obj.metadata.name, obj.driverName, age(obj.metadata, now_ns)]

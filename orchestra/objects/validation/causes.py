@@ -4,8 +4,8 @@ Orchestra's own path leads to the offending value, so that the command line can 
 Kubernetes often names the enclosing list or map instead, and has a few paths that are not fields at all.
 Programs compare the causes in an error's Status with Kubernetes', so REST clients get Kubernetes' version.
 
-A rule states both paths where it creates the violation (`Findings.with_kubernetes_path`). The write path in
-`orchestra.store.objects` selects Kubernetes' version with `as_in_kubernetes`.
+A rule states both paths where it creates the violation (`FieldErrors.with_kubernetes_path`). The write path
+in `orchestra.store.objects` selects Kubernetes' version with `as_in_kubernetes`.
 """
 
 from orchestra.base.errors import LenientViolation, Violation

@@ -6,7 +6,7 @@ Source: Kubernetes' pkg/apis/core/validation.
 from collections.abc import Collection, Mapping
 
 from orchestra.objects import names
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
 # The limit on the total size of an object's values.
@@ -15,14 +15,14 @@ _IMMUTABLE_ERROR = "field is immutable when `immutable` is set"
 _ConfigMapOrSecret = core.ConfigMap | core.Secret
 
 
-def check_keys(found: Findings, path: str, keys: Collection[str]) -> None:
+def check_keys(errors: FieldErrors, path: str, keys: Collection[str]) -> None:
     """Checks the syntax of keys, which become file names."""
     for key in keys:
-        found.check(f"{path}[{key}]", key, names.config_key)
+        errors.check(f"{path}[{key}]", key, names.config_key)
 
 
 def check_immutable(
-    found: Findings, new: _ConfigMapOrSecret, old: _ConfigMapOrSecret, changed: Mapping[str, bool]
+    errors: FieldErrors, new: _ConfigMapOrSecret, old: _ConfigMapOrSecret, changed: Mapping[str, bool]
 ) -> None:
     """Checks that an immutable object keeps its content and stays immutable.
 
@@ -31,7 +31,7 @@ def check_immutable(
     if not old.immutable:
         return
     if not new.immutable:
-        found.forbidden("immutable", _IMMUTABLE_ERROR)
+        errors.forbidden("immutable", _IMMUTABLE_ERROR)
     for path, differs in changed.items():
         if differs:
-            found.forbidden(path, _IMMUTABLE_ERROR)
+            errors.forbidden(path, _IMMUTABLE_ERROR)

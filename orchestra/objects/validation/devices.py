@@ -10,7 +10,7 @@ import re
 from collections.abc import Sequence
 
 from orchestra.objects import names
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import resource
 
 # Also the limit on constraints, configurations and selectors.
@@ -29,134 +29,134 @@ _UNKNOWN_REQUEST_ERROR = (
 )
 
 
-def validate_taint(found: Findings, taint: resource.DeviceTaint, path: str) -> None:
+def validate_taint(errors: FieldErrors, taint: resource.DeviceTaint, path: str) -> None:
     """Checks a device taint."""
-    found.check_required(f"{path}.key", taint.key, names.qualified_name)
-    found.check(f"{path}.value", taint.value, names.label_value)
-    found.one_of(f"{path}.effect", taint.effect, _EFFECTS, optional=False)
+    errors.check_required(f"{path}.key", taint.key, names.qualified_name)
+    errors.check(f"{path}.value", taint.value, names.label_value)
+    errors.one_of(f"{path}.effect", taint.effect, _EFFECTS, optional=False)
 
 
-def validate_claim_spec(found: Findings, spec: resource.ResourceClaimSpec, path: str) -> None:
+def validate_claim_spec(errors: FieldErrors, spec: resource.ResourceClaimSpec, path: str) -> None:
     """Checks the spec of a ResourceClaim, or of the claim in a ResourceClaimTemplate."""
     devices = spec.devices
     devices_path = f"{path}.devices"
     if len(devices.requests) > _REQUESTS_MAX:
-        found.too_many(f"{devices_path}.requests", len(devices.requests), _REQUESTS_MAX)
+        errors.too_many(f"{devices_path}.requests", len(devices.requests), _REQUESTS_MAX)
     for field in ("constraints", "config"):
-        found.lenient.at_most(f"{devices_path}.{field}", len(getattr(devices, field)), _REQUESTS_MAX)
+        errors.lenient.max_items(f"{devices_path}.{field}", len(getattr(devices, field)), _REQUESTS_MAX)
     request_names = set[str]()
     for index, request in enumerate(devices.requests):
         item_path = f"{devices_path}.requests[{index}]"
-        if found.check(f"{item_path}.name", request.name, names.dns_label):
-            found.unique(f"{item_path}.name", request.name, request_names)
-        _validate_request(found, request, item_path)
+        if errors.check(f"{item_path}.name", request.name, names.dns_label):
+            errors.unique(f"{item_path}.name", request.name, request_names)
+        _validate_request(errors, request, item_path)
         request_names |= {f"{request.name}/{subrequest.name}" for subrequest in request.firstAvailable}
     for index, constraint in enumerate(devices.constraints):
         item_path = f"{devices_path}.constraints[{index}]"
-        _validate_request_references(found, constraint.requests, request_names, item_path)
+        _validate_request_references(errors, constraint.requests, request_names, item_path)
         if constraint.HasField("matchAttribute") == constraint.HasField("distinctAttribute"):
-            found.required(item_path, 'exactly one of "matchAttribute" or "distinctAttribute" is required')
+            errors.required(item_path, 'exactly one of "matchAttribute" or "distinctAttribute" is required')
         for field in ("matchAttribute", "distinctAttribute"):
-            found.lenient.optional(item_path, constraint, field, _qualified_attribute_name_problem)
+            errors.lenient.check_if_set(item_path, constraint, field, _qualified_attribute_name_problem)
     for index, config in enumerate(devices.config):
         item_path = f"{devices_path}.config[{index}]"
-        _validate_request_references(found, config.requests, request_names, item_path)
-        validate_configuration(found, config.deviceConfiguration, item_path)
+        _validate_request_references(errors, config.requests, request_names, item_path)
+        validate_configuration(errors, config.deviceConfiguration, item_path)
 
 
 def _validate_request_references(
-    found: Findings, requests: Sequence[str], request_names: set[str], path: str
+    errors: FieldErrors, requests: Sequence[str], request_names: set[str], path: str
 ) -> None:
     """Checks that a constraint or a configuration refers only to requests of its claim, and once to each."""
     seen = set[str]()
     for index, name in enumerate(requests):
-        found.lenient.unique(f"{path}.requests[{index}]", name, seen)
+        errors.lenient.unique(f"{path}.requests[{index}]", name, seen)
         if name not in request_names:
-            found.invalid(f"{path}.requests[{index}]", name, _UNKNOWN_REQUEST_ERROR)
+            errors.invalid(f"{path}.requests[{index}]", name, _UNKNOWN_REQUEST_ERROR)
 
 
-def _validate_request(found: Findings, request: resource.DeviceRequest, path: str) -> None:
+def _validate_request(errors: FieldErrors, request: resource.DeviceRequest, path: str) -> None:
     if request.HasField("exactly") and request.firstAvailable:
-        found.invalid(path, request.name, f"{_ONE_REQUEST_TYPE_ERROR}, but multiple fields are set")
+        errors.invalid(path, request.name, f"{_ONE_REQUEST_TYPE_ERROR}, but multiple fields are set")
     elif request.HasField("exactly"):
-        _validate_device_selection(found, request.exactly, f"{path}.exactly")
+        _validate_device_selection(errors, request.exactly, f"{path}.exactly")
     elif not request.firstAvailable:
-        found.required(path, _ONE_REQUEST_TYPE_ERROR)
+        errors.required(path, _ONE_REQUEST_TYPE_ERROR)
     if len(request.firstAvailable) > _SUBREQUESTS_MAX:
-        found.too_many(f"{path}.firstAvailable", len(request.firstAvailable), _SUBREQUESTS_MAX)
+        errors.too_many(f"{path}.firstAvailable", len(request.firstAvailable), _SUBREQUESTS_MAX)
     seen = set[str]()
     for index, subrequest in enumerate(request.firstAvailable):
         item_path = f"{path}.firstAvailable[{index}]"
-        if found.check(f"{item_path}.name", subrequest.name, names.dns_label):
-            found.unique(f"{item_path}.name", subrequest.name, seen)
-        _validate_device_selection(found, subrequest, item_path)
+        if errors.check(f"{item_path}.name", subrequest.name, names.dns_label):
+            errors.unique(f"{item_path}.name", subrequest.name, seen)
+        _validate_device_selection(errors, subrequest, item_path)
 
 
 def _validate_device_selection(
-    found: Findings, request: resource.ExactDeviceRequest | resource.DeviceSubRequest, path: str
+    errors: FieldErrors, request: resource.ExactDeviceRequest | resource.DeviceSubRequest, path: str
 ) -> None:
-    found.check_required(f"{path}.deviceClassName", request.deviceClassName, names.dns_subdomain)
-    validate_selectors(found, request.selectors, f"{path}.selectors")
-    if not found.one_of(
+    errors.check_required(f"{path}.deviceClassName", request.deviceClassName, names.dns_subdomain)
+    validate_selectors(errors, request.selectors, f"{path}.selectors")
+    if not errors.one_of(
         f"{path}.allocationMode", request.allocationMode, ("All", "ExactCount"), optional=False
     ):
         return
     if request.allocationMode == "All" and request.count:
-        found.invalid(f"{path}.count", request.count, "must not be specified when allocationMode is 'All'")
+        errors.invalid(f"{path}.count", request.count, "must not be specified when allocationMode is 'All'")
     elif request.allocationMode == "ExactCount" and request.count <= 0:
-        found.invalid(f"{path}.count", request.count, "must be greater than zero")
+        errors.invalid(f"{path}.count", request.count, "must be greater than zero")
 
 
-def validate_selectors(found: Findings, selectors: Sequence[resource.DeviceSelector], path: str) -> None:
+def validate_selectors(errors: FieldErrors, selectors: Sequence[resource.DeviceSelector], path: str) -> None:
     """Checks the number and the length of CEL selectors. It does not parse their expressions."""
     if len(selectors) > _REQUESTS_MAX:
-        found.too_many(path, len(selectors), _REQUESTS_MAX)
+        errors.too_many(path, len(selectors), _REQUESTS_MAX)
     for index, selector in enumerate(selectors):
         item_path = f"{path}[{index}].cel"
         if not selector.cel.expression:
-            found.required(f"{item_path}.expression" if selector.HasField("cel") else item_path)
+            errors.required(f"{item_path}.expression" if selector.HasField("cel") else item_path)
         elif len(selector.cel.expression.encode()) > _EXPRESSION_BYTES_MAX:
-            found.too_long(f"{item_path}.expression", _EXPRESSION_BYTES_MAX)
+            errors.too_long(f"{item_path}.expression", _EXPRESSION_BYTES_MAX)
 
 
-def validate_configuration(found: Findings, config: resource.DeviceConfiguration, path: str) -> None:
+def validate_configuration(errors: FieldErrors, config: resource.DeviceConfiguration, path: str) -> None:
     """Checks the parameters of a driver."""
     if not config.HasField("opaque"):
-        found.required(f"{path}.opaque")
+        errors.required(f"{path}.opaque")
         return
-    validate_driver(found, f"{path}.opaque.driver", config.opaque.driver)
+    validate_driver(errors, f"{path}.opaque.driver", config.opaque.driver)
     if not config.opaque.HasField("parameters"):
-        found.required(f"{path}.opaque.parameters")
+        errors.required(f"{path}.opaque.parameters")
     elif len(config.opaque.parameters.raw) > _EXPRESSION_BYTES_MAX:
-        found.lenient.too_long(f"{path}.opaque.parameters", _EXPRESSION_BYTES_MAX)
+        errors.lenient.too_long(f"{path}.opaque.parameters", _EXPRESSION_BYTES_MAX)
 
 
-def validate_driver(found: Findings, path: str, name: str) -> None:
+def validate_driver(errors: FieldErrors, path: str, name: str) -> None:
     """Checks the name of a driver."""
-    found.check_required(path, name, names.driver_name)
+    errors.check_required(path, name, names.driver_name)
 
 
-def validate_device(found: Findings, device: resource.Device, path: str) -> None:
+def validate_device(errors: FieldErrors, device: resource.Device, path: str) -> None:
     """Checks the attributes and capacities of a device."""
     if (count := len(device.attributes) + len(device.capacity)) > _ATTRIBUTES_MAX:
-        found.invalid(
+        errors.invalid(
             path, count, f"the total number of attributes and capacities must not exceed {_ATTRIBUTES_MAX}"
         )
     for field in ("attributes", "capacity"):
         for name in sorted(getattr(device, field)):
-            found.check(f"{path}.{field}[{name}]", name, _attribute_name_problem)
+            errors.check(f"{path}.{field}[{name}]", name, _attribute_name_problem)
     for name, attribute in sorted(device.attributes.items()):
         attribute_path = f"{path}.attributes[{name}]"
         set_fields = attribute.ListFields()
         if not set_fields:
-            found.required(attribute_path, "exactly one value must be specified")
+            errors.required(attribute_path, "exactly one value must be specified")
         elif len(set_fields) > 1:
-            found.invalid(attribute_path, attribute, "exactly one value must be specified")
+            errors.invalid(attribute_path, attribute, "exactly one value must be specified")
         for field in ("string", "version"):
             if len(getattr(attribute, field)) > _VALUE_LENGTH_MAX:
-                found.too_long(f"{attribute_path}.{field}", _VALUE_LENGTH_MAX)
+                errors.too_long(f"{attribute_path}.{field}", _VALUE_LENGTH_MAX)
         if attribute.HasField("version") and not _VERSION.fullmatch(attribute.version):
-            found.invalid(
+            errors.invalid(
                 f"{attribute_path}.version", attribute.version, "must be a semantic version, such as 1.2.3"
             )
 

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from typing import Protocol, TypeVar
 
 from orchestra.objects import names
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 
 T = TypeVar("T")
 
@@ -18,43 +18,45 @@ class _Condition(Protocol):
     def type(self) -> str: ...
 
 
-def each(path: str, items: Iterable[T]) -> Iterable[tuple[str, T]]:
+def with_paths(path: str, items: Iterable[T]) -> Iterable[tuple[str, T]]:
     """Yields the path and the value of each item in the list at `path`."""
     return ((f"{path}[{index}]", item) for index, item in enumerate(items))
 
 
-def choice(found: Findings, path: str, value: str, supported: Sequence[str]) -> bool:
+def check_supported(errors: FieldErrors, path: str, value: str, supported: Sequence[str]) -> bool:
     """Checks that a value is supported, and returns whether it is. "" is unsupported rather than missing."""
     if value not in supported:
-        found.not_supported(path, value, supported)
+        errors.not_supported(path, value, supported)
     return value in supported
 
 
-def present(found: Findings, path: str, value: object, detail: str = "") -> bool:
+def check_not_empty(errors: FieldErrors, path: str, value: object, detail: str = "") -> bool:
     """Checks that a required value is not empty, and returns whether it is set."""
     if not value:
-        found.required(path, detail)
+        errors.required(path, detail)
     return bool(value)
 
 
-def wildcard_alone(found: Findings, path: str, values: Sequence[str], what: str, detail: str = "") -> bool:
+def check_wildcard_list(
+    errors: FieldErrors, path: str, values: Sequence[str], what: str, detail: str = ""
+) -> bool:
     """Checks that a list is not empty, and that it has no other items if it has the wildcard `*`.
 
     `what` names the items in the error, and `detail` explains an empty list.
     Returns whether the list has items, none of which is the wildcard.
     """
-    if present(found, path, values, detail) and "*" in values and len(values) > 1:
-        found.invalid(path, list(values), f"if '*' is present, must not specify other {what}")
+    if check_not_empty(errors, path, values, detail) and "*" in values and len(values) > 1:
+        errors.invalid(path, list(values), f"if '*' is present, must not specify other {what}")
     return bool(values) and "*" not in values
 
 
-def kind_name(text: str) -> str | None:
+def kind_name_problem(text: str) -> str | None:
     """Checks the name of a kind, such as `Deployment`."""
     problem = names.dns_1035_label(text.lower())
     return None if problem is None else f"may have mixed case, but should otherwise match: {problem}"
 
 
-def domain_path(text: str) -> str | None:
+def domain_path_problem(text: str) -> str | None:
     """Checks for a domain followed by a path, such as `example.com/ingress`."""
     domain, _, path = text.partition("/")
     if not domain or not path:
@@ -64,9 +66,9 @@ def domain_path(text: str) -> str | None:
     return names.dns_subdomain(domain)
 
 
-def validate_condition_types(found: Findings, conditions: Iterable[_Condition]) -> None:
+def validate_condition_types(errors: FieldErrors, conditions: Iterable[_Condition]) -> None:
     """Checks that each condition in `status.conditions` has a type, and that the types are unique."""
     seen: set[str] = set()
-    for path, condition in each("status.conditions", conditions):
-        found.unique(f"{path}.type", condition.type, seen)
-        present(found, f"{path}.type", condition.type)
+    for path, condition in with_paths("status.conditions", conditions):
+        errors.unique(f"{path}.type", condition.type, seen)
+        check_not_empty(errors, f"{path}.type", condition.type)

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.objects import names
 from orchestra.objects.kinds import Kind
-from orchestra.objects.validation.violations import Check, Findings
+from orchestra.objects.validation.violations import Check, FieldErrors
 from orchestra.pb import meta
 
 ANNOTATIONS_BYTES_MAX = 256 * 1024
@@ -24,30 +24,32 @@ _STATUSES = ("False", "True", "Unknown")
 _REASON = lazy_pattern(r"[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?")
 
 
-def validate_metadata(found: Findings, metadata: meta.ObjectMeta, kind: Kind, name_check: Check) -> None:
+def validate_metadata(errors: FieldErrors, metadata: meta.ObjectMeta, kind: Kind, name_check: Check) -> None:
     """Checks the metadata of an object. `name_check` is the kind's rule for the syntax of names."""
     path = "metadata"
     if metadata.generateName:
-        found.check(
+        errors.check(
             f"{path}.generateName",
             metadata.generateName,
             lambda text: name_check(_complete_generate_name(text)),
         )
     if metadata.name:
-        found.check(f"{path}.name", metadata.name, name_check)
+        errors.check(f"{path}.name", metadata.name, name_check)
     elif not metadata.generateName:
-        found.required(f"{path}.name", "name or generateName is required")
+        errors.required(f"{path}.name", "name or generateName is required")
     if not kind.namespaced:
         if metadata.namespace:
-            found.forbidden(f"{path}.namespace", "not allowed on this type")
+            errors.forbidden(f"{path}.namespace", "not allowed on this type")
     else:
-        found.check_required(f"{path}.namespace", metadata.namespace, names.dns_label)
+        errors.check_required(f"{path}.namespace", metadata.namespace, names.dns_label)
     if metadata.generation < 0:
-        found.at_least(f"{path}.generation", metadata.generation, 0)
-    validate_labels(found, metadata.labels, f"{path}.labels")
-    validate_annotations(found, metadata.annotations, f"{path}.annotations")
-    validate_owner_references(found, metadata, f"{path}.ownerReferences")
-    validate_finalizers(found, list(metadata.finalizers), f"{path}.finalizers", needs_domain=kind.is_built_in)
+        errors.at_least(f"{path}.generation", metadata.generation, 0)
+    validate_labels(errors, metadata.labels, f"{path}.labels")
+    validate_annotations(errors, metadata.annotations, f"{path}.annotations")
+    validate_owner_references(errors, metadata, f"{path}.ownerReferences")
+    validate_finalizers(
+        errors, list(metadata.finalizers), f"{path}.finalizers", needs_domain=kind.is_built_in
+    )
 
 
 def _complete_generate_name(text: str) -> str:
@@ -56,7 +58,7 @@ def _complete_generate_name(text: str) -> str:
 
 
 def validate_labels(
-    found: Findings, labels: Mapping[str, str], path: str, kubernetes_path: str | None = None
+    errors: FieldErrors, labels: Mapping[str, str], path: str, kubernetes_path: str | None = None
 ) -> None:
     """Checks the keys, the values and the total size of labels.
 
@@ -69,11 +71,11 @@ def validate_labels(
         if names.qualified_name(key) is None and names.label_value(value) is None:
             continue
         item_path = _entry_path(path, key)
-        at_map = found.with_kubernetes_path(item_path, kubernetes_path or path)
-        (found if _has_empty_part(key) else at_map).check(item_path, key, names.qualified_name)
+        at_map = errors.with_kubernetes_path(item_path, kubernetes_path or path)
+        (errors if _has_empty_part(key) else at_map).check(item_path, key, names.qualified_name)
         at_map.check(item_path, value, names.label_value)
     if size > LABELS_BYTES_MAX:
-        found.too_long(path, LABELS_BYTES_MAX)
+        errors.too_long(path, LABELS_BYTES_MAX)
 
 
 def _entry_path(map_path: str, key: str) -> str:
@@ -97,7 +99,7 @@ def _has_empty_part(qualified_name: str) -> bool:
     return not name and _has_valid_prefix(qualified_name)
 
 
-def validate_annotations(found: Findings, annotations: Mapping[str, str], path: str) -> None:
+def validate_annotations(errors: FieldErrors, annotations: Mapping[str, str], path: str) -> None:
     """Checks the keys and the total size of annotations."""
     size = 0
     for key, value in sorted(annotations.items()):
@@ -107,17 +109,17 @@ def validate_annotations(found: Findings, annotations: Mapping[str, str], path: 
             continue
         item_path = _entry_path(path, key)
         kubernetes_path = path if _has_valid_prefix(key.lower()) else item_path
-        found.with_kubernetes_path(item_path, kubernetes_path).invalid(item_path, key, problem)
+        errors.with_kubernetes_path(item_path, kubernetes_path).invalid(item_path, key, problem)
     if size > ANNOTATIONS_BYTES_MAX:
-        found.too_long(path, ANNOTATIONS_BYTES_MAX)
+        errors.too_long(path, ANNOTATIONS_BYTES_MAX)
 
 
-def validate_owner_references(found: Findings, metadata: meta.ObjectMeta, path: str) -> None:
+def validate_owner_references(errors: FieldErrors, metadata: meta.ObjectMeta, path: str) -> None:
     """Checks that each owner reference is complete, and that at most one is the controller."""
     controllers: list[str] = []
     for index, owner in enumerate(metadata.ownerReferences):
         item_path = f"{path}[{index}]"
-        at_list = found.with_kubernetes_path(item_path, path)
+        at_list = errors.with_kubernetes_path(item_path, path)
         for field in ("apiVersion", "kind", "name", "uid"):
             if not getattr(owner, field):
                 at_list.invalid(f"{item_path}.{field}", "", "must not be empty")
@@ -128,7 +130,7 @@ def validate_owner_references(found: Findings, metadata: meta.ObjectMeta, path: 
         if owner.controller:
             controllers.append(owner.name)
     if len(controllers) > 1:
-        found.invalid(
+        errors.invalid(
             path,
             controllers,
             'only one reference can have controller set to true; found "true" in references for '
@@ -136,105 +138,105 @@ def validate_owner_references(found: Findings, metadata: meta.ObjectMeta, path: 
         )
 
 
-def validate_finalizer_syntax(found: Findings, finalizer: str, list_path: str, index: int) -> bool:
+def validate_finalizer_syntax(errors: FieldErrors, finalizer: str, list_path: str, index: int) -> bool:
     """Checks that a finalizer is a qualified name, and returns whether it is."""
     problem = names.qualified_name(finalizer)
     if problem is not None:
         path = f"{list_path}[{index}]"
         kubernetes_path = list_path if _has_valid_prefix(finalizer) else path
-        found.with_kubernetes_path(path, kubernetes_path).invalid(path, finalizer, problem)
+        errors.with_kubernetes_path(path, kubernetes_path).invalid(path, finalizer, problem)
     return problem is None
 
 
 def validate_finalizers(
-    found: Findings, finalizers: list[str], path: str, *, needs_domain: bool = True
+    errors: FieldErrors, finalizers: list[str], path: str, *, needs_domain: bool = True
 ) -> None:
     """Checks a list of finalizers. If `needs_domain`, only Kubernetes' own may lack a domain prefix."""
     for index, finalizer in enumerate(finalizers):
-        if not validate_finalizer_syntax(found, finalizer, path, index):
+        if not validate_finalizer_syntax(errors, finalizer, path, index):
             continue
         if needs_domain and "/" not in finalizer and finalizer not in STANDARD_FINALIZERS:
-            found.invalid(
+            errors.invalid(
                 f"{path}[{index}]",
                 finalizer,
                 "name is neither a standard finalizer name nor is it fully qualified (example.com/name)",
             )
     if "orphan" in finalizers and "foregroundDeletion" in finalizers:
-        found.invalid(path, finalizers, "finalizers orphan and foregroundDeletion cannot both be set")
+        errors.invalid(path, finalizers, "finalizers orphan and foregroundDeletion cannot both be set")
 
 
-def validate_metadata_update(found: Findings, new: meta.ObjectMeta, old: meta.ObjectMeta) -> None:
+def validate_metadata_update(errors: FieldErrors, new: meta.ObjectMeta, old: meta.ObjectMeta) -> None:
     """Checks that immutable metadata has not changed."""
     for field in ("name", "namespace", "uid"):
         if getattr(new, field) != getattr(old, field):
-            found.immutable(f"metadata.{field}", getattr(new, field))
+            errors.immutable(f"metadata.{field}", getattr(new, field))
     if new.creationTimestamp != old.creationTimestamp:
-        found.immutable("metadata.creationTimestamp", new.creationTimestamp.seconds)
+        errors.immutable("metadata.creationTimestamp", new.creationTimestamp.seconds)
     if old.HasField("deletionTimestamp"):
         old_finalizers = set(old.finalizers)
         added = [name for name in new.finalizers if name not in old_finalizers]
         if added:
             new_names = ", ".join(f'"{name}"' for name in added)
-            found.forbidden(
+            errors.forbidden(
                 "metadata.finalizers",
                 "no new finalizers can be added if the object is being deleted, "
                 f"found new finalizers {new_names}",
             )
 
 
-def validate_label_selector(found: Findings, selector: meta.LabelSelector, path: str) -> None:
+def validate_label_selector(errors: FieldErrors, selector: meta.LabelSelector, path: str) -> None:
     """Checks a selector with matchLabels and matchExpressions."""
-    validate_labels(found, selector.matchLabels, f"{path}.matchLabels")
+    validate_labels(errors, selector.matchLabels, f"{path}.matchLabels")
     for index, requirement in enumerate(selector.matchExpressions):
         item_path = f"{path}.matchExpressions[{index}]"
-        found.check(f"{item_path}.key", requirement.key, names.qualified_name)
-        validate_operator(found, requirement.operator, requirement.values, item_path, _SELECTOR_OPERATORS)
+        errors.check(f"{item_path}.key", requirement.key, names.qualified_name)
+        validate_operator(errors, requirement.operator, requirement.values, item_path, _SELECTOR_OPERATORS)
         for number, value in enumerate(requirement.values):
-            found.check(f"{item_path}.values[{number}]", value, names.label_value)
+            errors.check(f"{item_path}.values[{number}]", value, names.label_value)
 
 
 def validate_operator(
-    found: Findings, operator: str, values: Sequence[str], path: str, supported: Sequence[str]
+    errors: FieldErrors, operator: str, values: Sequence[str], path: str, supported: Sequence[str]
 ) -> None:
     """Checks the operator of a selector's requirement, and that the values suit it."""
     if operator not in supported:
-        found.invalid(
+        errors.invalid(
             f"{path}.operator", operator, f"not a valid selector operator: use {', '.join(supported)}"
         )
     elif operator in ("In", "NotIn") and not values:
-        found.required(f"{path}.values", "must be specified when `operator` is 'In' or 'NotIn'")
+        errors.required(f"{path}.values", "must be specified when `operator` is 'In' or 'NotIn'")
     elif operator in ("Exists", "DoesNotExist") and values:
-        found.forbidden(
+        errors.forbidden(
             f"{path}.values", "may not be specified when `operator` is 'Exists' or 'DoesNotExist'"
         )
 
 
-def validate_template_metadata(found: Findings, metadata: meta.ObjectMeta, path: str) -> None:
+def validate_template_metadata(errors: FieldErrors, metadata: meta.ObjectMeta, path: str) -> None:
     """Checks the metadata in a claim template, which may have only labels and annotations."""
-    validate_labels(found, metadata.labels, f"{path}.labels")
-    validate_annotations(found, metadata.annotations, f"{path}.annotations")
+    validate_labels(errors, metadata.labels, f"{path}.labels")
+    validate_annotations(errors, metadata.annotations, f"{path}.annotations")
     for field, value in metadata.ListFields():
         is_set = value.ByteSize() if isinstance(value, meta.Time) else value
         if is_set and field.name not in ("labels", "annotations"):
-            found.forbidden(f"{path}.{field.name}", "cannot be set")
+            errors.forbidden(f"{path}.{field.name}", "cannot be set")
 
 
-def validate_conditions(found: Findings, conditions: Sequence[meta.Condition], path: str) -> None:
+def validate_conditions(errors: FieldErrors, conditions: Sequence[meta.Condition], path: str) -> None:
     """Checks conditions of the standard type meta.Condition, which newer kinds use."""
     seen = set[str]()
     for index, condition in enumerate(conditions):
         item_path = f"{path}[{index}]"
-        found.check(f"{item_path}.type", condition.type, names.qualified_name)
-        found.unique(f"{item_path}.type", condition.type, seen)
+        errors.check(f"{item_path}.type", condition.type, names.qualified_name)
+        errors.unique(f"{item_path}.type", condition.type, seen)
         if condition.status not in _STATUSES:
-            found.not_supported(f"{item_path}.status", condition.status, _STATUSES)
-        found.at_least(f"{item_path}.observedGeneration", condition.observedGeneration, 0)
+            errors.not_supported(f"{item_path}.status", condition.status, _STATUSES)
+        errors.at_least(f"{item_path}.observedGeneration", condition.observedGeneration, 0)
         if not condition.lastTransitionTime.seconds:
-            found.required(f"{item_path}.lastTransitionTime", "must be set")
-        found.check_required(f"{item_path}.reason", condition.reason, _reason_problem, "must be set")
+            errors.required(f"{item_path}.lastTransitionTime", "must be set")
+        errors.check_required(f"{item_path}.reason", condition.reason, _reason_problem, "must be set")
         for field, limit in (("reason", 1024), ("message", 32 * 1024)):
             if len(getattr(condition, field).encode()) > limit:
-                found.too_long(f"{item_path}.{field}", limit)
+                errors.too_long(f"{item_path}.{field}", limit)
 
 
 def _reason_problem(text: str) -> str | None:

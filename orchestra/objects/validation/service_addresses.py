@@ -11,7 +11,7 @@ from typing import Final
 
 from orchestra.objects import names
 from orchestra.objects.validation.addresses import FAMILIES, family_of, ip_problem
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
 # The clusterIP of a headless Service.
@@ -61,33 +61,33 @@ def keep_addresses(new: core.ServiceSpec, old: core.ServiceSpec) -> None:
             values[:] = old_value[: 1 if new.ipFamilyPolicy == SINGLE else 2]
 
 
-def validate_addresses(found: Findings, spec: core.ServiceSpec) -> None:
+def validate_addresses(errors: FieldErrors, spec: core.ServiceSpec) -> None:
     """Checks externalName, clusterIP, clusterIPs, ipFamilies and ipFamilyPolicy."""
     if spec.type == "ExternalName":
         if spec.clusterIP:
-            found.with_kubernetes_path("spec.clusterIP", "spec.clusterIPs").forbidden(
+            errors.with_kubernetes_path("spec.clusterIP", "spec.clusterIPs").forbidden(
                 "spec.clusterIP", "may not be set when `type` is 'ExternalName'"
             )
-        found.check_required("spec.externalName", spec.externalName.rstrip("."), names.dns_subdomain)
+        errors.check_required("spec.externalName", spec.externalName.rstrip("."), names.dns_subdomain)
         return
-    found.choice("spec", spec, "ipFamilyPolicy", (PREFER_DUAL, REQUIRE_DUAL, SINGLE))
+    errors.one_of_if_set("spec", spec, "ipFamilyPolicy", (PREFER_DUAL, REQUIRE_DUAL, SINGLE))
     seen = set[str]()
     for index, family in enumerate(spec.ipFamilies):
         if family not in FAMILIES:
-            found.not_supported(f"spec.ipFamilies[{index}]", family, FAMILIES)
-        found.unique(f"spec.ipFamilies[{index}]", family, seen)
+            errors.not_supported(f"spec.ipFamilies[{index}]", family, FAMILIES)
+        errors.unique(f"spec.ipFamilies[{index}]", family, seen)
     if spec.ipFamilyPolicy == SINGLE and max(len(spec.ipFamilies), len(spec.clusterIPs)) > 1:
         why = f"must be '{REQUIRE_DUAL}' or '{PREFER_DUAL}' for two IP families"
-        found.invalid("spec.ipFamilyPolicy", SINGLE, why)
+        errors.invalid("spec.ipFamilyPolicy", SINGLE, why)
     if spec.clusterIP and spec.clusterIPs and spec.clusterIPs[0] != spec.clusterIP:
-        found.invalid("spec.clusterIPs[0]", spec.clusterIPs[0], "must be the same as spec.clusterIP")
+        errors.invalid("spec.clusterIPs[0]", spec.clusterIPs[0], "must be the same as spec.clusterIP")
     addresses = [spec.clusterIP, *spec.clusterIPs[1:]] if spec.clusterIP else spec.clusterIPs[:]
     if addresses[:1] != [HEADLESS]:
-        _validate_cluster_ips(found, addresses, spec.ipFamilies[:])
+        _validate_cluster_ips(errors, addresses, spec.ipFamilies[:])
     elif spec.type in ("NodePort", "LoadBalancer"):
-        _invalid_address(found, 0, HEADLESS, f"may not be set to 'None' for {spec.type} services")
+        _invalid_address(errors, 0, HEADLESS, f"may not be set to 'None' for {spec.type} services")
     elif len(addresses) > 1:
-        found.invalid("spec.clusterIPs", addresses, "'None' must be the first and only value")
+        errors.invalid("spec.clusterIPs", addresses, "'None' must be the first and only value")
 
 
 def address_path(index: int) -> str:
@@ -95,32 +95,32 @@ def address_path(index: int) -> str:
     return f"spec.clusterIPs[{index}]" if index else "spec.clusterIP"
 
 
-def _invalid_address(found: Findings, index: int, address: str, detail: str) -> None:
+def _invalid_address(errors: FieldErrors, index: int, address: str, detail: str) -> None:
     """Reports an invalid cluster IP. Kubernetes reports even the first address as an item of clusterIPs."""
     path = address_path(index)
-    found.with_kubernetes_path(path, f"spec.clusterIPs[{index}]").invalid(path, address, detail)
+    errors.with_kubernetes_path(path, f"spec.clusterIPs[{index}]").invalid(path, address, detail)
 
 
-def _validate_cluster_ips(found: Findings, addresses: list[str], families: list[str]) -> None:
+def _validate_cluster_ips(errors: FieldErrors, addresses: list[str], families: list[str]) -> None:
     seen = set[str]()
     for index, address in enumerate(addresses):
         problem = ip_problem(address)
         if problem is not None:
-            _invalid_address(found, index, address, problem)
+            _invalid_address(errors, index, address, problem)
             continue
         family = family_of(address)
         if family in seen:
-            _invalid_address(found, index, address, "may specify no more than one IP for each IP family")
+            _invalid_address(errors, index, address, "may specify no more than one IP for each IP family")
         elif index < len(families) and families[index] != family:
-            _invalid_address(found, index, address, f"must be of the family in spec.ipFamilies[{index}]")
+            _invalid_address(errors, index, address, f"must be of the family in spec.ipFamilies[{index}]")
         seen.add(family)
 
 
-def validate_addresses_update(found: Findings, new: core.ServiceSpec, old: core.ServiceSpec) -> None:
+def validate_addresses_update(errors: FieldErrors, new: core.ServiceSpec, old: core.ServiceSpec) -> None:
     """Checks that an update changes no cluster IP. It may add or remove the second one."""
     if "ExternalName" in (new.type, old.type) or not old.clusterIP:
         return
     pairs = zip((new.clusterIP, *new.clusterIPs[1:]), (old.clusterIP, *old.clusterIPs[1:]), strict=False)
     for index, (address, old_value) in enumerate(pairs):
         if address != _canonical(old_value):
-            _invalid_address(found, index, address, "field is immutable: it may not change once set")
+            _invalid_address(errors, index, address, "field is immutable: it may not change once set")

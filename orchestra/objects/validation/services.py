@@ -20,7 +20,7 @@ from orchestra.objects.validation.addresses import (
 from orchestra.objects.validation.metadata import validate_labels
 from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number, validate_port_reference
 from orchestra.objects.validation.service_addresses import HEADLESS, validate_addresses
-from orchestra.objects.validation.violations import Findings, WholeSentence
+from orchestra.objects.validation.violations import FieldErrors, WarningWithoutPath
 from orchestra.pb import core
 
 NODE_PORT_TYPES = ("NodePort", "LoadBalancer")
@@ -46,36 +46,36 @@ def has_health_check(spec: core.ServiceSpec) -> bool:
     return spec.type == "LoadBalancer" and spec.externalTrafficPolicy == "Local"
 
 
-def validate_service(found: Findings, service: core.Service) -> None:
+def validate_service(errors: FieldErrors, service: core.Service) -> None:
     """Checks a Service's spec, and the legacy annotations that are equivalent to some of its fields."""
     spec = service.spec
-    found.one_of("spec.type", spec.type, _TYPES, optional=False)
+    errors.one_of("spec.type", spec.type, _TYPES, optional=False)
     if not spec.ports and spec.clusterIP != HEADLESS and spec.type != "ExternalName":
-        found.required("spec.ports", "a service needs at least one port")
-    validate_addresses(found, spec)
-    _validate_load_balancer(found, spec)
-    found.choice("spec", spec, "trafficDistribution", _TRAFFIC_DISTRIBUTIONS)
-    _validate_ports(found, spec)
-    validate_labels(found, spec.selector, "spec.selector")
-    _validate_session_affinity(found, spec)
-    found.one_of("spec.internalTrafficPolicy", spec.internalTrafficPolicy, _TRAFFIC_POLICIES)
-    found.one_of("spec.externalTrafficPolicy", spec.externalTrafficPolicy, _TRAFFIC_POLICIES)
+        errors.required("spec.ports", "a service needs at least one port")
+    validate_addresses(errors, spec)
+    _validate_load_balancer(errors, spec)
+    errors.one_of_if_set("spec", spec, "trafficDistribution", _TRAFFIC_DISTRIBUTIONS)
+    _validate_ports(errors, spec)
+    validate_labels(errors, spec.selector, "spec.selector")
+    _validate_session_affinity(errors, spec)
+    errors.one_of("spec.internalTrafficPolicy", spec.internalTrafficPolicy, _TRAFFIC_POLICIES)
+    errors.one_of("spec.externalTrafficPolicy", spec.externalTrafficPolicy, _TRAFFIC_POLICIES)
     if spec.externalTrafficPolicy and not is_external(spec):
         why = "may only be set for externally-accessible services (type NodePort or LoadBalancer)"
-        policy_errors = found.lenient if spec.externalIPs else found
+        policy_errors = errors.lenient if spec.externalIPs else errors
         policy_errors.invalid("spec.externalTrafficPolicy", spec.externalTrafficPolicy, why)
     for index, address in enumerate(spec.externalIPs):
-        if found.check(f"spec.externalIPs[{index}]", address, ip_problem):
-            found.lenient.check(f"spec.externalIPs[{index}]", address, endpoint_problem)
-    _validate_annotations(found.lenient, service)
+        if errors.check(f"spec.externalIPs[{index}]", address, ip_problem):
+            errors.lenient.check(f"spec.externalIPs[{index}]", address, endpoint_problem)
+    _validate_annotations(errors.lenient, service)
 
 
-def _validate_load_balancer(found: Findings, spec: core.ServiceSpec) -> None:
-    found.optional("spec", spec, "loadBalancerClass", names.qualified_name)
+def _validate_load_balancer(errors: FieldErrors, spec: core.ServiceSpec) -> None:
+    errors.check_if_set("spec", spec, "loadBalancerClass", names.qualified_name)
     # Kubernetes spells this one field with a capital letter in its errors.
-    found = found.with_kubernetes_path("spec.loadBalancerSourceRanges", "spec.LoadBalancerSourceRanges")
+    errors = errors.with_kubernetes_path("spec.loadBalancerSourceRanges", "spec.LoadBalancerSourceRanges")
     for index, block in enumerate(spec.loadBalancerSourceRanges):
-        found.check(f"spec.loadBalancerSourceRanges[{index}]", block.strip(), cidr_problem)
+        errors.check(f"spec.loadBalancerSourceRanges[{index}]", block.strip(), cidr_problem)
     if spec.type != "LoadBalancer":
         for field, _ in spec.ListFields():
             if field.name in (
@@ -83,76 +83,76 @@ def _validate_load_balancer(found: Findings, spec: core.ServiceSpec) -> None:
                 "loadBalancerSourceRanges",
                 "allocateLoadBalancerNodePorts",
             ):
-                found.lenient.forbidden(f"spec.{field.name}", _ONLY_LOAD_BALANCER)
+                errors.lenient.forbidden(f"spec.{field.name}", _ONLY_LOAD_BALANCER)
     path = "spec.healthCheckNodePort"
     number = spec.healthCheckNodePort
     if number and not has_health_check(spec):
         why = "may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'"
-        found.invalid(path, number, why)
+        errors.invalid(path, number, why)
     elif number and any(port.nodePort == number for port in spec.ports):
-        found.duplicate(path, number)
+        errors.duplicate(path, number)
 
 
-def _validate_annotations(found: Findings, service: core.Service) -> None:
+def _validate_annotations(errors: FieldErrors, service: core.Service) -> None:
     annotations = service.metadata.annotations
     hints = annotations.get(_TOPOLOGY_HINTS)
     mode = annotations.get(_TOPOLOGY_MODE)
     if None not in (hints, mode) and hints != mode:
         why = f"must match annotations[{_TOPOLOGY_HINTS}] when both are specified"
-        found.invalid(f"metadata.annotations[{_TOPOLOGY_MODE}]", mode, why)
+        errors.invalid(f"metadata.annotations[{_TOPOLOGY_MODE}]", mode, why)
     if _SOURCE_RANGES in annotations and not service.spec.loadBalancerSourceRanges:
         path = f"metadata.annotations[{_SOURCE_RANGES}]"
         text = annotations[_SOURCE_RANGES].strip()
         if service.spec.type != "LoadBalancer":
-            found.forbidden(path, _ONLY_LOAD_BALANCER)
+            errors.forbidden(path, _ONLY_LOAD_BALANCER)
         if text:
             for block in text.split(","):
-                found.check(path, block.strip(), cidr_problem)
+                errors.check(path, block.strip(), cidr_problem)
 
 
-def _validate_session_affinity(found: Findings, spec: core.ServiceSpec) -> None:
-    found.one_of("spec.sessionAffinity", spec.sessionAffinity, ("ClientIP", "None"))
+def _validate_session_affinity(errors: FieldErrors, spec: core.ServiceSpec) -> None:
+    errors.one_of("spec.sessionAffinity", spec.sessionAffinity, ("ClientIP", "None"))
     timeout = spec.sessionAffinityConfig.clientIP
     if timeout.HasField("timeoutSeconds") and not 1 <= timeout.timeoutSeconds <= _AFFINITY_SECONDS_MAX:
-        found.invalid(
+        errors.invalid(
             "spec.sessionAffinityConfig.clientIP.timeoutSeconds",
             timeout.timeoutSeconds,
             f"must be between 1 and {_AFFINITY_SECONDS_MAX}, inclusive",
         )
     if spec.HasField("sessionAffinityConfig") and spec.sessionAffinity == "None":
-        found.forbidden("spec.sessionAffinityConfig", "must not be set when session affinity is None")
+        errors.forbidden("spec.sessionAffinityConfig", "must not be set when session affinity is None")
 
 
-def _validate_ports(found: Findings, spec: core.ServiceSpec) -> None:
+def _validate_ports(errors: FieldErrors, spec: core.ServiceSpec) -> None:
     seen_names = set[str]()
     seen = set[tuple[int, str]]()
     seen_node_ports = set[tuple[int, str]]()
     for index, port in enumerate(spec.ports):
         path = f"spec.ports[{index}]"
         if port.name:
-            if found.check(f"{path}.name", port.name, names.dns_label):
-                found.unique(f"{path}.name", port.name, seen_names)
+            if errors.check(f"{path}.name", port.name, names.dns_label):
+                errors.unique(f"{path}.name", port.name, seen_names)
         elif len(spec.ports) > 1:
-            found.required(f"{path}.name", "a service with several ports needs a name for each")
-        validate_port_number(found, f"{path}.port", port.port)
-        found.one_of(f"{path}.protocol", port.protocol, PROTOCOLS, optional=False)
-        validate_port_reference(found, port.targetPort, f"{path}.targetPort")
-        found.lenient.optional(path, port, "appProtocol", names.qualified_name)
+            errors.required(f"{path}.name", "a service with several ports needs a name for each")
+        validate_port_number(errors, f"{path}.port", port.port)
+        errors.one_of(f"{path}.protocol", port.protocol, PROTOCOLS, optional=False)
+        validate_port_reference(errors, port.targetPort, f"{path}.targetPort")
+        errors.lenient.check_if_set(path, port, "appProtocol", names.qualified_name)
         key = (port.port, port.protocol)
         if key in seen:
-            found.duplicate(path, f"{port.port}/{port.protocol}")
+            errors.duplicate(path, f"{port.port}/{port.protocol}")
         seen.add(key)
         if port.nodePort:
-            _validate_node_port(found, spec, port, f"{path}.nodePort", seen_node_ports)
+            _validate_node_port(errors, spec, port, f"{path}.nodePort", seen_node_ports)
 
 
 def _validate_node_port(
-    found: Findings, spec: core.ServiceSpec, port: core.ServicePort, path: str, seen: set[tuple[int, str]]
+    errors: FieldErrors, spec: core.ServiceSpec, port: core.ServicePort, path: str, seen: set[tuple[int, str]]
 ) -> None:
     if spec.type in _TYPES and spec.type not in NODE_PORT_TYPES:
-        found.forbidden(path, f"may not be used when `type` is '{spec.type}'")
+        errors.forbidden(path, f"may not be used when `type` is '{spec.type}'")
     if not _NODE_PORT_MIN <= port.nodePort <= _NODE_PORT_MAX:
-        found.invalid(
+        errors.invalid(
             path,
             port.nodePort,
             "provided port is not in the valid range. "
@@ -160,31 +160,31 @@ def _validate_node_port(
         )
     key = (port.nodePort, port.protocol)
     if key in seen:
-        found.duplicate(path, port.nodePort)
+        errors.duplicate(path, port.nodePort)
     seen.add(key)
 
 
-def validate_service_status(found: Findings, new: core.Service, old: core.Service) -> None:
+def validate_service_status(errors: FieldErrors, new: core.Service, old: core.Service) -> None:
     """Checks the new entries in status.loadBalancer.ingress."""
     ingress_points = new.status.loadBalancer.ingress
     path = "status.loadBalancer.ingress"
     if ingress_points and new.spec.type != "LoadBalancer":
-        found.lenient.forbidden(path, "may only be used when `spec.type` is 'LoadBalancer'")
+        errors.lenient.forbidden(path, "may only be used when `spec.type` is 'LoadBalancer'")
     for index, ingress in enumerate(ingress_points):
         item_path = f"{path}[{index}]"
         if ingress in old.status.loadBalancer.ingress:
             continue
         if ingress.ip:
-            found.check(f"{item_path}.ip", ingress.ip, ip_problem)
-            found.lenient.choice(item_path, ingress, "ipMode", ("Proxy", "VIP"))
+            errors.check(f"{item_path}.ip", ingress.ip, ip_problem)
+            errors.lenient.one_of_if_set(item_path, ingress, "ipMode", ("Proxy", "VIP"))
         elif ingress.HasField("ipMode"):
-            found.lenient.forbidden(f"{item_path}.ipMode", "may not be specified when `ip` is not set")
+            errors.lenient.forbidden(f"{item_path}.ipMode", "may not be specified when `ip` is not set")
         if ingress.hostname and not ip_problem(ingress.hostname):
-            found.lenient.invalid(
+            errors.lenient.invalid(
                 f"{item_path}.hostname", ingress.hostname, "must be a DNS name, not an IP address"
             )
         elif ingress.hostname:
-            found.lenient.check(f"{item_path}.hostname", ingress.hostname, names.dns_subdomain)
+            errors.lenient.check(f"{item_path}.hostname", ingress.hostname, names.dns_subdomain)
 
 
 def service_warnings(service: core.Service) -> Iterator[Violation]:
@@ -194,7 +194,7 @@ def service_warnings(service: core.Service) -> Iterator[Violation]:
         message = "it is ignored, and blocks no client: use spec.loadBalancerSourceRanges"
         yield Violation(f"metadata.annotations[{_SOURCE_RANGES}]", message)
     if _TOPOLOGY_HINTS in service.metadata.annotations:
-        yield WholeSentence(
+        yield WarningWithoutPath(
             f"metadata.annotations[{_TOPOLOGY_HINTS}]",
             f"annotation {_TOPOLOGY_HINTS} is deprecated, please use {_TOPOLOGY_MODE} instead",
         )
@@ -206,7 +206,7 @@ def service_warnings(service: core.Service) -> Iterator[Violation]:
             ("SessionAffinity", spec.sessionAffinity not in ("", "None")),
         ):
             if is_set:
-                yield WholeSentence(
+                yield WarningWithoutPath(
                     f"spec.{field[0].lower()}{field[1:]}", f"spec.{field} is ignored for headless services"
                 )
     for field in ("clusterIPs", "externalIPs"):
@@ -216,10 +216,10 @@ def service_warnings(service: core.Service) -> Iterator[Violation]:
     for index, block in enumerate(spec.loadBalancerSourceRanges):
         yield from cidr_warnings(block, f"spec.loadBalancerSourceRanges[{index}]")
     if spec.type == "ExternalName" and spec.externalIPs:
-        yield WholeSentence(
+        yield WarningWithoutPath(
             "spec.externalIPs", 'spec.externalIPs is ignored when spec.type is "ExternalName"'
         )
     elif spec.type != "ExternalName" and spec.externalName:
-        yield WholeSentence(
+        yield WarningWithoutPath(
             "spec.externalName", 'spec.externalName is ignored when spec.type is not "ExternalName"'
         )

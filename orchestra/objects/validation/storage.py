@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.validation.metadata import validate_label_selector
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.volumes import CLASS_ANNOTATION
 from orchestra.pb import core, meta
 
@@ -20,29 +20,29 @@ _PARAMETERS_MAX = 512
 _PARAMETERS_BYTES_MAX = 256 * 1024
 
 
-def validate_claim_spec(found: Findings, spec: core.PersistentVolumeClaimSpec, path: str) -> None:
+def validate_claim_spec(errors: FieldErrors, spec: core.PersistentVolumeClaimSpec, path: str) -> None:
     """Checks the spec of a PersistentVolumeClaim, or of a claim template in a pod or a StatefulSet."""
     validate_access_modes(
-        found, spec.accessModes, f"{path}.accessModes", "at least 1 access mode is required"
+        errors, spec.accessModes, f"{path}.accessModes", "at least 1 access mode is required"
     )
-    validate_label_selector(found, spec.selector, f"{path}.selector")
+    validate_label_selector(errors, spec.selector, f"{path}.selector")
     if "storage" not in spec.resources.requests:
-        found.required(f"{path}.resources[storage]")
+        errors.required(f"{path}.resources[storage]")
     else:
-        validate_positive(found, f"{path}.resources[storage]", spec.resources.requests["storage"].string)
-    validate_class_name(found, f"{path}.storageClassName", spec.storageClassName)
-    validate_class_name(found, f"{path}.volumeAttributesClassName", spec.volumeAttributesClassName)
-    found.choice(path, spec, "volumeMode", VOLUME_MODES)
+        validate_positive(errors, f"{path}.resources[storage]", spec.resources.requests["storage"].string)
+    validate_class_name(errors, f"{path}.storageClassName", spec.storageClassName)
+    validate_class_name(errors, f"{path}.volumeAttributesClassName", spec.volumeAttributesClassName)
+    errors.one_of_if_set(path, spec, "volumeMode", VOLUME_MODES)
     for field in ("dataSource", "dataSourceRef"):
         if not spec.HasField(field):
             continue
         source = getattr(spec, field)
         item_path = f"{path}.{field}"
-        found.needs(item_path, source, "name", "kind")
+        errors.require_fields(item_path, source, "name", "kind")
         if source.apiGroup:
-            found.lenient.check(f"{item_path}.apiGroup", source.apiGroup, names.dns_subdomain)
+            errors.lenient.check(f"{item_path}.apiGroup", source.apiGroup, names.dns_subdomain)
         if not source.apiGroup and source.kind != "PersistentVolumeClaim":
-            found.invalid(
+            errors.invalid(
                 item_path,
                 source.kind,
                 "must be 'PersistentVolumeClaim' when referencing the default apiGroup",
@@ -53,24 +53,24 @@ def validate_claim_spec(found: Findings, spec: core.PersistentVolumeClaimSpec, p
         getattr(source, field) == getattr(reference, field) for field in ("apiGroup", "kind", "name")
     )
     if source.name and reference.name and not is_same:
-        found.lenient.invalid(path, source, "dataSource must match dataSourceRef")
+        errors.lenient.invalid(path, source, "dataSource must match dataSourceRef")
 
 
-def validate_access_modes(found: Findings, modes: Sequence[str], path: str, detail: str) -> None:
+def validate_access_modes(errors: FieldErrors, modes: Sequence[str], path: str, detail: str) -> None:
     """Checks access modes. `detail` is the explanation in the error for an empty list."""
     if not modes:
-        found.required(path, detail)
+        errors.required(path, detail)
     for mode in modes:
         if mode not in _ACCESS_MODES:
-            found.not_supported(path, mode, _ACCESS_MODES)
+            errors.not_supported(path, mode, _ACCESS_MODES)
     if "ReadWriteOncePod" in modes and len(set(modes)) > 1:
-        found.forbidden(path, "may not use ReadWriteOncePod with other access modes")
+        errors.forbidden(path, "may not use ReadWriteOncePod with other access modes")
 
 
-def validate_class_name(found: Findings, path: str, name: str) -> None:
+def validate_class_name(errors: FieldErrors, path: str, name: str) -> None:
     """Checks the optional name of a StorageClass or a VolumeAttributesClass."""
     if name:
-        found.check(path, name, names.dns_subdomain)
+        errors.check(path, name, names.dns_subdomain)
 
 
 def class_annotation_warnings(metadata: meta.ObjectMeta) -> Iterator[Violation]:
@@ -80,18 +80,18 @@ def class_annotation_warnings(metadata: meta.ObjectMeta) -> Iterator[Violation]:
         yield Violation(f"metadata.annotations[{CLASS_ANNOTATION}]", message)
 
 
-def validate_positive(found: Findings, path: str, text: str) -> None:
+def validate_positive(errors: FieldErrors, path: str, text: str) -> None:
     """Checks for a quantity above 0."""
-    amount = found.quantity(path, text)
+    amount = errors.quantity(path, text)
     if amount is not None and not amount.nanos:
-        found.invalid(path, text, "must be greater than zero")
+        errors.invalid(path, text, "must be greater than zero")
 
 
-def validate_parameters(found: Findings, parameters: Mapping[str, str]) -> None:
+def validate_parameters(errors: FieldErrors, parameters: Mapping[str, str]) -> None:
     """Checks the parameters of a StorageClass or a VolumeAttributesClass."""
     if len(parameters) > _PARAMETERS_MAX:
-        found.too_many("parameters", len(parameters), _PARAMETERS_MAX)
+        errors.too_many("parameters", len(parameters), _PARAMETERS_MAX)
     elif "" in parameters:
-        found.invalid("parameters", "", "field can not be empty.")
+        errors.invalid("parameters", "", "field can not be empty.")
     if sum(len(key) + len(value) for key, value in parameters.items()) > _PARAMETERS_BYTES_MAX:
-        found.too_long("parameters", _PARAMETERS_BYTES_MAX)
+        errors.too_long("parameters", _PARAMETERS_BYTES_MAX)

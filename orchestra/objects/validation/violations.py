@@ -1,6 +1,6 @@
 """Collects the violations that validation finds in an object, worded like Kubernetes' field errors.
 
-Every validation rule takes a `Findings` and the path of the field that it checks, such as
+Every validation rule takes a `FieldErrors` and the path of the field that it checks, such as
 `spec.containers[0].image`, and adds a violation for each mistake.
 
 Some violations are *lenient*: they break a rule of Kubernetes that Orchestra 0.4.0 did not enforce, in an
@@ -22,9 +22,9 @@ from orchestra.objects.validation.causes import with_kubernetes_version, with_pa
 Check = Callable[[str], str | None]
 
 VIOLATIONS_MAX = 1_000
-_SHOWN_LENGTH_MAX = 128
+_VALUE_LENGTH_MAX = 128
 
-# The two reasons that `Findings.with_kubernetes_reason` is given.
+# The two reasons that `FieldErrors.with_kubernetes_reason` is given.
 INVALID: Final = "FieldValueInvalid"
 REQUIRED: Final = "FieldValueRequired"
 # The words with which a message begins, for each of Kubernetes' reasons.
@@ -40,23 +40,23 @@ _MESSAGE_PREFIXES: Final = {
 }
 
 
-def shown(value: object) -> str:
+def format_value(value: object) -> str:
     """Formats a value for an error message: as JSON, truncated to 128 characters."""
     if isinstance(value, Message):
         from orchestra.objects.codec import to_json
 
         value = to_json(value)
     if isinstance(value, str):
-        cut = value if len(value) <= _SHOWN_LENGTH_MAX else value[: _SHOWN_LENGTH_MAX - 1] + "…"
+        cut = value if len(value) <= _VALUE_LENGTH_MAX else value[: _VALUE_LENGTH_MAX - 1] + "…"
         return json.dumps(cut, ensure_ascii=False)
-    return json.dumps(value, ensure_ascii=False, sort_keys=True, separators=(",", ":"))[:_SHOWN_LENGTH_MAX]
+    return json.dumps(value, ensure_ascii=False, sort_keys=True, separators=(",", ":"))[:_VALUE_LENGTH_MAX]
 
 
 def _message(reason: str, detail: str) -> str:
     return f"{_MESSAGE_PREFIXES[reason]}: {detail}" if detail else _MESSAGE_PREFIXES[reason]
 
 
-class WholeSentence(Violation):
+class WarningWithoutPath(Violation):
     """A warning that Kubernetes prints without a field path.
 
     The command line still uses the path, to find the line in the manifest.
@@ -68,7 +68,7 @@ class WholeSentence(Violation):
         return self.message
 
 
-class Findings:
+class FieldErrors:
     """The violations of one object, at most VIOLATIONS_MAX. The counterpart of Kubernetes' field.ErrorList.
 
     The methods from `required` to `too_many` always add a violation. The later ones check a value first.
@@ -87,8 +87,8 @@ class Findings:
         # Whether the rules also compile CEL expressions.
         self.compiles = compiles
 
-    def _view(self) -> "Findings":
-        view = Findings(compiles=self.compiles)
+    def _view(self) -> "FieldErrors":
+        view = FieldErrors(compiles=self.compiles)
         view.violations = self.violations
         view._violation_class = self._violation_class
         view._kubernetes_paths = self._kubernetes_paths
@@ -96,13 +96,13 @@ class Findings:
         return view
 
     @property
-    def lenient(self) -> "Findings":
+    def lenient(self) -> "FieldErrors":
         """A view whose violations are lenient (see the module's docstring)."""
         view = self._view()
         view._violation_class = LenientViolation
         return view
 
-    def with_kubernetes_path(self, path: str, kubernetes_path: str) -> "Findings":
+    def with_kubernetes_path(self, path: str, kubernetes_path: str) -> "FieldErrors":
         """Returns a view for the field at `path`, whose violations Kubernetes reports at `kubernetes_path`.
 
         The replacement also applies to the fields below `path`. `causes.py` explains why there are two paths.
@@ -111,7 +111,7 @@ class Findings:
         view._kubernetes_paths = ((path, kubernetes_path), *self._kubernetes_paths)
         return view
 
-    def with_kubernetes_reason(self, reason: str) -> "Findings":
+    def with_kubernetes_reason(self, reason: str) -> "FieldErrors":
         """Returns a view for violations that Kubernetes reports with another reason."""
         view = self._view()
         view._kubernetes_reason = reason
@@ -145,7 +145,7 @@ class Findings:
 
     def invalid(self, path: str, value: object, detail: str) -> None:
         """Reports that a value breaks the rule that `detail` states."""
-        self._add(path, INVALID, f"{shown(value)}: {detail}")
+        self._add(path, INVALID, f"{format_value(value)}: {detail}")
 
     def immutable(self, path: str, value: object) -> None:
         """Reports that an update changes an immutable field."""
@@ -153,12 +153,12 @@ class Findings:
 
     def not_supported(self, path: str, value: str, supported: Iterable[str]) -> None:
         """Reports that a value is not among the supported ones."""
-        listed = ", ".join(shown(word) for word in supported)
-        self._add(path, "FieldValueNotSupported", f"{shown(value)}: supported values: {listed}")
+        listed = ", ".join(format_value(word) for word in supported)
+        self._add(path, "FieldValueNotSupported", f"{format_value(value)}: supported values: {listed}")
 
     def duplicate(self, path: str, value: object) -> None:
         """Reports that a value occurs twice."""
-        self._add(path, "FieldValueDuplicate", shown(value))
+        self._add(path, "FieldValueDuplicate", format_value(value))
 
     def forbidden(self, path: str, detail: str) -> None:
         """Reports that a field may not be set or changed."""
@@ -166,7 +166,7 @@ class Findings:
 
     def not_found(self, path: str, value: str) -> None:
         """Reports a reference to something that the object does not have, such as a volume."""
-        self._add(path, "FieldValueNotFound", shown(value))
+        self._add(path, "FieldValueNotFound", format_value(value))
 
     def too_long(self, path: str, limit_bytes: int) -> None:
         """Reports that a field has too many bytes."""
@@ -198,10 +198,10 @@ class Findings:
         if value:
             self.not_supported(path, value, supported)
         else:
-            self.required(path, "supported values: " + ", ".join(shown(word) for word in supported))
+            self.required(path, "supported values: " + ", ".join(format_value(word) for word in supported))
         return False
 
-    def choice(self, path: str, message: Message, field: str, supported: Iterable[str]) -> None:
+    def one_of_if_set(self, path: str, message: Message, field: str, supported: Iterable[str]) -> None:
         """Checks that an optional field of the message at `path` is unset, or has a supported value.
 
         The violation for an explicit "" is lenient: Kubernetes rejects it, but 0.4.0 treated it as unset.
@@ -212,7 +212,7 @@ class Findings:
         if value not in supported:
             (self if value else self.lenient).not_supported(f"{path}.{field}".lstrip("."), value, supported)
 
-    def optional(self, path: str, message: Message, field: str, check: Check) -> None:
+    def check_if_set(self, path: str, message: Message, field: str, check: Check) -> None:
         """Runs a syntax check on an optional field of the message at `path`, if the field is set.
 
         The violation for an explicit "" is lenient: Kubernetes rejects it, but 0.4.0 treated it as unset.
@@ -221,7 +221,7 @@ class Findings:
             value = getattr(message, field)
             (self if value else self.lenient).check(f"{path}.{field}".lstrip("."), value, check)
 
-    def not_blank(self, path: str, message: Message, field: str) -> None:
+    def not_empty_if_set(self, path: str, message: Message, field: str) -> None:
         """Checks that a field of the message at `path` is not an explicit "".
 
         This is for fields that Kubernetes defaults only when they are unset.
@@ -230,7 +230,7 @@ class Findings:
             detail = '"": leave the field out for its default'
             self._add(f"{path}.{field}".lstrip("."), "FieldValueNotSupported", detail)
 
-    def needs(self, path: str, message: Message, *fields: str) -> None:
+    def require_fields(self, path: str, message: Message, *fields: str) -> None:
         """Checks that none of these fields of the message at `path` is empty."""
         for field in fields:
             if not getattr(message, field):
@@ -241,7 +241,7 @@ class Findings:
         if not minimum <= value <= maximum:
             self.invalid(path, value, f"must be between {minimum} and {maximum}, inclusive")
 
-    def at_most(self, path: str, count: int, limit: int) -> None:
+    def max_items(self, path: str, count: int, limit: int) -> None:
         """Checks that a list with `count` items has no more than `limit`."""
         if count > limit:
             self.too_many(path, count, limit)

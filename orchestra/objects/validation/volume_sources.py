@@ -14,7 +14,7 @@ from typing import Any, Final
 from google.protobuf.message import Message
 
 from orchestra.objects import names
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core, storage
 
 # The required fields of each volume type.
@@ -61,7 +61,7 @@ _SourceWithSecret = core.CinderVolumeSource | storage.CinderPersistentVolumeSour
 
 
 def validate_source(
-    found: Findings,
+    errors: FieldErrors,
     volume_source: core.VolumeSource | storage.PersistentVolumeSource,
     path: str,
     *,
@@ -74,146 +74,148 @@ def validate_source(
     """
     sources = [(field.name, source) for field, source in volume_source.ListFields()]
     if not sources:
-        found.required(path, "must specify a volume type")
+        errors.required(path, "must specify a volume type")
         return ""
     for name, _ in sources[1:]:
-        found.forbidden(f"{path}.{name}", f"may not specify more than 1 volume type ({sources[0][0]} is set)")
+        errors.forbidden(
+            f"{path}.{name}", f"may not specify more than 1 volume type ({sources[0][0]} is set)"
+        )
     for name, source in sources:
         item_path = f"{path}.{name}"
-        source_errors = found
+        source_errors = errors
         if name == "gcePersistentDisk":
-            source_errors = found.with_kubernetes_path(item_path, f"{path}.persistentDisk")
-        source_errors.needs(item_path, source, *_REQUIRED_FIELDS.get(name, ()))
+            source_errors = errors.with_kubernetes_path(item_path, f"{path}.persistentDisk")
+        source_errors.require_fields(item_path, source, *_REQUIRED_FIELDS.get(name, ()))
         if name in ("hostPath", "local"):
             source_errors.check(f"{item_path}.path", source.path, names.no_backsteps)
         elif name in _NEWLY_REQUIRED_FIELDS or name in _VALIDATORS:
             rule_errors = source_errors.lenient if ran_in_0_4 or name == "nfs" else source_errors
-            rule_errors.needs(item_path, source, *_NEWLY_REQUIRED_FIELDS.get(name, ()))
+            rule_errors.require_fields(item_path, source, *_NEWLY_REQUIRED_FIELDS.get(name, ()))
             if name in _VALIDATORS:
                 _VALIDATORS[name](rule_errors, source, item_path)
     if volume_source.hostPath.type:
-        rule_errors = found if isinstance(volume_source, core.VolumeSource) else found.lenient
+        rule_errors = errors if isinstance(volume_source, core.VolumeSource) else errors.lenient
         rule_errors.one_of(f"{path}.hostPath.type", volume_source.hostPath.type, _HOST_PATH_TYPES)
     return str(sources[0][0])
 
 
-def _validate_nfs(found: Findings, source: core.NFSVolumeSource, path: str) -> None:
+def _validate_nfs(errors: FieldErrors, source: core.NFSVolumeSource, path: str) -> None:
     if source.path and not source.path.startswith("/"):
-        found.invalid(f"{path}.path", source.path, "must be an absolute path")
+        errors.invalid(f"{path}.path", source.path, "must be an absolute path")
 
 
 def _validate_iscsi(
-    found: Findings, source: core.ISCSIVolumeSource | storage.ISCSIPersistentVolumeSource, path: str
+    errors: FieldErrors, source: core.ISCSIVolumeSource | storage.ISCSIPersistentVolumeSource, path: str
 ) -> None:
     if source.iqn:
-        found.check(f"{path}.iqn", source.iqn, _iscsi_name_problem)
-    found.optional(path, source, "initiatorName", _iscsi_name_problem)
-    found.between(f"{path}.lun", source.lun, 0, _NUMBER_MAX)
+        errors.check(f"{path}.iqn", source.iqn, _iscsi_name_problem)
+    errors.check_if_set(path, source, "initiatorName", _iscsi_name_problem)
+    errors.between(f"{path}.lun", source.lun, 0, _NUMBER_MAX)
     if (source.chapAuthDiscovery or source.chapAuthSession) and not source.HasField("secretRef"):
-        found.required(f"{path}.secretRef")
+        errors.required(f"{path}.secretRef")
     elif source.HasField("secretRef") and not isinstance(source, core.ISCSIVolumeSource):
-        found.needs(f"{path}.secretRef", source.secretRef, "name")
+        errors.require_fields(f"{path}.secretRef", source.secretRef, "name")
 
 
 def _iscsi_name_problem(text: str) -> str | None:
     return None if _ISCSI_NAME.fullmatch(text) else "must be valid format starting with iqn, eui, or naa"
 
 
-def _validate_fibre_channel(found: Findings, source: core.FCVolumeSource, path: str) -> None:
+def _validate_fibre_channel(errors: FieldErrors, source: core.FCVolumeSource, path: str) -> None:
     if not source.targetWWNs and not source.wwids:
-        found.required(f"{path}.targetWWNs", "must specify either targetWWNs or wwids, but not both")
+        errors.required(f"{path}.targetWWNs", "must specify either targetWWNs or wwids, but not both")
     elif source.targetWWNs and source.wwids:
-        found.invalid(f"{path}.targetWWNs", list(source.targetWWNs), "may not be set together with wwids")
+        errors.invalid(f"{path}.targetWWNs", list(source.targetWWNs), "may not be set together with wwids")
     if source.targetWWNs and not source.HasField("lun"):
-        found.required(f"{path}.lun", "lun is required if targetWWNs is specified")
+        errors.required(f"{path}.lun", "lun is required if targetWWNs is specified")
     elif source.targetWWNs:
-        found.between(f"{path}.lun", source.lun, 0, _NUMBER_MAX)
+        errors.between(f"{path}.lun", source.lun, 0, _NUMBER_MAX)
 
 
 def _validate_partition(
-    found: Findings,
+    errors: FieldErrors,
     source: core.GCEPersistentDiskVolumeSource | core.AWSElasticBlockStoreVolumeSource,
     path: str,
 ) -> None:
-    found.between(f"{path}.partition", source.partition, 0, _NUMBER_MAX)
+    errors.between(f"{path}.partition", source.partition, 0, _NUMBER_MAX)
 
 
-def _validate_azure_disk(found: Findings, source: core.AzureDiskVolumeSource, path: str) -> None:
-    found.choice(path, source, "cachingMode", ("None", "ReadOnly", "ReadWrite"))
-    found.choice(path, source, "kind", ("Dedicated", "Managed", "Shared"))
+def _validate_azure_disk(errors: FieldErrors, source: core.AzureDiskVolumeSource, path: str) -> None:
+    errors.one_of_if_set(path, source, "cachingMode", ("None", "ReadOnly", "ReadWrite"))
+    errors.one_of_if_set(path, source, "kind", ("Dedicated", "Managed", "Shared"))
     start = "/subscriptions/" if source.kind == "Managed" else "https://"
     if source.diskURI and not source.diskURI.startswith(start):
-        found.not_supported(f"{path}.diskURI", source.diskURI, (f"{start}…",))
+        errors.not_supported(f"{path}.diskURI", source.diskURI, (f"{start}…",))
 
 
-def _validate_quobyte(found: Findings, source: core.QuobyteVolumeSource, path: str) -> None:
+def _validate_quobyte(errors: FieldErrors, source: core.QuobyteVolumeSource, path: str) -> None:
     if source.registry and not all(map(_HOST_PORT.fullmatch, source.registry.split(","))):
         why = "must be a host:port pair or multiple pairs separated by commas"
-        found.invalid(f"{path}.registry", source.registry, why)
+        errors.invalid(f"{path}.registry", source.registry, why)
     if len(source.tenant) > 64:
-        found.required(f"{path}.tenant", "must be a UUID and may not exceed a length of 64 characters")
+        errors.required(f"{path}.tenant", "must be a UUID and may not exceed a length of 64 characters")
 
 
-def _validate_flocker(found: Findings, source: core.FlockerVolumeSource, path: str) -> None:
+def _validate_flocker(errors: FieldErrors, source: core.FlockerVolumeSource, path: str) -> None:
     if not source.datasetName and not source.datasetUUID:
-        found.required(path, "one of datasetName and datasetUUID is required")
+        errors.required(path, "one of datasetName and datasetUUID is required")
     elif source.datasetName and source.datasetUUID:
-        found.invalid(path, source, "datasetName and datasetUUID can not be specified simultaneously")
+        errors.invalid(path, source, "datasetName and datasetUUID can not be specified simultaneously")
     if "/" in source.datasetName:
-        found.invalid(f"{path}.datasetName", source.datasetName, "must not contain '/'")
+        errors.invalid(f"{path}.datasetName", source.datasetName, "must not contain '/'")
 
 
 def _validate_flex_volume(
-    found: Findings, source: core.FlexVolumeSource | storage.FlexPersistentVolumeSource, path: str
+    errors: FieldErrors, source: core.FlexVolumeSource | storage.FlexPersistentVolumeSource, path: str
 ) -> None:
     for key in sorted(source.options):
         if f".{key.partition('/')[0].lower()}".endswith((".kubernetes.io", ".k8s.io")):
-            found.invalid(f"{path}.options[{key}]", key, "kubernetes.io and k8s.io namespaces are reserved")
+            errors.invalid(f"{path}.options[{key}]", key, "kubernetes.io and k8s.io namespaces are reserved")
 
 
-def _validate_secret_reference(found: Findings, source: _SourceWithSecret, path: str) -> None:
+def _validate_secret_reference(errors: FieldErrors, source: _SourceWithSecret, path: str) -> None:
     if source.HasField("secretRef"):
         # A pod's volume refers to a Secret in its own namespace, but a PersistentVolume has to name one.
         is_local = isinstance(source.secretRef, core.LocalObjectReference)
         fields = ("name",) if is_local else ("name", "namespace")
-        found.needs(f"{path}.secretRef", source.secretRef, *fields)
+        errors.require_fields(f"{path}.secretRef", source.secretRef, *fields)
 
 
-def _validate_storage_os(found: Findings, source: _StorageOSSource, path: str) -> None:
+def _validate_storage_os(errors: FieldErrors, source: _StorageOSSource, path: str) -> None:
     for field in ("volumeName", "volumeNamespace"):
         if value := getattr(source, field):
-            found.check(f"{path}.{field}", value, names.dns_label)
-    _validate_secret_reference(found, source, path)
+            errors.check(f"{path}.{field}", value, names.dns_label)
+    _validate_secret_reference(errors, source, path)
 
 
 def _validate_csi(
-    found: Findings, source: core.CSIVolumeSource | storage.CSIPersistentVolumeSource, path: str
+    errors: FieldErrors, source: core.CSIVolumeSource | storage.CSIPersistentVolumeSource, path: str
 ) -> None:
     if source.driver:
-        found.check(f"{path}.driver", source.driver, names.driver_name)
+        errors.check(f"{path}.driver", source.driver, names.driver_name)
     for field, secret in source.ListFields():
         # Kubernetes does not check nodeStageSecretRef.
         if field.name.endswith(("PublishSecretRef", "ExpandSecretRef")):
-            found.check_required(f"{path}.{field.name}.name", secret.name, names.dns_subdomain)
+            errors.check_required(f"{path}.{field.name}.name", secret.name, names.dns_subdomain)
             if isinstance(secret, storage.SecretReference):
-                found.check_required(f"{path}.{field.name}.namespace", secret.namespace, names.dns_label)
+                errors.check_required(f"{path}.{field.name}.namespace", secret.namespace, names.dns_label)
 
 
-def _validate_git_repo(found: Findings, source: core.GitRepoVolumeSource, path: str) -> None:
-    found.check(f"{path}.directory", source.directory, names.local_path)
+def _validate_git_repo(errors: FieldErrors, source: core.GitRepoVolumeSource, path: str) -> None:
+    errors.check(f"{path}.directory", source.directory, names.local_path)
 
 
-def _validate_referenced_namespace(found: Findings, source: Message, path: str) -> None:
+def _validate_referenced_namespace(errors: FieldErrors, source: Message, path: str) -> None:
     """Checks the namespace that a PersistentVolume may give for its Endpoints or its Secret."""
     for field, value in source.ListFields():
         if field.name == "endpointsNamespace":
-            found.check(f"{path}.{field.name}", value, names.dns_label)
+            errors.check(f"{path}.{field.name}", value, names.dns_label)
         elif field.name == "secretNamespace":
-            found.needs(path, source, field.name)
+            errors.require_fields(path, source, field.name)
 
 
 # The function with the further checks of each volume type. It takes that type's message.
-_VALIDATORS: Final[Mapping[str, Callable[[Findings, Any, str], None]]] = {
+_VALIDATORS: Final[Mapping[str, Callable[[FieldErrors, Any, str], None]]] = {
     "nfs": _validate_nfs,
     "iscsi": _validate_iscsi,
     "fc": _validate_fibre_channel,

@@ -10,7 +10,7 @@ from orchestra.objects.docs.events import EVENT_DOCS
 from orchestra.objects.field_selectors import FieldRequirement, parse_field_selector
 from orchestra.objects.kinds.resources import View
 from orchestra.objects.times import is_unset
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core, events
 
 # The view's fields that have another name in the store.
@@ -58,21 +58,21 @@ class EventsView(View[core.Event, events.Event]):
         return ",".join(map(str, requirements))
 
     def violations(self, new: core.Event, old: core.Event | None) -> list[Violation]:
-        found = Findings()
+        errors = FieldErrors()
         if new.HasField("series") and (old is None or not same(new.series, old.series)):
             if new.series.count < 2:
-                found.invalid("series.count", "", "should be at least 2")
+                errors.invalid("series.count", "", "should be at least 2")
             if is_unset(new.series.lastObservedTime):
-                found.required("series.lastObservedTime")
+                errors.required("series.lastObservedTime")
         if old is None:
-            _validate_new(found, new)
+            _validate_new(errors, new)
         else:
             for field in core.Event.DESCRIPTOR.fields_by_name:
                 if field not in _CHANGEABLE and not same(_only(new, field), _only(old, field)):
-                    found.immutable(
+                    errors.immutable(
                         _SERVED[field] if field == "reportingComponent" else field, getattr(new, field)
                     )
-        return found.violations
+        return errors.violations
 
 
 def _is_older(event: core.Event) -> bool:
@@ -96,13 +96,13 @@ def _only(event: Any, field: str) -> core.Event:
     return core.Event(**{field: getattr(event, field)}) if event.HasField(field) else core.Event()
 
 
-def _validate_new(found: Findings, event: core.Event) -> None:
+def _validate_new(errors: FieldErrors, event: core.Event) -> None:
     if event.metadata.name:
-        found.check("metadata.name", event.metadata.name, names.dns_subdomain)
+        errors.check("metadata.name", event.metadata.name, names.dns_subdomain)
     if is_unset(event.eventTime):
-        found.required("eventTime")
+        errors.required("eventTime")
     if event.type not in ("Normal", "Warning"):
-        found.invalid("type", "", f"has invalid value: {event.type[:64]}")
+        errors.invalid("type", "", f"has invalid value: {event.type[:64]}")
     for field, is_set in (
         ("firstTimestamp", not is_unset(event.firstTimestamp)),
         ("lastTimestamp", not is_unset(event.lastTimestamp)),
@@ -110,7 +110,7 @@ def _validate_new(found: Findings, event: core.Event) -> None:
         ("source", event.source.component or event.source.host),
     ):
         if is_set:
-            found.invalid(field, "", "needs to be unset")
+            errors.invalid(field, "", "needs to be unset")
 
 
 VIEW = EventsView()

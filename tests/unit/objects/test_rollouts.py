@@ -6,7 +6,7 @@ from orchestra.objects import intstr
 from orchestra.objects.kinds import DAEMON_SET
 from orchestra.objects.pods.fencing import AT_MOST_ONE
 from orchestra.objects.strategies.daemon_set import STRATEGY
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.workloads.rollouts import progress_of, rollout_status
 from orchestra.pb import apps
 from tests.unit.store import samples
@@ -21,9 +21,9 @@ def rolling(unavailable, surge):
 
 
 def refused(obj):
-    found = Findings()
-    STRATEGY.validate(found, obj)
-    return " ".join(each.path.rpartition(".")[2] for each in found.violations)
+    errors = FieldErrors()
+    STRATEGY.validate(errors, obj)
+    return " ".join(each.path.rpartition(".")[2] for each in errors.violations)
 
 
 @pytest.mark.parametrize(

@@ -13,8 +13,8 @@ from orchestra.objects.schemas.field_paths import follow
 from orchestra.objects.schemas.formats import format_check
 from orchestra.objects.schemas.nodes import Node, compile_node, digest
 from orchestra.objects.schemas.work_limit import Effort, TooManySteps
-from orchestra.objects.validation.field_checks import each, present
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.field_checks import check_not_empty, with_paths
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import apiextensions
 
 Version: TypeAlias = apiextensions.CustomResourceDefinitionVersion
@@ -27,41 +27,41 @@ _FORMATS_NAMED_MAX: Final = 20
 _FORMAT_OF_STRING: Final = re.compile(rb"\x2a\x06string\x32([\x01-\x7f])")
 
 
-def check_schemas(found: Findings, versions: Iterable[Version], stored: Iterable[Version] = ()) -> None:
+def check_schemas(errors: FieldErrors, versions: Iterable[Version], stored: Iterable[Version] = ()) -> None:
     """Checks the schema and the selectable fields of each version, unless a stored version has the same."""
     effort = Effort(STEPS_MAX)
     accepted = set(map(_essence, stored))
     # Holding the nodes lets later versions share their compiled rules.
     roots: list[Node] = []
-    for path, version in each("spec.versions", versions):
+    for path, version in with_paths("spec.versions", versions):
         at = f"{path}.schema.openAPIV3Schema"
-        before = len(found.violations)
+        before = len(errors.violations)
         essence = _essence(version)
-        if not present(found, at, version.schema.HasField("openAPIV3Schema")) or essence in accepted:
+        if not check_not_empty(errors, at, version.schema.HasField("openAPIV3Schema")) or essence in accepted:
             continue
         props = version.schema.openAPIV3Schema
         try:
-            if check_structure(found, props, at, effort, has_status=version.subresources.HasField("status")):
+            if check_structure(errors, props, at, effort, has_status=version.subresources.HasField("status")):
                 roots.append(root := compile_node(props))
-                if not root.has_rules or (found.compiles and is_installed("cel_expr_python")):
-                    _values(found, root, at, effort)
-                _selectable_fields(found, version, root, f"{path}.selectableFields")
+                if not root.has_rules or (errors.compiles and is_installed("cel_expr_python")):
+                    _values(errors, root, at, effort)
+                _selectable_fields(errors, version, root, f"{path}.selectableFields")
         except TooManySteps:
             detail = f"checking the schemas takes more than {STEPS_MAX} steps"
-            found.forbidden(at, f"{detail}: use fewer or shorter rules, patterns and defaults")
+            errors.forbidden(at, f"{detail}: use fewer or shorter rules, patterns and defaults")
             return
-        if len(found.violations) == before:
+        if len(errors.violations) == before:
             accepted.add(essence)
 
 
-def _values(found: Findings, root: Node, path: str, effort: Effort) -> None:
-    before = len(found.violations)
+def _values(errors: FieldErrors, root: Node, path: str, effort: Effort) -> None:
+    before = len(errors.violations)
     if type(root.default) is dict:
-        found.extend(f"{path}.default", embedded_violations(root.default))
+        errors.extend(f"{path}.default", embedded_violations(root.default))
     if is_installed("re2"):
-        check_defaults(found, root, path, effort)
-    if len(found.violations) == before:
-        check_rules(found, root, path, effort)
+        check_defaults(errors, root, path, effort)
+    if len(errors.violations) == before:
+        check_rules(errors, root, path, effort)
 
 
 def _essence(version: Version) -> tuple[object, ...]:
@@ -72,25 +72,25 @@ def _essence(version: Version) -> tuple[object, ...]:
     return digest(version.schema.openAPIV3Schema), version.subresources.HasField("status"), *selectable
 
 
-def _selectable_fields(found: Findings, version: Version, root: Node, path: str) -> None:
+def _selectable_fields(errors: FieldErrors, version: Version, root: Node, path: str) -> None:
     seen = set[str]()
-    for item_path, selectable in each(path, version.selectableFields):
+    for item_path, selectable in with_paths(path, version.selectableFields):
         text = selectable.jsonPath
         at = f"{item_path}.jsonPath"
-        if not present(found, at, text):
+        if not check_not_empty(errors, at, text):
             continue
         try:
             steps, node = follow(root, text, brackets=False)
         except ValueError as problem:
-            found.invalid(at, text, f"is an invalid path: {problem}")
+            errors.invalid(at, text, f"is an invalid path: {problem}")
             continue
         if steps[0] == "metadata":
-            found.invalid(at, text, "must not point to fields in metadata")
+            errors.invalid(at, text, "must not point to fields in metadata")
         if node.type not in ("string", "boolean", "integer"):
             allowed = "Enum string fields and strings with formats are allowed."
-            found.invalid(at, text, f"must point to a field of type string, boolean or integer. {allowed}")
-        found.unique(at, text, seen)
-    found.at_most(path, len(seen), _SELECTABLE_MAX)
+            errors.invalid(at, text, f"must point to a field of type string, boolean or integer. {allowed}")
+        errors.unique(at, text, seen)
+    errors.max_items(path, len(seen), _SELECTABLE_MAX)
 
 
 def unknown_formats(versions: Iterable[Version]) -> list[str]:

@@ -8,8 +8,8 @@ from orchestra.objects.schemas.nodes import Node
 from orchestra.objects.schemas.paths import property_path
 from orchestra.objects.schemas.programs import Compiled, compiled_rules, self_type, steps_to_compile
 from orchestra.objects.schemas.work_limit import Effort
-from orchestra.objects.validation.field_checks import each
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.field_checks import with_paths
+from orchestra.objects.validation.violations import FieldErrors
 
 RULE_COST_MAX: Final = 10_000_000
 SCHEMA_COST_MAX: Final = 100_000_000
@@ -20,19 +20,19 @@ _ADVICE: Final = (
 )
 
 
-def check_rules(found: Findings, root: Node, path: str, effort: Effort) -> None:
+def check_rules(errors: FieldErrors, root: Node, path: str, effort: Effort) -> None:
     """Checks all rules of a structural schema."""
     effort.expect(steps_to_compile(root))
-    check = _Check(found, root, effort)
+    check = _Check(errors, root, effort)
     check.visit(root, path, 1, "")
     total = sum(cost for cost, _ in check.costs)
     if total > SCHEMA_COST_MAX:
         whole = "for entire OpenAPIv3 schema"
         for cost, at in sorted(check.costs, key=lambda one: -one[0])[:_NAMED_MAX]:
             if cost >= SCHEMA_COST_MAX // 100:
-                found.forbidden(at, f"contributed to estimated rule cost total exceeding cost limit {whole}")
+                errors.forbidden(at, f"contributed to estimated rule cost total exceeding cost limit {whole}")
         what = f"x-kubernetes-validations estimated rule cost total {whole}"
-        found.forbidden(path, _exceeds(what, total, SCHEMA_COST_MAX))
+        errors.forbidden(path, _exceeds(what, total, SCHEMA_COST_MAX))
 
 
 def _exceeds(what: str, cost: int, limit: int) -> str:
@@ -43,8 +43,8 @@ def _exceeds(what: str, cost: int, limit: int) -> str:
 class _Check:
     """One walk over a schema."""
 
-    def __init__(self, found: Findings, root: Node, effort: Effort) -> None:
-        self._found = found
+    def __init__(self, errors: FieldErrors, root: Node, effort: Effort) -> None:
+        self._errors = errors
         self._root = root
         self._effort = effort
         # Of each expression, with its path.
@@ -72,14 +72,14 @@ class _Check:
         is_root = node is self._root
         of_type = self_type(node, is_root)
         if of_type is None:
-            self._found.forbidden(
+            self._errors.forbidden(
                 path, "rules need a schema that states the type of the value, and of its items"
             )
             return
         if count is None:
             # Each value takes a comma too.
             count = cel.REQUEST_BYTES_MAX // (of_type.min_json_size + 1)
-        for at, compiled in each(path, compiled_rules(node, is_root, self._effort)):
+        for at, compiled in with_paths(path, compiled_rules(node, is_root, self._effort)):
             self._field_path(node, compiled.rule.field_path, f"{at}.fieldPath")
             self._program(compiled.program, compiled.rule.rule, at, "rule", count)
             if compiled.message is not None:
@@ -90,25 +90,25 @@ class _Check:
         try:
             follow(node, text)
         except ValueError as problem:
-            self._found.invalid(path, text, f"must be a valid path: {problem}")
+            self._errors.invalid(path, text, f"must be a valid path: {problem}")
 
     def _program(self, program: cel.Program | str, text: str, path: str, field: str, count: int) -> None:
         at = f"{path}.{field}"
         if isinstance(program, str):
-            self._found.invalid(at, text, program)
+            self._errors.invalid(at, text, program)
             return
         cost = program.estimated_cost * count
         self.costs.append((cost, at))
         if cost > RULE_COST_MAX:
-            self._found.forbidden(at, _exceeds(f"estimated {field} cost", cost, RULE_COST_MAX))
+            self._errors.forbidden(at, _exceeds(f"estimated {field} cost", cost, RULE_COST_MAX))
 
     def _old_self(self, compiled: Compiled, path: str, unkeyed: str) -> None:
         rule = compiled.rule
         if compiled.uses_old_self and unkeyed:
             detail = f"oldSelf cannot be used on the uncorrelatable portion of the schema within {unkeyed}"
-            self._found.invalid(f"{path}.rule", rule.rule, detail)
+            self._errors.invalid(f"{path}.rule", rule.rule, detail)
         elif rule.optional_old_self is not None and not (
             compiled.uses_old_self or isinstance(compiled.program, str)
         ):
             detail = "may not be set if oldSelf is not used in rule"
-            self._found.invalid(f"{path}.optionalOldSelf", rule.optional_old_self, detail)
+            self._errors.invalid(f"{path}.optionalOldSelf", rule.optional_old_self, detail)

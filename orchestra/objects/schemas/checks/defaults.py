@@ -14,43 +14,43 @@ from orchestra.objects.schemas.rules import RuleRunner
 from orchestra.objects.schemas.validating import Validator
 from orchestra.objects.schemas.values import normalized
 from orchestra.objects.schemas.work_limit import Effort
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 
 _LINK = (None, "default")
 
 
-def check_defaults(found: Findings, node: Node, path: str, effort: Effort, inside: Path = ()) -> None:
+def check_defaults(errors: FieldErrors, node: Node, path: str, effort: Effort, inside: Path = ()) -> None:
     """Checks the defaults of a node and below it. As in Kubernetes, those of a map's values are left out.
 
     inside: the way to the node from the embedded resource whose apiVersion, kind or metadata it is part of.
     """
     if node.default is not None:
         effort.spend(20 + 4 * node.default_weight)
-        before = len(found.violations)
+        before = len(errors.violations)
         if inside:
-            _in_metadata(found, node.default, f"{path}.default", inside)
+            _in_metadata(errors, node.default, f"{path}.default", inside)
         else:
-            _pruned(found, node, path)
-        if len(found.violations) == before:
-            found.extend(path, _violations(node, effort))
+            _pruned(errors, node, path)
+        if len(errors.violations) == before:
+            errors.extend(path, _violations(node, effort))
     if not node.has_defaults:
         return
     if node.items is not None:
-        check_defaults(found, node.items, f"{path}.items", effort, inside and (*inside, 0))
+        check_defaults(errors, node.items, f"{path}.items", effort, inside and (*inside, 0))
     for name, child in node.defaulted:
         is_own = inside or (node.embedded and name in OWN_FIELDS)
-        check_defaults(found, child, property_path(path, name), effort, (*inside, name) if is_own else ())
+        check_defaults(errors, child, property_path(path, name), effort, (*inside, name) if is_own else ())
 
 
-def _in_metadata(found: Findings, default: Any, path: str, inside: Path) -> None:
+def _in_metadata(errors: FieldErrors, default: Any, path: str, inside: Path) -> None:
     whole = default
     for step in reversed(inside):
         whole = [whole] if isinstance(step, int) else {step: whole}
     if wrong := embedded_violations({"apiVersion": "v1", "kind": "Any", **whole}):
-        found.invalid(path, default, f"must result in valid metadata: {wrong[0]}")
+        errors.invalid(path, default, f"must result in valid metadata: {wrong[0]}")
 
 
-def _pruned(found: Findings, node: Node, path: str) -> None:
+def _pruned(errors: FieldErrors, node: Node, path: str) -> None:
     pruner = Pruner(quiet=False)
     copy = normalized(node.default)
     if type(copy) is dict:
@@ -61,7 +61,7 @@ def _pruned(found: Findings, node: Node, path: str) -> None:
         one for one in pruner.problems if one.reason == UNKNOWN and not _is_in_metadata(node, one.path)
     ]
     if unknown:
-        found.invalid(
+        errors.invalid(
             f"{path}.default", node.default, f"must not have unknown fields ({unknown[0].violation()})"
         )
 

@@ -8,8 +8,8 @@ from orchestra.base import large_json
 from orchestra.objects.schemas.nodes import TYPES, Props
 from orchestra.objects.schemas.paths import property_path
 from orchestra.objects.syntax.tree import DEPTH_MAX
-from orchestra.objects.validation.field_checks import choice, each, present
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.field_checks import check_not_empty, check_supported, with_paths
+from orchestra.objects.validation.violations import FieldErrors
 
 _REASONS: Final = ("FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired")
 _UNSUPPORTED: Final = frozenset(
@@ -17,19 +17,19 @@ _UNSUPPORTED: Final = frozenset(
 )
 
 
-def check_keyword(found: Findings, schema: Props, path: str, word: str, value: Any) -> None:
+def check_keyword(errors: FieldErrors, schema: Props, path: str, word: str, value: Any) -> None:
     """Checks a keyword that a schema has."""
     if word in _CHECKS:
-        _CHECKS[word](found, schema, path)
+        _CHECKS[word](errors, schema, path)
     elif word in _UNSUPPORTED:
-        found.forbidden(f"{path}.{word}", f"{word} is not supported")
+        errors.forbidden(f"{path}.{word}", f"{word} is not supported")
     elif word in ("default", "example", "enum"):
         for one in value if word == "enum" else (value,):
             if not _is_json(one.raw):
                 detail = f"must be JSON with at most {DEPTH_MAX} levels"
-                found.invalid(f"{path}.{word}", one.raw[:64].decode(errors="replace"), detail)
+                errors.invalid(f"{path}.{word}", one.raw[:64].decode(errors="replace"), detail)
     elif isinstance(value, float) and not math.isfinite(value):
-        found.invalid(f"{path}.{word}", str(value), "must be a finite number")
+        errors.invalid(f"{path}.{word}", str(value), "must be a finite number")
 
 
 def _is_json(raw: bytes) -> bool:
@@ -47,88 +47,90 @@ def _is_json(raw: bytes) -> bool:
     return False
 
 
-def _type(found: Findings, schema: Props, path: str) -> None:
+def _type(errors: FieldErrors, schema: Props, path: str) -> None:
     if schema.type not in TYPES:
-        found.not_supported(f"{path}.type", schema.type, TYPES)
+        errors.not_supported(f"{path}.type", schema.type, TYPES)
     if schema.type == "null":
-        found.forbidden(f"{path}.type", "type cannot be set to null, use nullable as an alternative")
+        errors.forbidden(f"{path}.type", "type cannot be set to null, use nullable as an alternative")
 
 
-def _unique_items(found: Findings, schema: Props, path: str) -> None:
+def _unique_items(errors: FieldErrors, schema: Props, path: str) -> None:
     detail = "uniqueItems cannot be set to true since the runtime complexity becomes quadratic"
-    found.forbidden(f"{path}.uniqueItems", detail)
+    errors.forbidden(f"{path}.uniqueItems", detail)
 
 
-def _items(found: Findings, schema: Props, path: str) -> None:
+def _items(errors: FieldErrors, schema: Props, path: str) -> None:
     if schema.items.jSONSchemas:
-        found.forbidden(f"{path}.items", "items must be a schema object and not an array")
+        errors.forbidden(f"{path}.items", "items must be a schema object and not an array")
 
 
-def _additional(found: Findings, schema: Props, path: str) -> None:
+def _additional(errors: FieldErrors, schema: Props, path: str) -> None:
     more = schema.additionalProperties
     if schema.properties and (not more.allows or more.HasField("schema")):
-        found.forbidden(
+        errors.forbidden(
             f"{path}.additionalProperties", "additionalProperties and properties are mutual exclusive"
         )
 
 
-def _preserving(found: Findings, schema: Props, path: str) -> None:
+def _preserving(errors: FieldErrors, schema: Props, path: str) -> None:
     if not schema.xKubernetesPreserveUnknownFields:
-        found.invalid(f"{path}.x-kubernetes-preserve-unknown-fields", False, "must be true or undefined")
+        errors.invalid(f"{path}.x-kubernetes-preserve-unknown-fields", False, "must be true or undefined")
 
 
-def needs(found: Findings, path: str, value: str, wanted: str, when: str) -> bool:
+def needs(errors: FieldErrors, path: str, value: str, wanted: str, when: str) -> bool:
     """Checks a keyword that another one asks for. Returns whether it has the wanted value."""
     if not value:
-        found.required(path, f"must be {wanted} if {when}")
+        errors.required(path, f"must be {wanted} if {when}")
     elif value != wanted:
-        found.invalid(path, value, f"must be {wanted} if {when}")
+        errors.invalid(path, value, f"must be {wanted} if {when}")
     return value == wanted
 
 
-def _map_type(found: Findings, schema: Props, path: str) -> None:
-    needs(found, f"{path}.type", schema.type, "object", "x-kubernetes-map-type is specified")
-    choice(found, f"{path}.x-kubernetes-map-type", schema.xKubernetesMapType, ("atomic", "granular"))
+def _map_type(errors: FieldErrors, schema: Props, path: str) -> None:
+    needs(errors, f"{path}.type", schema.type, "object", "x-kubernetes-map-type is specified")
+    check_supported(
+        errors, f"{path}.x-kubernetes-map-type", schema.xKubernetesMapType, ("atomic", "granular")
+    )
 
 
-def _map_keys(found: Findings, schema: Props, path: str) -> None:
+def _map_keys(errors: FieldErrors, schema: Props, path: str) -> None:
     when = "x-kubernetes-list-map-keys is non-empty"
-    needs(found, f"{path}.x-kubernetes-list-type", schema.xKubernetesListType, "map", when)
+    needs(errors, f"{path}.x-kubernetes-list-type", schema.xKubernetesListType, "map", when)
 
 
-def _list_type(found: Findings, schema: Props, path: str) -> None:
+def _list_type(errors: FieldErrors, schema: Props, path: str) -> None:
     how = schema.xKubernetesListType
     item = schema.items.schema
-    needs(found, f"{path}.type", schema.type, "array", "x-kubernetes-list-type is specified")
-    choice(found, f"{path}.x-kubernetes-list-type", how, ("atomic", "set", "map"))
+    needs(errors, f"{path}.type", schema.type, "array", "x-kubernetes-list-type is specified")
+    check_supported(errors, f"{path}.x-kubernetes-list-type", how, ("atomic", "set", "map"))
     if how in ("set", "map") and item.nullable:
-        found.forbidden(f"{path}.items.nullable", f"cannot be nullable when x-kubernetes-list-type is {how}")
+        errors.forbidden(f"{path}.items.nullable", f"cannot be nullable when x-kubernetes-list-type is {how}")
     if how == "set":
         detail = "must be atomic as item of a list with x-kubernetes-list-type=set"
         if item.type == "array" and item.xKubernetesListType not in ("", "atomic"):
-            found.invalid(f"{path}.items.x-kubernetes-list-type", item.xKubernetesListType, detail)
+            errors.invalid(f"{path}.items.x-kubernetes-list-type", item.xKubernetesListType, detail)
         elif item.type == "object" and item.xKubernetesMapType != "atomic":
-            found.invalid(f"{path}.items.x-kubernetes-map-type", item.xKubernetesMapType or None, detail)
+            errors.invalid(f"{path}.items.x-kubernetes-map-type", item.xKubernetesMapType or None, detail)
     elif how == "map":
-        _keyed_list(found, schema, path)
+        _keyed_list(errors, schema, path)
 
 
-def _keyed_list(found: Findings, schema: Props, path: str) -> None:
+def _keyed_list(errors: FieldErrors, schema: Props, path: str) -> None:
     keys = list(schema.xKubernetesListMapKeys)
     item = schema.items.schema
     keys_path = f"{path}.x-kubernetes-list-map-keys"
     when = "parent array's x-kubernetes-list-type is map"
-    present(found, keys_path, keys, "must not be empty if x-kubernetes-list-type is map")
+    check_not_empty(errors, keys_path, keys, "must not be empty if x-kubernetes-list-type is map")
     if not schema.items.HasField("schema"):
-        found.required(f"{path}.items", "must have a schema if x-kubernetes-list-type is map")
+        errors.required(f"{path}.items", "must have a schema if x-kubernetes-list-type is map")
         return
     if item.type != "object":
-        found.invalid(f"{path}.items.type", item.type, f"must be object if {when}")
+        errors.invalid(f"{path}.items.type", item.type, f"must be object if {when}")
         return
     if len(set(keys)) < len(keys):
-        found.invalid(keys_path, keys, "must not contain duplicate entries")
+        errors.invalid(keys_path, keys, "must not contain duplicate entries")
     if not all(key in item.properties for key in keys):
-        found.invalid(keys_path, keys, "entries must all be names of item properties")
+        errors.invalid(keys_path, keys, "entries must all be names of item properties")
         return
     required = set(item.required)
     for key in keys:
@@ -136,35 +138,35 @@ def _keyed_list(found: Findings, schema: Props, path: str) -> None:
         at = property_path(f"{path}.items", key)
         is_key = "this property is in x-kubernetes-list-map-keys, so it"
         if field.type in ("array", "object"):
-            found.invalid(f"{at}.type", field.type, f"must be a scalar type if {when}")
+            errors.invalid(f"{at}.type", field.type, f"must be a scalar type if {when}")
         if key not in required and not field.HasField("default"):
-            found.required(f"{at}.default", f"{is_key} must have a default or be a required property")
+            errors.required(f"{at}.default", f"{is_key} must have a default or be a required property")
         if field.nullable:
-            found.forbidden(f"{at}.nullable", f"{is_key} cannot be nullable")
+            errors.forbidden(f"{at}.nullable", f"{is_key} cannot be nullable")
 
 
-def _validations(found: Findings, schema: Props, path: str) -> None:
-    for at, rule in each(f"{path}.x-kubernetes-validations", schema.xKubernetesValidations):
-        present(found, f"{at}.rule", rule.rule.strip(), "rule is not specified")
+def _validations(errors: FieldErrors, schema: Props, path: str) -> None:
+    for at, rule in with_paths(f"{path}.x-kubernetes-validations", schema.xKubernetesValidations):
+        check_not_empty(errors, f"{at}.rule", rule.rule.strip(), "rule is not specified")
         if rule.message.isspace():
-            found.invalid(f"{at}.message", rule.message, "must be non-empty if specified")
+            errors.invalid(f"{at}.message", rule.message, "must be non-empty if specified")
         elif _has_lines(rule.message.strip()):
-            found.invalid(f"{at}.message", rule.message, "must not contain line breaks")
+            errors.invalid(f"{at}.message", rule.message, "must not contain line breaks")
         elif _has_lines(rule.rule.strip()) and not rule.message:
-            found.required(f"{at}.message", "message must be specified if rule contains line breaks")
+            errors.required(f"{at}.message", "message must be specified if rule contains line breaks")
         if rule.messageExpression.isspace():
-            found.required(f"{at}.messageExpression", "messageExpression must be non-empty if specified")
+            errors.required(f"{at}.messageExpression", "messageExpression must be non-empty if specified")
         if rule.HasField("reason"):
-            choice(found, f"{at}.reason", rule.reason, _REASONS)
+            check_supported(errors, f"{at}.reason", rule.reason, _REASONS)
         if _has_lines(rule.fieldPath):
-            found.invalid(f"{at}.fieldPath", rule.fieldPath, "must not contain line breaks")
+            errors.invalid(f"{at}.fieldPath", rule.fieldPath, "must not contain line breaks")
 
 
 def _has_lines(text: str) -> bool:
     return "\n" in text or "\r" in text
 
 
-_CHECKS: Final[dict[str, Callable[[Findings, Props, str], None]]] = {
+_CHECKS: Final[dict[str, Callable[[FieldErrors, Props, str], None]]] = {
     "type": _type,
     "uniqueItems": _unique_items,
     "items": _items,

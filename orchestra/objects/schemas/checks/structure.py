@@ -12,8 +12,8 @@ from orchestra.objects.schemas.embedded import OWN_FIELDS
 from orchestra.objects.schemas.nodes import Props
 from orchestra.objects.schemas.paths import property_path
 from orchestra.objects.schemas.work_limit import Effort
-from orchestra.objects.validation.field_checks import each
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.field_checks import with_paths
+from orchestra.objects.validation.violations import FieldErrors
 
 # What only the schema of a field itself may say, and what it must be in an alternative.
 _STRUCTURE: Final = {
@@ -50,10 +50,10 @@ _STEPS_PER_SCHEMA: Final = 20
 _BYTES_PER_STEP: Final = 20
 
 
-def check_structure(found: Findings, root: Props, path: str, effort: Effort, *, has_status: bool) -> bool:
+def check_structure(errors: FieldErrors, root: Props, path: str, effort: Effort, *, has_status: bool) -> bool:
     """Checks all of a version's schema but its defaults and rules. Returns whether it is sound."""
     effort.spend(root.ByteSize() // _BYTES_PER_STEP)
-    own = Findings()
+    own = FieldErrors()
     if has_status and (whole := [word for word in _keywords(root) if word in _WHOLE]):
         own.invalid(
             path, whole[0], "is not allowed at the root of the schema if the status subresource is enabled"
@@ -74,7 +74,7 @@ def check_structure(found: Findings, root: Props, path: str, effort: Effort, *, 
     _Walk(own, effort).field(root, path, "at the root", 1)
     if not own.violations:
         _complete(own, root, path, root, path)
-    found.extend("", own.violations)
+    errors.extend("", own.violations)
     return not own.violations
 
 
@@ -91,8 +91,8 @@ def _keywords(schema: Props) -> dict[str, Any]:
 class _Walk:
     """One walk over a schema. A depth is counted in protobuf's messages."""
 
-    def __init__(self, found: Findings, effort: Effort) -> None:
-        self._found = found
+    def __init__(self, errors: FieldErrors, effort: Effort) -> None:
+        self._errors = errors
         self._effort = effort
         self._patterns: dict[str, str] = {}
 
@@ -104,7 +104,7 @@ class _Walk:
         in_own: it is part of an object's apiVersion, kind or metadata.
         no_default: why it cannot have a default.
         """
-        found = self._found
+        found = self._errors
         words = self._any_schema(schema, path, depth)
         if words is None:
             return
@@ -145,9 +145,11 @@ class _Walk:
             if word in _STRUCTURE and (
                 word != "additionalProperties" or more.allows or more.HasField("schema")
             ):
-                self._found.forbidden(f"{path}.{word}", f"must be {_STRUCTURE[word]} to be structural")
+                self._errors.forbidden(f"{path}.{word}", f"must be {_STRUCTURE[word]} to be structural")
         if "metadata" in schema.properties:
-            self._found.forbidden(f"{path}.properties[metadata]", "must not be specified in a nested context")
+            self._errors.forbidden(
+                f"{path}.properties[metadata]", "must not be specified in a nested context"
+            )
         if schema.items.HasField("schema"):
             self._alternative(schema.items.schema, f"{path}.items", depth + 2)
         for name in sorted(schema.properties):
@@ -158,16 +160,16 @@ class _Walk:
     def _any_schema(self, schema: Props, path: str, depth: int) -> dict[str, Any] | None:
         """Checks the keywords of one schema, and returns them. None: it is too deep to go on."""
         if depth > DEPTH_MAX:
-            self._found.forbidden(path, TOO_DEEP)
+            self._errors.forbidden(path, TOO_DEEP)
             return None
         words = _keywords(schema)
         listed = len(words.get("enum", ())) + len(words.get("x-kubernetes-validations", ()))
         self._effort.spend(_STEPS_PER_SCHEMA + 8 * listed)
         for word, value in words.items():
-            check_keyword(self._found, schema, path, word, value)
+            check_keyword(self._errors, schema, path, word, value)
         if "pattern" in words and is_installed("re2") and (problem := self._pattern_problem(schema.pattern)):
             detail = f"must be a valid regular expression, but isn't: {problem}"
-            self._found.invalid(f"{path}.pattern", schema.pattern, detail)
+            self._errors.invalid(f"{path}.pattern", schema.pattern, detail)
         return words
 
     def _pattern_problem(self, pattern: str) -> str:
@@ -190,63 +192,63 @@ def _alternatives(words: dict[str, Any], path: str, *, may_name_types: bool) -> 
             first, items[0] = items[0], Props()
             items[0].CopyFrom(first)
             items[0].ClearField("anyOf")
-        yield from each(f"{path}.{word}", items)
+        yield from with_paths(f"{path}.{word}", items)
     if "not" in words:
         yield f"{path}.not", words["not"]
 
 
-def _typed(found: Findings, schema: Props, words: dict[str, Any], path: str, where: str) -> None:
+def _typed(errors: FieldErrors, schema: Props, words: dict[str, Any], path: str, where: str) -> None:
     """Checks that a field has one type."""
     preserves = schema.xKubernetesPreserveUnknownFields
     is_either = "x-kubernetes-int-or-string" in words
     if "x-kubernetes-embedded-resource" in words:
-        _embedded(found, schema, path)
+        _embedded(errors, schema, path)
     elif not ("type" in words or is_either or preserves):
-        found.required(f"{path}.type", f"must not be empty {where}")
+        errors.required(f"{path}.type", f"must not be empty {where}")
     for word in (
         ("x-kubernetes-preserve-unknown-fields", "x-kubernetes-embedded-resource") if is_either else ()
     ):
         if words.get(word):
-            found.invalid(f"{path}.{word}", True, "must be false if x-kubernetes-int-or-string is true")
+            errors.invalid(f"{path}.{word}", True, "must be false if x-kubernetes-int-or-string is true")
     if schema.type == "array" and not (schema.items.HasField("schema") or schema.items.jSONSchemas):
-        found.required(f"{path}.items", "must be specified")
+        errors.required(f"{path}.items", "must be specified")
 
 
-def _complete(found: Findings, schema: Props, path: str, alternative: Props, at: str) -> None:
+def _complete(errors: FieldErrors, schema: Props, path: str, alternative: Props, at: str) -> None:
     """Checks that a schema has the fields that its alternatives name. Kubernetes asks it of the root."""
     for inner_at, inner in _alternatives(_keywords(alternative), at, may_name_types=False):
-        _complete(found, schema, path, inner, inner_at)
+        _complete(errors, schema, path, inner, inner_at)
     if alternative is schema:
         return
     if alternative.items.HasField("schema"):
         if schema.items.HasField("schema"):
-            _complete(found, schema.items.schema, f"{path}.items", alternative.items.schema, f"{at}.items")
+            _complete(errors, schema.items.schema, f"{path}.items", alternative.items.schema, f"{at}.items")
         else:
-            found.required(f"{path}.items", f"because it is defined in {at}.items")
+            errors.required(f"{path}.items", f"because it is defined in {at}.items")
     for name in sorted(alternative.properties):
         below = property_path(path, name)
         inner_at = property_path(at, name)
         if name in schema.properties:
-            _complete(found, schema.properties[name], below, alternative.properties[name], inner_at)
+            _complete(errors, schema.properties[name], below, alternative.properties[name], inner_at)
         else:
-            found.required(below, f"because it is defined in {inner_at}")
+            errors.required(below, f"because it is defined in {inner_at}")
 
 
-def _embedded(found: Findings, schema: Props, path: str) -> None:
+def _embedded(errors: FieldErrors, schema: Props, path: str) -> None:
     when = "x-kubernetes-embedded-resource is true"
-    needs(found, f"{path}.type", schema.type, "object", when)
+    needs(errors, f"{path}.type", schema.type, "object", when)
     if schema.HasField("additionalProperties"):
-        found.forbidden(
+        errors.forbidden(
             f"{path}.additionalProperties", "must not be used if x-kubernetes-embedded-resource is set"
         )
     if not schema.properties and not schema.xKubernetesPreserveUnknownFields:
-        found.required(
+        errors.required(
             f"{path}.properties", f"must not be empty if {when} without x-kubernetes-preserve-unknown-fields"
         )
-    _whole_object(found, schema, path)
+    _whole_object(errors, schema, path)
 
 
-def _whole_object(found: Findings, schema: Props, path: str) -> None:
+def _whole_object(errors: FieldErrors, schema: Props, path: str) -> None:
     for name, wanted in (("apiVersion", "string"), ("kind", "string"), ("metadata", "object")):
         if name in schema.properties and (given := schema.properties[name].type) != wanted:
-            found.invalid(f"{path}.properties[{name}].type", given, f"must be {wanted}")
+            errors.invalid(f"{path}.properties[{name}].type", given, f"must be {wanted}")

@@ -16,7 +16,7 @@ from orchestra.objects.validation.pod.resources import validate_claims, validate
 from orchestra.objects.validation.pod.restart_policy import validate_restart_policy
 from orchestra.objects.validation.pod.security_context import validate_container_security
 from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
 PULL_POLICIES = ("Always", "IfNotPresent", "Never")
@@ -26,7 +26,7 @@ _RECURSIVE_READ_ONLY_MODES = ("Disabled", "Enabled", "IfPossible")
 
 
 def validate_container(
-    found: Findings,
+    errors: FieldErrors,
     container: core.Container,
     path: str,
     spec: core.PodSpec,
@@ -38,108 +38,108 @@ def validate_container(
 
     `volumes` maps the name of each volume of the pod to its type, such as "configMap".
     """
-    _validate_image_and_command(found, container, path)
-    validate_ports(found, container, path)
-    validate_environment(found, container, path, volumes)
-    _validate_mounts(found, container, path, volumes)
+    _validate_image_and_command(errors, container, path)
+    validate_ports(errors, container, path)
+    validate_environment(errors, container, path, volumes)
+    _validate_mounts(errors, container, path, volumes)
     if container.volumeDevices:
-        _validate_volume_devices(found, container, path, volumes)
+        _validate_volume_devices(errors, container, path, volumes)
     if container.HasField("resources"):
-        validate_resources(found, container.resources, f"{path}.resources")
+        validate_resources(errors, container.resources, f"{path}.resources")
     if container.resources.claims:
         claims = {claim.name for claim in spec.resourceClaims}
-        validate_claims(found.lenient, container.resources, claims, f"{path}.resources")
-    _validate_resize_policy(found, container, f"{path}.resizePolicy")
+        validate_claims(errors.lenient, container.resources, claims, f"{path}.resources")
+    _validate_resize_policy(errors, container, f"{path}.resizePolicy")
     if container.HasField("securityContext"):
-        validate_container_security(found, container.securityContext, f"{path}.securityContext", spec)
+        validate_container_security(errors, container.securityContext, f"{path}.securityContext", spec)
     is_sidecar = is_init and container.restartPolicy == "Always"
-    validate_restart_policy(found, container, path)
+    validate_restart_policy(errors, container, path)
     if is_init and not is_sidecar:
         for field in ("livenessProbe", "readinessProbe", "startupProbe", "lifecycle"):
             if container.HasField(field):
-                found.forbidden(
+                errors.forbidden(
                     f"{path}.{field}", "may not be set for init containers without restartPolicy=Always"
                 )
     else:
-        validate_probes(found, container, path)
+        validate_probes(errors, container, path)
         if container.HasField("lifecycle"):
             grace = spec.terminationGracePeriodSeconds
-            validate_lifecycle(found, container.lifecycle, f"{path}.lifecycle", grace)
+            validate_lifecycle(errors, container.lifecycle, f"{path}.lifecycle", grace)
 
 
-def _validate_resize_policy(found: Findings, container: core.Container, path: str) -> None:
+def _validate_resize_policy(errors: FieldErrors, container: core.Container, path: str) -> None:
     seen = set[str]()
     for index, policy in enumerate(container.resizePolicy):
         item_path = f"{path}[{index}]"
         name_path = f"{item_path}.resourceName"
-        if found.with_kubernetes_path(name_path, path).one_of(
+        if errors.with_kubernetes_path(name_path, path).one_of(
             name_path, policy.resourceName, ("cpu", "memory"), optional=False
         ):
-            found.with_kubernetes_path(name_path, item_path).unique(name_path, policy.resourceName, seen)
+            errors.with_kubernetes_path(name_path, item_path).unique(name_path, policy.resourceName, seen)
         policy_path = f"{item_path}.restartPolicy"
-        found.with_kubernetes_path(policy_path, path).one_of(
+        errors.with_kubernetes_path(policy_path, path).one_of(
             policy_path, policy.restartPolicy, ("NotRequired", "RestartContainer"), optional=False
         )
 
 
-def _validate_image_and_command(found: Findings, container: core.Container, path: str) -> None:
-    found.check_required(f"{path}.name", container.name, names.dns_label)
+def _validate_image_and_command(errors: FieldErrors, container: core.Container, path: str) -> None:
+    errors.check_required(f"{path}.name", container.name, names.dns_label)
     if not container.image and not container.command:
-        found.with_kubernetes_path(f"{path}.command", f"{path}.image").required(
+        errors.with_kubernetes_path(f"{path}.command", f"{path}.image").required(
             f"{path}.command",
             "a container without an image runs its command from the node's own file system: "
             "set command (or image)",
         )
     if not container.image and container.command and not container.command[0]:
-        found.invalid(f"{path}.command[0]", "", "must name a program")
+        errors.invalid(f"{path}.command[0]", "", "must name a program")
     if any("\0" in word for word in (*container.command, *container.args)):
-        found.invalid(f"{path}.command", "", "must not contain a null character")
-    found.one_of(f"{path}.imagePullPolicy", container.imagePullPolicy, PULL_POLICIES)
-    found.one_of(
+        errors.invalid(f"{path}.command", "", "must not contain a null character")
+    errors.one_of(f"{path}.imagePullPolicy", container.imagePullPolicy, PULL_POLICIES)
+    errors.one_of(
         f"{path}.terminationMessagePolicy", container.terminationMessagePolicy, _TERMINATION_MESSAGE_POLICIES
     )
 
 
-def validate_ports(found: Findings, container: core.Container, path: str) -> None:
+def validate_ports(errors: FieldErrors, container: core.Container, path: str) -> None:
     """Checks that ports are in range and have unique names."""
     seen_names = set[str]()
     for index, port in enumerate(container.ports):
         item_path = f"{path}.ports[{index}]"
-        if port.name and found.check(f"{item_path}.name", port.name, names.port_name):
-            found.unique(f"{item_path}.name", port.name, seen_names)
+        if port.name and errors.check(f"{item_path}.name", port.name, names.port_name):
+            errors.unique(f"{item_path}.name", port.name, seen_names)
         if not port.containerPort:
-            found.required(f"{item_path}.containerPort")
+            errors.required(f"{item_path}.containerPort")
         else:
-            validate_port_number(found, f"{item_path}.containerPort", port.containerPort)
+            validate_port_number(errors, f"{item_path}.containerPort", port.containerPort)
         if port.hostPort:
-            validate_port_number(found, f"{item_path}.hostPort", port.hostPort)
-        found.one_of(f"{item_path}.protocol", port.protocol, PROTOCOLS, optional=False)
+            validate_port_number(errors, f"{item_path}.hostPort", port.hostPort)
+        errors.one_of(f"{item_path}.protocol", port.protocol, PROTOCOLS, optional=False)
 
 
 def _validate_mounts(
-    found: Findings, container: core.Container, path: str, volumes: Mapping[str, str]
+    errors: FieldErrors, container: core.Container, path: str, volumes: Mapping[str, str]
 ) -> None:
     seen = set[str]()
     for index, mount in enumerate(container.volumeMounts):
         item_path = f"{path}.volumeMounts[{index}]"
         if not mount.name:
-            found.required(f"{item_path}.name")
+            errors.required(f"{item_path}.name")
         elif mount.name not in volumes:
-            found.not_found(f"{item_path}.name", mount.name)
+            errors.not_found(f"{item_path}.name", mount.name)
         if not mount.mountPath:
-            found.required(f"{item_path}.mountPath")
+            errors.required(f"{item_path}.mountPath")
         elif mount.mountPath in seen:
-            found.invalid(f"{item_path}.mountPath", mount.mountPath, "must be unique")
+            errors.invalid(f"{item_path}.mountPath", mount.mountPath, "must be unique")
         seen.add(mount.mountPath)
         # For most of the remaining rules, Kubernetes leaves the index out of the path.
-        without_index = found.with_kubernetes_path(item_path, f"{path}.volumeMounts")
+        without_index = errors.with_kubernetes_path(item_path, f"{path}.volumeMounts")
         for field, sub_path in (("subPath", mount.subPath), ("subPathExpr", mount.subPathExpr)):
             if sub_path:
                 without_index.check(f"{item_path}.{field}", sub_path, names.local_path)
         if mount.subPath and mount.subPathExpr:
             why = "subPathExpr and subPath are mutually exclusive"
-            found.invalid(f"{item_path}.subPathExpr", mount.subPathExpr, why)
-        without_index.choice(item_path, mount, "mountPropagation", _PROPAGATION_MODES)
+            errors.invalid(f"{item_path}.subPathExpr", mount.subPathExpr, why)
+        without_index.one_of_if_set(item_path, mount, "mountPropagation", _PROPAGATION_MODES)
         if mount.mountPropagation == "Bidirectional" and not container.securityContext.privileged:
             why = "Bidirectional mount propagation is available only to privileged containers"
             without_index.forbidden(f"{item_path}.mountPropagation", why)
@@ -147,19 +147,19 @@ def _validate_mounts(
             _validate_recursive_read_only(without_index.lenient, mount, item_path)
 
 
-def _validate_recursive_read_only(found: Findings, mount: core.VolumeMount, path: str) -> None:
-    found.choice(path, mount, "recursiveReadOnly", _RECURSIVE_READ_ONLY_MODES)
+def _validate_recursive_read_only(errors: FieldErrors, mount: core.VolumeMount, path: str) -> None:
+    errors.one_of_if_set(path, mount, "recursiveReadOnly", _RECURSIVE_READ_ONLY_MODES)
     if mount.recursiveReadOnly not in ("Enabled", "IfPossible"):
         return
     if not mount.readOnly:
-        found.forbidden(f"{path}.recursiveReadOnly", "may only be specified when readOnly is true")
+        errors.forbidden(f"{path}.recursiveReadOnly", "may only be specified when readOnly is true")
     if mount.mountPropagation not in ("", "None"):
         why = "may only be specified when mountPropagation is None or not specified"
-        found.forbidden(f"{path}.recursiveReadOnly", why)
+        errors.forbidden(f"{path}.recursiveReadOnly", why)
 
 
 def _validate_volume_devices(
-    found: Findings, container: core.Container, path: str, volumes: Mapping[str, str]
+    errors: FieldErrors, container: core.Container, path: str, volumes: Mapping[str, str]
 ) -> None:
     """Checks a container's volumeDevices. Their names and paths must also differ from those of its mounts."""
     used_values = {
@@ -168,15 +168,15 @@ def _validate_volume_devices(
     }
     for index, device in enumerate(container.volumeDevices):
         item_path = f"{path}.volumeDevices[{index}]"
-        found.needs(item_path, device, "name", "devicePath")
+        errors.require_fields(item_path, device, "name", "devicePath")
         if device.name and device.name not in volumes:
-            found.not_found(f"{item_path}.name", device.name)
+            errors.not_found(f"{item_path}.name", device.name)
         elif device.name and volumes[device.name] not in ("persistentVolumeClaim", "ephemeral"):
             why = "can only use volume source type of PersistentVolumeClaim or Ephemeral for block mode"
-            found.lenient.invalid(f"{item_path}.name", device.name, why)
-        found.lenient.check(f"{item_path}.devicePath", device.devicePath, names.no_backsteps)
+            errors.lenient.invalid(f"{item_path}.name", device.name, why)
+        errors.lenient.check(f"{item_path}.devicePath", device.devicePath, names.no_backsteps)
         for field, seen in used_values.items():
             if (value := getattr(device, field)) in seen:
                 why = "must be unique among volumeDevices and volumeMounts"
-                found.lenient.invalid(f"{item_path}.{field}", value, why)
+                errors.lenient.invalid(f"{item_path}.{field}", value, why)
             seen.add(value)

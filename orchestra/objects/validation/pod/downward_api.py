@@ -9,7 +9,7 @@ A *lenient* error rejects only strict writes, such as REST requests; other write
 import re
 
 from orchestra.objects import names
-from orchestra.objects.validation.violations import INVALID, Findings
+from orchestra.objects.validation.violations import INVALID, FieldErrors
 from orchestra.pb import core
 
 # The fields that an environment variable may refer to.
@@ -36,45 +36,45 @@ _RESOURCE_FIELDS = tuple(
 
 
 def validate_field_ref(
-    found: Findings, selector: core.ObjectFieldSelector, path: str, *, in_file: bool = False
+    errors: FieldErrors, selector: core.ObjectFieldSelector, path: str, *, in_file: bool = False
 ) -> None:
     """Checks a fieldRef. `in_file` is true for a file in a volume, and false for an environment variable."""
     item_path = f"{path}.fieldPath"
     if not selector.fieldPath:
-        found.required(item_path)
+        errors.required(item_path)
         return
     if selector.apiVersion not in ("", "v1"):
         why = f"error converting fieldPath: unsupported pod version: {selector.apiVersion[:64]}"
-        found.lenient.invalid(item_path, selector.fieldPath, why)
+        errors.lenient.invalid(item_path, selector.fieldPath, why)
     map_entry = _MAP_ENTRY_REFERENCE.fullmatch(selector.fieldPath)
     if map_entry is not None:
         map_name, key = map_entry.groups()
         problem = names.qualified_name(key.lower() if map_name == "annotations" else key)
         if problem is not None:
-            found.invalid(item_path, selector.fieldPath, problem)
+            errors.invalid(item_path, selector.fieldPath, problem)
         return
     # spec.host is the old name of spec.nodeName.
     field = "spec.nodeName" if selector.fieldPath == "spec.host" else selector.fieldPath
     # 0.4.0 also accepted the fields of variables in files.
-    field_errors = found.lenient if field in _VARIABLE_FIELDS else found
+    field_errors = errors.lenient if field in _VARIABLE_FIELDS else errors
     field_errors.with_kubernetes_reason(INVALID).one_of(
         item_path, field, _FILE_FIELDS if in_file else _VARIABLE_FIELDS
     )
 
 
-def validate_resource_field_ref(found: Findings, selector: core.ResourceFieldSelector, path: str) -> None:
+def validate_resource_field_ref(errors: FieldErrors, selector: core.ResourceFieldSelector, path: str) -> None:
     """Checks a resourceFieldRef."""
     section, _, name = selector.resource.partition(".")
     if not selector.resource:
-        found.required(f"{path}.resource")
+        errors.required(f"{path}.resource")
     elif section not in ("limits", "requests") or not (
         name in _STANDARD_RESOURCES or name.startswith("hugepages-") or "/" in name
     ):
-        found.not_supported(f"{path}.resource", selector.resource, _RESOURCE_FIELDS)
+        errors.not_supported(f"{path}.resource", selector.resource, _RESOURCE_FIELDS)
     elif "/" in name:
-        found.lenient.not_supported(f"{path}.resource", selector.resource, _RESOURCE_FIELDS)
-    divisor = found.quantity(f"{path}.divisor", selector.divisor.string) if selector.divisor.string else None
+        errors.lenient.not_supported(f"{path}.resource", selector.resource, _RESOURCE_FIELDS)
+    divisor = errors.quantity(f"{path}.divisor", selector.divisor.string) if selector.divisor.string else None
     divisors = ("1m", "1") if name == "cpu" else _BYTE_DIVISORS
     if divisor and section in ("limits", "requests") and str(divisor) not in divisors:
         why = f"only divisor's values {', '.join(divisors)} are supported with {selector.resource}"
-        found.lenient.invalid(f"{path}.divisor", selector.divisor.string, why)
+        errors.lenient.invalid(f"{path}.divisor", selector.divisor.string, why)

@@ -10,14 +10,14 @@ from collections.abc import Mapping
 
 from orchestra.objects import names
 from orchestra.objects.validation.pod.downward_api import validate_field_ref, validate_resource_field_ref
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
 _SOURCES = "`fieldRef`, `resourceFieldRef`, `configMapKeyRef` or `secretKeyRef`"
 
 
 def validate_environment(
-    found: Findings, container: core.Container, path: str, volumes: Mapping[str, str]
+    errors: FieldErrors, container: core.Container, path: str, volumes: Mapping[str, str]
 ) -> None:
     """Checks env and envFrom. `volumes` maps the name of each volume of the pod to its type.
 
@@ -25,22 +25,22 @@ def validate_environment(
     """
     for index, variable in enumerate(container.env):
         item_path = f"{path}.env[{index}]"
-        found.check_required(f"{item_path}.name", variable.name, names.env_var_name)
+        errors.check_required(f"{item_path}.name", variable.name, names.env_var_name)
         if "\0" in variable.value:
-            found.invalid(f"{item_path}.value", variable.value, "must not contain a null character")
+            errors.invalid(f"{item_path}.value", variable.value, "must not contain a null character")
         if variable.HasField("valueFrom"):
-            _validate_value_from(found, variable, f"{item_path}.valueFrom", volumes)
+            _validate_value_from(errors, variable, f"{item_path}.valueFrom", volumes)
     for index, source in enumerate(container.envFrom):
         item_path = f"{path}.envFrom[{index}]"
         if source.HasField("configMapRef") == source.HasField("secretRef"):
-            found.with_kubernetes_path(item_path, f"{path}.envFrom").invalid(
+            errors.with_kubernetes_path(item_path, f"{path}.envFrom").invalid(
                 item_path, "", "must specify one of: `configMapRef` or `secretRef`"
             )
         if source.prefix:
-            found.check(f"{item_path}.prefix", source.prefix, names.env_var_name)
+            errors.check(f"{item_path}.prefix", source.prefix, names.env_var_name)
         for field, value in source.ListFields():
             if field.name != "prefix":
-                (found.lenient if value.optional else found).check_required(
+                (errors.lenient if value.optional else errors).check_required(
                     f"{item_path}.{field.name}.name", value.localObjectReference.name, _source_name_problem
                 )
 
@@ -51,34 +51,34 @@ def _source_name_problem(text: str) -> str | None:
 
 
 def _validate_value_from(
-    found: Findings, variable: core.EnvVar, path: str, volumes: Mapping[str, str]
+    errors: FieldErrors, variable: core.EnvVar, path: str, volumes: Mapping[str, str]
 ) -> None:
     sources = {field.name: value for field, value in variable.valueFrom.ListFields()}
     if variable.value:
-        found.invalid(path, list(sources), "may not be specified when `value` is not empty")
+        errors.invalid(path, list(sources), "may not be specified when `value` is not empty")
     if not sources:
-        found.invalid(path, "", f"must specify one of: {_SOURCES}")
+        errors.invalid(path, "", f"must specify one of: {_SOURCES}")
     elif len(sources) > 1:
-        found.invalid(path, list(sources), "may not have more than one field specified at a time")
+        errors.invalid(path, list(sources), "may not have more than one field specified at a time")
     for name, source in sources.items():
         item_path = f"{path}.{name}"
         if name == "fieldRef":
-            validate_field_ref(found, source, item_path)
+            validate_field_ref(errors, source, item_path)
         elif name == "resourceFieldRef":
-            validate_resource_field_ref(found, source, item_path)
+            validate_resource_field_ref(errors, source, item_path)
         elif name == "fileKeyRef":
-            _validate_file_key_ref(found, source, item_path, volumes)
+            _validate_file_key_ref(errors, source, item_path, volumes)
         else:
-            reference_errors = found.lenient if source.optional else found
+            reference_errors = errors.lenient if source.optional else errors
             reference_errors.check(f"{item_path}.name", source.localObjectReference.name, names.dns_subdomain)
             reference_errors.check_required(f"{item_path}.key", source.key, names.config_key)
 
 
 def _validate_file_key_ref(
-    found: Findings, file: core.FileKeySelector, path: str, volumes: Mapping[str, str]
+    errors: FieldErrors, file: core.FileKeySelector, path: str, volumes: Mapping[str, str]
 ) -> None:
-    found.needs(path, file, "volumeName", "path", "key")
+    errors.require_fields(path, file, "volumeName", "path", "key")
     if names.local_path(file.path):
-        found.invalid(f"{path}.path", file.path, "must be a path inside the volume")
+        errors.invalid(f"{path}.path", file.path, "must be a path inside the volume")
     if file.volumeName and file.volumeName not in volumes:
-        found.lenient.not_found(f"{path}.volumeName", file.volumeName)
+        errors.lenient.not_found(f"{path}.volumeName", file.volumeName)

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 
 from orchestra.objects.validation.pod.containers import validate_container
 from orchestra.objects.validation.pod.known_annotations import MIRROR
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
 # An ephemeral container may not set these fields: it receives no traffic and reserves no resources.
@@ -21,7 +21,7 @@ _FORBIDDEN_FIELDS = (
 
 
 def validate_ephemeral_containers(
-    found: Findings, spec: core.PodSpec, path: str, volumes: Mapping[str, str]
+    errors: FieldErrors, spec: core.PodSpec, path: str, volumes: Mapping[str, str]
 ) -> None:
     """Checks the ephemeral containers of a pod. `volumes` maps each volume's name to its type."""
     regular_names = {container.name for container in (*spec.initContainers, *spec.containers)}
@@ -32,21 +32,21 @@ def validate_ephemeral_containers(
         for field, value in common.ListFields():
             # Go's clients always send resources, also if they are empty.
             if field.name in _FORBIDDEN_FIELDS and (field.name != "resources" or value.ByteSize()):
-                found.forbidden(f"{item_path}.{field.name}", "cannot be set for an Ephemeral Container")
+                errors.forbidden(f"{item_path}.{field.name}", "cannot be set for an Ephemeral Container")
                 # Otherwise validate_container would report further errors about the same field.
                 common = _copy_without_field(common, field.name)
         for number, mount in enumerate(common.volumeMounts):
             for name in ("subPath", "subPathExpr"):
                 if getattr(mount, name):
                     field_path = f"{item_path}.volumeMounts[{number}].{name}"
-                    found.forbidden(field_path, "cannot be set for an Ephemeral Container")
+                    errors.forbidden(field_path, "cannot be set for an Ephemeral Container")
         # Both messages have the same fields under the same numbers.
         container = core.Container.FromString(common.SerializeToString())
-        validate_container(found, container, item_path, spec, volumes, is_init=False)
+        validate_container(errors, container, item_path, spec, volumes, is_init=False)
         if common.name:
-            found.unique(f"{item_path}.name", common.name, names)
+            errors.unique(f"{item_path}.name", common.name, names)
         if ephemeral.targetContainerName and ephemeral.targetContainerName not in regular_names:
-            found.not_found(f"{item_path}.targetContainerName", ephemeral.targetContainerName)
+            errors.not_found(f"{item_path}.targetContainerName", ephemeral.targetContainerName)
 
 
 def _copy_without_field(common: core.EphemeralContainerCommon, field: str) -> core.EphemeralContainerCommon:
@@ -56,10 +56,10 @@ def _copy_without_field(common: core.EphemeralContainerCommon, field: str) -> co
     return copy
 
 
-def validate_ephemeral_update(found: Findings, new: core.Pod, old: core.Pod) -> None:
+def validate_ephemeral_update(errors: FieldErrors, new: core.Pod, old: core.Pod) -> None:
     """Checks that a write only adds containers."""
     if MIRROR in old.metadata.annotations:
-        found.forbidden("", "static pods do not support ephemeral containers")
+        errors.forbidden("", "static pods do not support ephemeral containers")
         return
     new_containers = {
         container.ephemeralContainerCommon.name: container for container in new.spec.ephemeralContainers
@@ -72,4 +72,4 @@ def validate_ephemeral_update(found: Findings, new: core.Pod, old: core.Pod) -> 
             why = f'existing ephemeral containers "{name}" may not be changed'
         else:
             continue
-        found.forbidden("spec.ephemeralContainers", why)
+        errors.forbidden("spec.ephemeralContainers", why)

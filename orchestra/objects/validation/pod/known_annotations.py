@@ -9,7 +9,7 @@ from collections.abc import Mapping
 
 from orchestra.objects import names
 from orchestra.objects.pods.restrictions import APP_ARMOR
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
 # Marks the mirror pod that represents a static pod in the API.
@@ -29,7 +29,7 @@ _PROFILE_TYPES = {
 
 
 def validate_pod_annotations(
-    found: Findings, annotations: Mapping[str, str], spec: core.PodSpec, path: str
+    errors: FieldErrors, annotations: Mapping[str, str], spec: core.PodSpec, path: str
 ) -> None:
     """Checks the annotations at `path` of a pod or a template."""
     containers = {each.name: each for each in (*spec.initContainers, *spec.containers)}
@@ -38,20 +38,20 @@ def validate_pod_annotations(
         name = key.partition("/")[2]
         context = containers[name].securityContext if name in containers else core.SecurityContext()
         if key == MIRROR and not spec.nodeName:
-            found.invalid(item_path, value, "must set spec.nodeName if mirror pod annotation is set")
+            errors.invalid(item_path, value, "must set spec.nodeName if mirror pod annotation is set")
         elif key == _DELETION_COST and not (_INTEGER.fullmatch(value) and -(2**31) <= int(value) < 2**31):
-            found.invalid(item_path, value, "must be a 32bit integer")
+            errors.invalid(item_path, value, "must be a 32bit integer")
         elif key == POD_SECCOMP or key.startswith(CONTAINER_SECCOMP_PREFIX):
             profile = (spec.securityContext if key == POD_SECCOMP else context).seccompProfile
-            if found.check(item_path, value, _seccomp_problem):
-                _validate_matches_field(found, item_path, value, profile)
+            if errors.check(item_path, value, _seccomp_problem):
+                _validate_matches_field(errors, item_path, value, profile)
         elif key.startswith(APP_ARMOR):
             if name not in containers:
-                found.invalid(item_path, name, "container not found")
+                errors.invalid(item_path, name, "container not found")
             if value in ("", "runtime/default", "unconfined") or value.startswith(_LOCALHOST):
-                _validate_matches_field(found, item_path, value, context.appArmorProfile)
+                _validate_matches_field(errors, item_path, value, context.appArmorProfile)
             else:
-                found.invalid(item_path, value, "invalid AppArmor profile name")
+                errors.invalid(item_path, value, "invalid AppArmor profile name")
 
 
 def _seccomp_problem(text: str) -> str | None:
@@ -61,16 +61,16 @@ def _seccomp_problem(text: str) -> str | None:
 
 
 def _validate_matches_field(
-    found: Findings, path: str, value: str, profile: core.SeccompProfile | core.AppArmorProfile
+    errors: FieldErrors, path: str, value: str, profile: core.SeccompProfile | core.AppArmorProfile
 ) -> None:
     """Checks that an annotation's value names the same profile as the security context, if that has one."""
     is_same = value == _LOCALHOST + profile.localhostProfile or _PROFILE_TYPES.get(value) == profile.type
     if profile.type and not is_same:
-        found.forbidden(path, "the profile in annotation and field must match")
+        errors.forbidden(path, "the profile in annotation and field must match")
 
 
-def validate_annotations_update(found: Findings, new: Mapping[str, str], old: Mapping[str, str]) -> None:
+def validate_annotations_update(errors: FieldErrors, new: Mapping[str, str], old: Mapping[str, str]) -> None:
     """Checks that an update keeps the mirror and AppArmor annotations, which the node has already applied."""
     for key in sorted({*new, *old}):
         if (key == MIRROR or key.startswith(APP_ARMOR)) and new.get(key) != old.get(key):
-            found.forbidden(f"metadata.annotations[{key}]", "may not be added, changed or removed")
+            errors.forbidden(f"metadata.annotations[{key}]", "may not be added, changed or removed")

@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterator
 
 from orchestra.objects import names
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
 # The only fields that a security context may have in a Windows pod.
@@ -24,31 +24,31 @@ _WINDOWS_USER = re.compile(
 _CREDENTIALS_BYTES_MAX = 64 * 1024
 
 
-def validate_operating_system(found: Findings, spec: core.PodSpec, path: str) -> None:
+def validate_operating_system(errors: FieldErrors, spec: core.PodSpec, path: str) -> None:
     """Checks spec.os, and that the pod has no settings of the other system."""
     os_name = spec.os.name
     if spec.HasField("os"):
         name_path = f"{path}.os.name"
         # Kubernetes reports a missing name at `os.name`, but an unsupported one at `os`.
-        name_errors = found.with_kubernetes_path(name_path, f"{path}.os") if os_name else found
+        name_errors = errors.with_kubernetes_path(name_path, f"{path}.os") if os_name else errors
         name_errors.one_of(name_path, os_name, ("linux", "windows"), optional=False)
     for context_path, context in _security_contexts(spec, path):
         if context.HasField("windowsOptions"):
-            _validate_windows_options(found, context.windowsOptions, f"{context_path}.windowsOptions")
+            _validate_windows_options(errors, context.windowsOptions, f"{context_path}.windowsOptions")
             if os_name == "linux":
-                found.forbidden(
+                errors.forbidden(
                     f"{context_path}.windowsOptions", "windows options cannot be set for a linux pod"
                 )
         if os_name == "windows":
             for field, _ in context.ListFields():
                 if field.name not in _WINDOWS_CONTEXT_FIELDS:
-                    found.forbidden(f"{context_path}.{field.name}", "cannot be set for a windows pod")
+                    errors.forbidden(f"{context_path}.{field.name}", "cannot be set for a windows pod")
     if os_name == "windows":
         for field, value in spec.ListFields():
             shares_host_namespace = field.name in ("hostPID", "hostIPC") and value
             if shares_host_namespace or field.name in ("hostUsers", "shareProcessNamespace", "resources"):
-                found.forbidden(f"{path}.{field.name}", "cannot be set for a windows pod")
-    _validate_host_process(found, spec, path)
+                errors.forbidden(f"{path}.{field.name}", "cannot be set for a windows pod")
+    _validate_host_process(errors, spec, path)
 
 
 def _security_contexts(
@@ -62,11 +62,11 @@ def _security_contexts(
 
 
 def _validate_windows_options(
-    found: Findings, options: core.WindowsSecurityContextOptions, path: str
+    errors: FieldErrors, options: core.WindowsSecurityContextOptions, path: str
 ) -> None:
-    found.optional(path, options, "gmsaCredentialSpecName", names.dns_subdomain)
-    found.optional(path, options, "gmsaCredentialSpec", _credentials_problem)
-    found.optional(path, options, "runAsUserName", _user_problem)
+    errors.check_if_set(path, options, "gmsaCredentialSpecName", names.dns_subdomain)
+    errors.check_if_set(path, options, "gmsaCredentialSpec", _credentials_problem)
+    errors.check_if_set(path, options, "runAsUserName", _user_problem)
 
 
 def _credentials_problem(text: str) -> str | None:
@@ -78,7 +78,7 @@ def _user_problem(text: str) -> str | None:
     return None if is_valid else "must be a user of Windows, as USER or DOMAIN\\USER"
 
 
-def _validate_host_process(found: Findings, spec: core.PodSpec, path: str) -> None:
+def _validate_host_process(errors: FieldErrors, spec: core.PodSpec, path: str) -> None:
     """Checks that either all containers or none are HostProcess containers, which need hostNetwork."""
     _, *container_contexts = _security_contexts(spec, path)
     pod_options = spec.securityContext.windowsOptions
@@ -89,10 +89,10 @@ def _validate_host_process(found: Findings, spec: core.PodSpec, path: str) -> No
         host_process_flags.append(options.hostProcess if is_set else pod_options.hostProcess)
         if is_set and pod_options.HasField("hostProcess") and options.hostProcess != pod_options.hostProcess:
             why = "pod hostProcess value must be identical if both are specified"
-            found.invalid(f"{context_path}.windowsOptions.hostProcess", options.hostProcess, why)
+            errors.invalid(f"{context_path}.windowsOptions.hostProcess", options.hostProcess, why)
     if any(host_process_flags) and not all(host_process_flags):
-        found.invalid(path, "", "if one container has hostProcess, then all must have it")
+        errors.invalid(path, "", "if one container has hostProcess, then all must have it")
     if any(host_process_flags) and not spec.hostNetwork:
-        found.invalid(
+        errors.invalid(
             f"{path}.hostNetwork", value=False, detail="must be true for containers with hostProcess"
         )

@@ -7,13 +7,13 @@ A *lenient* error rejects only strict writes, such as REST requests; other write
 from orchestra.objects import names
 from orchestra.objects.pods.signals import SIGNALS
 from orchestra.objects.validation.ports import validate_port_number, validate_port_reference
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
 _SCHEMES = ("HTTP", "HTTPS")
 
 
-def validate_probes(found: Findings, container: core.Container, path: str) -> None:
+def validate_probes(errors: FieldErrors, container: core.Container, path: str) -> None:
     """Checks a container's probes."""
     for name, is_set, probe in (
         ("livenessProbe", container.HasField("livenessProbe"), container.livenessProbe),
@@ -21,46 +21,46 @@ def validate_probes(found: Findings, container: core.Container, path: str) -> No
         ("startupProbe", container.HasField("startupProbe"), container.startupProbe),
     ):
         if is_set:
-            _validate_probe(found, probe, f"{path}.{name}", is_readiness=name == "readinessProbe")
+            _validate_probe(errors, probe, f"{path}.{name}", is_readiness=name == "readinessProbe")
 
 
-def _validate_probe(found: Findings, probe: core.Probe, path: str, *, is_readiness: bool) -> None:
+def _validate_probe(errors: FieldErrors, probe: core.Probe, path: str, *, is_readiness: bool) -> None:
     handlers = [field.name for field, _ in probe.handler.ListFields()]
-    _validate_single_handler(found, handlers, path, "exec, httpGet, tcpSocket or grpc")
+    _validate_single_handler(errors, handlers, path, "exec, httpGet, tcpSocket or grpc")
     if "exec" in handlers:
-        _validate_exec(found, probe.handler.exec, path)
+        _validate_exec(errors, probe.handler.exec, path)
     if "httpGet" in handlers:
-        _validate_http_get(found, probe.handler.httpGet, path)
+        _validate_http_get(errors, probe.handler.httpGet, path)
     if "tcpSocket" in handlers:
-        validate_port_reference(found, probe.handler.tcpSocket.port, f"{path}.tcpSocket.port")
+        validate_port_reference(errors, probe.handler.tcpSocket.port, f"{path}.tcpSocket.port")
     if "grpc" in handlers:
-        validate_port_number(found, f"{path}.grpc.port", probe.handler.grpc.port)
-    found.at_least(f"{path}.initialDelaySeconds", probe.initialDelaySeconds, 0)
+        validate_port_number(errors, f"{path}.grpc.port", probe.handler.grpc.port)
+    errors.at_least(f"{path}.initialDelaySeconds", probe.initialDelaySeconds, 0)
     for field in ("timeoutSeconds", "periodSeconds", "successThreshold", "failureThreshold"):
         # 0 is valid, because it stands for the default.
-        found.at_least(f"{path}.{field}", getattr(probe, field), 0)
+        errors.at_least(f"{path}.{field}", getattr(probe, field), 0)
     if not is_readiness and probe.successThreshold not in (0, 1):
-        found.invalid(f"{path}.successThreshold", probe.successThreshold, "must be 1")
+        errors.invalid(f"{path}.successThreshold", probe.successThreshold, "must be 1")
     if not probe.HasField("terminationGracePeriodSeconds"):
         return
     if is_readiness:
-        found.invalid(
+        errors.invalid(
             f"{path}.terminationGracePeriodSeconds",
             probe.terminationGracePeriodSeconds,
             "must not be set for readinessProbes",
         )
     elif probe.terminationGracePeriodSeconds <= 0:
-        found.invalid(
+        errors.invalid(
             f"{path}.terminationGracePeriodSeconds",
             probe.terminationGracePeriodSeconds,
             "must be greater than 0",
         )
 
 
-def validate_lifecycle(found: Findings, lifecycle: core.Lifecycle, path: str, grace_seconds: int) -> None:
+def validate_lifecycle(errors: FieldErrors, lifecycle: core.Lifecycle, path: str, grace_seconds: int) -> None:
     """Checks the hooks and the stop signal. A sleep hook may not exceed the pod's grace period."""
     if lifecycle.stopSignal and lifecycle.stopSignal not in SIGNALS:
-        found.not_supported(f"{path}.stopSignal", lifecycle.stopSignal, SIGNALS)
+        errors.not_supported(f"{path}.stopSignal", lifecycle.stopSignal, SIGNALS)
     for name, is_set, handler in (
         ("postStart", lifecycle.HasField("postStart"), lifecycle.postStart),
         ("preStop", lifecycle.HasField("preStop"), lifecycle.preStop),
@@ -69,40 +69,42 @@ def validate_lifecycle(found: Findings, lifecycle: core.Lifecycle, path: str, gr
             continue
         item_path = f"{path}.{name}"
         handlers = [field.name for field, _ in handler.ListFields()]
-        _validate_single_handler(found, handlers, item_path, "exec, httpGet, tcpSocket or sleep")
+        _validate_single_handler(errors, handlers, item_path, "exec, httpGet, tcpSocket or sleep")
         if "exec" in handlers:
-            _validate_exec(found, handler.exec, item_path)
+            _validate_exec(errors, handler.exec, item_path)
         if "httpGet" in handlers:
-            _validate_http_get(found, handler.httpGet, item_path)
+            _validate_http_get(errors, handler.httpGet, item_path)
         if "tcpSocket" in handlers:
-            validate_port_reference(found, handler.tcpSocket.port, f"{item_path}.tcpSocket.port")
+            validate_port_reference(errors, handler.tcpSocket.port, f"{item_path}.tcpSocket.port")
         if "sleep" in handlers:
             seconds_path = f"{item_path}.sleep.seconds"
-            at_sleep = found.with_kubernetes_path(seconds_path, f"{item_path}.sleep")
+            at_sleep = errors.with_kubernetes_path(seconds_path, f"{item_path}.sleep")
             at_sleep.at_least(seconds_path, handler.sleep.seconds, 0)
             if handler.sleep.seconds > grace_seconds:
                 why = f"must be non-negative and less than terminationGracePeriodSeconds ({grace_seconds})"
                 at_sleep.lenient.invalid(seconds_path, handler.sleep.seconds, why)
 
 
-def _validate_single_handler(found: Findings, handlers: list[str], path: str, supported: str) -> None:
+def _validate_single_handler(errors: FieldErrors, handlers: list[str], path: str, supported: str) -> None:
     if not handlers:
-        found.required(path, f"must specify a handler type: {supported}")
+        errors.required(path, f"must specify a handler type: {supported}")
     for extra in handlers[1:]:
-        found.forbidden(f"{path}.{extra}", f"may not specify more than 1 handler type ({handlers[0]} is set)")
+        errors.forbidden(
+            f"{path}.{extra}", f"may not specify more than 1 handler type ({handlers[0]} is set)"
+        )
 
 
-def _validate_exec(found: Findings, action: core.ExecAction, path: str) -> None:
+def _validate_exec(errors: FieldErrors, action: core.ExecAction, path: str) -> None:
     if not action.command:
-        found.required(f"{path}.exec.command")
+        errors.required(f"{path}.exec.command")
 
 
-def _validate_http_get(found: Findings, action: core.HTTPGetAction, path: str) -> None:
+def _validate_http_get(errors: FieldErrors, action: core.HTTPGetAction, path: str) -> None:
     if not action.path:
-        found.required(f"{path}.httpGet.path")
-    validate_port_reference(found, action.port, f"{path}.httpGet.port")
-    found.one_of(f"{path}.httpGet.scheme", action.scheme, _SCHEMES)
+        errors.required(f"{path}.httpGet.path")
+    validate_port_reference(errors, action.port, f"{path}.httpGet.port")
+    errors.one_of(f"{path}.httpGet.scheme", action.scheme, _SCHEMES)
     for index, header in enumerate(action.httpHeaders):
         name_path = f"{path}.httpGet.httpHeaders[{index}].name"
-        at_list = found.with_kubernetes_path(name_path, f"{path}.httpGet.httpHeaders")
+        at_list = errors.with_kubernetes_path(name_path, f"{path}.httpGet.httpHeaders")
         (at_list.lenient if header.name else at_list).check(name_path, header.name, names.header_name)

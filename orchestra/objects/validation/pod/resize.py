@@ -7,70 +7,72 @@ Source: Kubernetes' ValidatePodResize (pkg/apis/core/validation).
 
 from orchestra.objects.pods.qos import qos_class
 from orchestra.objects.validation.pod.known_annotations import MIRROR
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
 _RESIZABLE = ("cpu", "memory")
 
 
-def validate_pod_resize(found: Findings, new: core.Pod, old: core.Pod) -> None:
+def validate_pod_resize(errors: FieldErrors, new: core.Pod, old: core.Pod) -> None:
     """Checks that only cpu and memory change, that no request or limit is removed, and that QoS is kept."""
     if MIRROR in old.metadata.annotations:
-        found.forbidden("", "static pods cannot be resized")
+        errors.forbidden("", "static pods cannot be resized")
         return
     if old.spec.resources.requests or old.spec.resources.limits:
-        found.forbidden("", "pods with pod-level resources cannot be resized")
+        errors.forbidden("", "pods with pod-level resources cannot be resized")
         return
     old_qos_class = old.status.qosClass or qos_class(old.spec)
     if qos_class(new.spec) != old_qos_class:
-        found.invalid("spec", old_qos_class, "Pod QOS Class may not change as a result of resizing")
+        errors.invalid("spec", old_qos_class, "Pod QOS Class may not change as a result of resizing")
     names_unchanged = [
-        _validate_container_names(found, new, old, field) for field in ("containers", "initContainers")
+        _validate_container_names(errors, new, old, field) for field in ("containers", "initContainers")
     ]
     if not all(names_unchanged):
         return
     containers = zip(new.spec.containers, old.spec.containers, strict=True)
     for index, (container, old_container) in enumerate(containers):
-        _validate_container_resize(found, container, old_container, f"spec.containers[{index}]")
+        _validate_container_resize(errors, container, old_container, f"spec.containers[{index}]")
     init_containers = zip(new.spec.initContainers, old.spec.initContainers, strict=True)
     for index, (container, old_container) in enumerate(init_containers):
         if old_container.restartPolicy == "Always":
-            _validate_container_resize(found, container, old_container, f"spec.initContainers[{index}]")
+            _validate_container_resize(errors, container, old_container, f"spec.initContainers[{index}]")
         elif container.resources != old_container.resources or _changes_resize_policy(
             container, old_container
         ):
-            found.forbidden(
+            errors.forbidden(
                 f"spec.initContainers[{index}]", "resources for non-sidecar init containers are immutable"
             )
 
 
-def _validate_container_names(found: Findings, new: core.Pod, old: core.Pod, field: str) -> bool:
+def _validate_container_names(errors: FieldErrors, new: core.Pod, old: core.Pod, field: str) -> bool:
     """Checks that the container list `field` keeps its names and order. Returns whether it does."""
     new_names, old_names = ([each.name for each in getattr(pod.spec, field)] for pod in (new, old))
     if len(new_names) != len(old_names):
-        found.forbidden(f"spec.{field}", f"{field} may not be added or removed on resize")
+        errors.forbidden(f"spec.{field}", f"{field} may not be added or removed on resize")
         return False
     for index, name in enumerate(new_names):
         if name != old_names[index]:
-            found.forbidden(
+            errors.forbidden(
                 f"spec.{field}[{index}].name", f"{field} may not be renamed or reordered on resize"
             )
     return new_names == old_names
 
 
-def _validate_container_resize(found: Findings, new: core.Container, old: core.Container, path: str) -> None:
+def _validate_container_resize(
+    errors: FieldErrors, new: core.Container, old: core.Container, path: str
+) -> None:
     for field in ("requests", "limits"):
         new_amounts = getattr(new.resources, field)
         old_amounts = getattr(old.resources, field)
         if any(name not in new_amounts for name in old_amounts):
-            found.forbidden(f"{path}.resources.{field}", f"resource {field} cannot be removed")
+            errors.forbidden(f"{path}.resources.{field}", f"resource {field} cannot be removed")
         elif any(
             name not in _RESIZABLE and (name not in old_amounts or old_amounts[name] != amount)
             for name, amount in new_amounts.items()
         ):
-            found.forbidden(f"{path}.resources.{field}", "only cpu and memory resources are mutable")
+            errors.forbidden(f"{path}.resources.{field}", "only cpu and memory resources are mutable")
     if _changes_resize_policy(new, old) or new.resources.claims != old.resources.claims:
-        found.forbidden(path, "only cpu and memory resources are mutable")
+        errors.forbidden(path, "only cpu and memory resources are mutable")
 
 
 def _changes_resize_policy(new: core.Container, old: core.Container) -> bool:

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from orchestra.objects import names
 from orchestra.objects.pods.resources import amount_of, containers_amounts, is_extended, is_pod_level
 from orchestra.objects.quantity import NANO, Quantity, parse_quantity
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core, meta
 
 _HUGE_PAGES_PREFIX = "hugepages-"
@@ -24,57 +24,57 @@ def may_overcommit(name: str) -> bool:
     return not is_extended(name) and not name.startswith(_HUGE_PAGES_PREFIX)
 
 
-def validate_resources(found: Findings, resources: core.ResourceRequirements, path: str) -> None:
+def validate_resources(errors: FieldErrors, resources: core.ResourceRequirements, path: str) -> None:
     """Checks each request and limit, and that each request is consistent with its limit."""
-    requests = validate_resource_list(found, resources.requests, f"{path}.requests")
-    limits = validate_resource_list(found, resources.limits, f"{path}.limits")
+    requests = validate_resource_list(errors, resources.requests, f"{path}.requests")
+    limits = validate_resource_list(errors, resources.limits, f"{path}.limits")
     for name, request in requests.items():
         item_path = f"{path}.requests[{name}]"
         text = resources.requests[name].string
         if name in limits and request > limits[name]:
             limit = resources.limits[name].string
             why = f"must be less than or equal to {name} limit of {limit}: lower the request, or remove it"
-            found.with_kubernetes_path(item_path, f"{path}.requests").invalid(item_path, text, why)
+            errors.with_kubernetes_path(item_path, f"{path}.requests").invalid(item_path, text, why)
         elif may_overcommit(name):
             continue
         elif name not in resources.limits:
-            found.lenient.required(f"{path}.limits", "Limit must be set for non overcommitable resources")
+            errors.lenient.required(f"{path}.limits", "Limit must be set for non overcommitable resources")
         elif name in limits and request != limits[name]:
             why = f"must be equal to {name} limit of {limits[name]}"
-            found.lenient.with_kubernetes_path(item_path, f"{path}.requests").invalid(item_path, text, why)
+            errors.lenient.with_kubernetes_path(item_path, f"{path}.requests").invalid(item_path, text, why)
     used = {*requests, *limits}
     if any(name.startswith(_HUGE_PAGES_PREFIX) for name in used) and used.isdisjoint(("cpu", "memory")):
-        found.lenient.forbidden(path, "HugePages require cpu or memory")
+        errors.lenient.forbidden(path, "HugePages require cpu or memory")
 
 
 def validate_resource_list(
-    found: Findings, amounts: Mapping[str, meta.Quantity], path: str
+    errors: FieldErrors, amounts: Mapping[str, meta.Quantity], path: str
 ) -> dict[str, Quantity]:
     """Checks the names and amounts of resources. Returns the amounts that are valid."""
     valid = {}
     for name, quantity in sorted(amounts.items()):
         item_path = f"{path}[{name}]"
-        validate_resource_name(found, name, item_path)
-        amount = found.quantity(item_path, quantity.string)
+        validate_resource_name(errors, name, item_path)
+        amount = errors.quantity(item_path, quantity.string)
         if amount is None:
             continue
         valid[name] = amount
         if is_extended(name) and amount.nanos % NANO:
-            found.invalid(item_path, quantity.string, "must be an integer")
+            errors.invalid(item_path, quantity.string, "must be an integer")
         elif name.startswith(_HUGE_PAGES_PREFIX) and not _is_whole_pages(name, amount):
-            found.lenient.invalid(item_path, quantity.string, f"is not positive integer multiple of {name}")
+            errors.lenient.invalid(item_path, quantity.string, f"is not positive integer multiple of {name}")
     return valid
 
 
-def validate_resource_name(found: Findings, name: str, path: str) -> None:
+def validate_resource_name(errors: FieldErrors, name: str, path: str) -> None:
     """Checks the name of a resource that a container can ask for."""
-    if name in _STANDARD_RESOURCES or not found.check(path, name, names.qualified_name):
+    if name in _STANDARD_RESOURCES or not errors.check(path, name, names.qualified_name):
         return
     if "/" not in name and not name.startswith(_HUGE_PAGES_PREFIX):
         known = "cpu, memory, ephemeral-storage, hugepages-<size>, or a name with a domain (example.com/name)"
-        found.invalid(path, name, f"must be {known}")
+        errors.invalid(path, name, f"must be {known}")
     elif is_extended(name) and name.startswith("requests."):
-        found.lenient.invalid(path, name, "doesn't follow extended resource name standard")
+        errors.lenient.invalid(path, name, "doesn't follow extended resource name standard")
 
 
 def _is_whole_pages(name: str, amount: Quantity) -> bool:
@@ -86,7 +86,7 @@ def _is_whole_pages(name: str, amount: Quantity) -> bool:
 
 
 def validate_claims(
-    found: Findings, resources: core.ResourceRequirements, pod_claim_names: set[str], path: str
+    errors: FieldErrors, resources: core.ResourceRequirements, pod_claim_names: set[str], path: str
 ) -> None:
     """Checks a container's references to ResourceClaims. `known` has the names in spec.resourceClaims."""
     seen: dict[str, set[str]] = {}
@@ -94,39 +94,39 @@ def validate_claims(
         item_path = f"{path}.claims[{index}]"
         requests = seen.setdefault(claim.name, set())
         if not claim.name:
-            found.required(item_path)
+            errors.required(item_path)
         elif claim.name not in pod_claim_names:
-            found.not_found(item_path, claim.name)
+            errors.not_found(item_path, claim.name)
         if claim.request:
-            found.check(f"{item_path}.request", claim.request, names.dns_label)
+            errors.check(f"{item_path}.request", claim.request, names.dns_label)
         # Without a request, the container uses all of the claim.
         if requests and (not claim.request or "" in requests or claim.request in requests):
-            found.duplicate(item_path, claim.name)
+            errors.duplicate(item_path, claim.name)
         requests.add(claim.request)
 
 
-def validate_pod_resources(found: Findings, spec: core.PodSpec, path: str) -> None:
+def validate_pod_resources(errors: FieldErrors, spec: core.PodSpec, path: str) -> None:
     """Checks the pod-level resources, and that they cover the requests and limits of the containers."""
     pod_resources = spec.resources
     path = f"{path}.resources"
-    validate_resources(found, pod_resources, path)
+    validate_resources(errors, pod_resources, path)
     # The comparisons below need quantities that parse, and errors about those are never lenient.
-    if not all(each.lenient for each in found.violations):
+    if not all(each.lenient for each in errors.violations):
         return
-    found = found.lenient
+    errors = errors.lenient
     if pod_resources.claims:
-        found.forbidden(f"{path}.claims", "claims may not be set for Resources at pod-level")
+        errors.forbidden(f"{path}.claims", "claims may not be set for Resources at pod-level")
     for field, amounts in (("requests", pod_resources.requests), ("limits", pod_resources.limits)):
         for name in sorted(amounts):
             if not is_pod_level(name):
-                found.not_supported(f"{path}.{field}[{name}]", name, ("cpu", _HUGE_PAGES_PREFIX, "memory"))
+                errors.not_supported(f"{path}.{field}[{name}]", name, ("cpu", _HUGE_PAGES_PREFIX, "memory"))
     for name, total in sorted(containers_amounts(spec).items()):
         if name not in pod_resources.requests:
             continue
         text = pod_resources.requests[name].string
         if total > amount_of(name, text):
             why = "must be greater than or equal to aggregate container requests"
-            found.invalid(f"{path}.requests[{name}]", text, why)
+            errors.invalid(f"{path}.requests[{name}]", text, why)
     for index, container in enumerate(spec.containers):
         for name, limit in sorted(container.resources.limits.items()):
             if name not in pod_resources.limits:
@@ -134,4 +134,4 @@ def validate_pod_resources(found: Findings, spec: core.PodSpec, path: str) -> No
             pod_limit = pod_resources.limits[name].string
             if parse_quantity(limit.string) > parse_quantity(pod_limit):
                 why = f"must be less than or equal to pod limits of {pod_limit}"
-                found.invalid(f"{path}.containers[{index}][{name}].limits", limit.string, why)
+                errors.invalid(f"{path}.containers[{index}][{name}].limits", limit.string, why)

@@ -3,7 +3,7 @@
 Source: Kubernetes' validateContainerRestartPolicy.
 """
 
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
 _POLICIES = ("Always", "OnFailure", "Never")
@@ -13,22 +13,22 @@ _RULES_MAX = 20
 _EXIT_CODES_MAX = 255
 
 
-def validate_restart_policy(found: Findings, container: core.Container, path: str) -> None:
+def validate_restart_policy(errors: FieldErrors, container: core.Container, path: str) -> None:
     """Checks restartPolicy and restartPolicyRules."""
-    found.choice(path, container, "restartPolicy", _POLICIES)
+    errors.one_of_if_set(path, container, "restartPolicy", _POLICIES)
     rules = container.restartPolicyRules
     if rules and not container.restartPolicy:
-        found.required(
+        errors.required(
             f"{path}.restartPolicy", "must specify restartPolicy when restartPolicyRules are specified"
         )
     if len(rules) > _RULES_MAX:
-        found.too_many(f"{path}.restartPolicyRules", len(rules), _RULES_MAX)
+        errors.too_many(f"{path}.restartPolicyRules", len(rules), _RULES_MAX)
     for index, rule in enumerate(rules[:_RULES_MAX]):
         item_path = f"{path}.restartPolicyRules[{index}]"
-        found.one_of(f"{item_path}.action", rule.action, _ACTIONS, optional=False)
+        errors.one_of(f"{item_path}.action", rule.action, _ACTIONS, optional=False)
         if not rule.HasField("exitCodes"):
-            found.required(f"{item_path}.exitCodes", "must be specified")
+            errors.required(f"{item_path}.exitCodes", "must be specified")
             continue
-        found.one_of(f"{item_path}.exitCodes.operator", rule.exitCodes.operator, _OPERATORS, optional=False)
+        errors.one_of(f"{item_path}.exitCodes.operator", rule.exitCodes.operator, _OPERATORS, optional=False)
         if len(rule.exitCodes.values) > _EXIT_CODES_MAX:
-            found.too_many(f"{item_path}.exitCodes.values", len(rule.exitCodes.values), _EXIT_CODES_MAX)
+            errors.too_many(f"{item_path}.exitCodes.values", len(rule.exitCodes.values), _EXIT_CODES_MAX)

@@ -8,7 +8,7 @@ A *lenient* error rejects only strict writes, such as REST requests; other write
 from orchestra.objects import names
 from orchestra.objects.pods.network import is_network_sysctl
 from orchestra.objects.pods.restrictions import has_user_namespace
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
 # The highest user or group ID that Kubernetes accepts.
@@ -25,101 +25,101 @@ _POLICIES = {
 _IPC_SYSCTLS = ("kernel.sem", "kernel.shm", "kernel.msg", "fs.mqueue.")
 
 
-def validate_pod_security(found: Findings, spec: core.PodSpec, path: str) -> None:
+def validate_pod_security(errors: FieldErrors, spec: core.PodSpec, path: str) -> None:
     """Checks the security context of a pod, and the namespaces that it shares with the node."""
     context = spec.securityContext
     field_path = f"{path}.securityContext"
     if spec.hostPID and spec.shareProcessNamespace:
         detail = "ShareProcessNamespace and HostPID cannot both be enabled"
-        found.invalid(f"{field_path}.shareProcessNamespace", value=True, detail=detail)
+        errors.invalid(f"{field_path}.shareProcessNamespace", value=True, detail=detail)
     if has_user_namespace(spec):
-        _validate_user_namespace(found.lenient, spec, path)
+        _validate_user_namespace(errors.lenient, spec, path)
     if not context.ByteSize():
         return
-    _validate_common_fields(found, context, field_path)
-    found.between(f"{field_path}.fsGroup", context.fsGroup, 0, ID_MAX)
+    _validate_common_fields(errors, context, field_path)
+    errors.between(f"{field_path}.fsGroup", context.fsGroup, 0, ID_MAX)
     for index, group in enumerate(context.supplementalGroups):
-        found.between(f"{field_path}.supplementalGroups[{index}]", group, 0, ID_MAX)
+        errors.between(f"{field_path}.supplementalGroups[{index}]", group, 0, ID_MAX)
     for field, supported in _POLICIES.items():
-        found.lenient.choice(field_path, context, field, supported)
-    _validate_sysctls(found, spec, f"{field_path}.sysctls")
+        errors.lenient.one_of_if_set(field_path, context, field, supported)
+    _validate_sysctls(errors, spec, f"{field_path}.sysctls")
 
 
 def validate_container_security(
-    found: Findings, context: core.SecurityContext, path: str, spec: core.PodSpec
+    errors: FieldErrors, context: core.SecurityContext, path: str, spec: core.PodSpec
 ) -> None:
     """Checks the security context of a container of the pod `spec`."""
-    _validate_common_fields(found, context, path)
-    found.lenient.choice(path, context, "procMount", ("Default", "Unmasked"))
+    _validate_common_fields(errors, context, path)
+    errors.lenient.one_of_if_set(path, context, "procMount", ("Default", "Unmasked"))
     if context.procMount == "Unmasked" and not has_user_namespace(spec):
-        found.lenient.invalid(f"{path}.procMount", "Unmasked", "`hostUsers` must be false to use `Unmasked`")
+        errors.lenient.invalid(f"{path}.procMount", "Unmasked", "`hostUsers` must be false to use `Unmasked`")
     if not context.HasField("allowPrivilegeEscalation") or context.allowPrivilegeEscalation:
         return
     if context.privileged:
         detail = "cannot set `allowPrivilegeEscalation` to false and `privileged` to true"
-        found.invalid(path, value=False, detail=detail)
+        errors.invalid(path, value=False, detail=detail)
     # Kubernetes rejects only this spelling, not SYS_ADMIN, and Helm charts rely on that.
     if "CAP_SYS_ADMIN" in context.capabilities.add:
         detail = "cannot set `allowPrivilegeEscalation` to false and `capabilities.Add` CAP_SYS_ADMIN"
-        found.invalid(path, value=False, detail=detail)
+        errors.invalid(path, value=False, detail=detail)
 
 
-def _validate_user_namespace(found: Findings, spec: core.PodSpec, path: str) -> None:
+def _validate_user_namespace(errors: FieldErrors, spec: core.PodSpec, path: str) -> None:
     """Checks that a pod with a user namespace uses no host namespaces and no block devices."""
     why = "when `hostUsers` is false"
     for field in ("hostNetwork", "hostPID", "hostIPC"):
         if getattr(spec, field):
-            found.forbidden(f"{path}.{field}", why)
+            errors.forbidden(f"{path}.{field}", why)
     for field in ("initContainers", "containers"):
         for index, container in enumerate(getattr(spec, field)):
             if container.volumeDevices:
-                found.forbidden(f"{path}.{field}[{index}].volumeDevices", why)
+                errors.forbidden(f"{path}.{field}[{index}].volumeDevices", why)
 
 
 def _validate_common_fields(
-    found: Findings, context: core.SecurityContext | core.PodSecurityContext, path: str
+    errors: FieldErrors, context: core.SecurityContext | core.PodSecurityContext, path: str
 ) -> None:
     """Checks the fields that the security contexts of pods and of containers have in common."""
-    found.between(f"{path}.runAsUser", context.runAsUser, 0, ID_MAX)
-    found.between(f"{path}.runAsGroup", context.runAsGroup, 0, ID_MAX)
+    errors.between(f"{path}.runAsUser", context.runAsUser, 0, ID_MAX)
+    errors.between(f"{path}.runAsGroup", context.runAsGroup, 0, ID_MAX)
     if context.HasField("seccompProfile"):
         field_path = f"{path}.seccompProfile"
-        _validate_profile(found, context.seccompProfile, field_path, "seccomp")
-        found.check(
+        _validate_profile(errors, context.seccompProfile, field_path, "seccomp")
+        errors.check(
             f"{field_path}.localhostProfile", context.seccompProfile.localhostProfile, names.local_path
         )
     if context.HasField("appArmorProfile"):
         field_path = f"{path}.appArmorProfile"
         name = context.appArmorProfile.localhostProfile
-        _validate_profile(found.lenient, context.appArmorProfile, field_path, "AppArmor")
+        _validate_profile(errors.lenient, context.appArmorProfile, field_path, "AppArmor")
         if name != name.strip():
-            found.lenient.invalid(
+            errors.lenient.invalid(
                 f"{field_path}.localhostProfile", name, "must not be padded with whitespace"
             )
         if len(name.encode()) > _PROFILE_BYTES_MAX:
-            found.lenient.too_long(f"{field_path}.localhostProfile", _PROFILE_BYTES_MAX)
+            errors.lenient.too_long(f"{field_path}.localhostProfile", _PROFILE_BYTES_MAX)
 
 
 def _validate_profile(
-    found: Findings, profile: core.SeccompProfile | core.AppArmorProfile, path: str, profile_kind: str
+    errors: FieldErrors, profile: core.SeccompProfile | core.AppArmorProfile, path: str, profile_kind: str
 ) -> None:
-    found.one_of(f"{path}.type", profile.type, _PROFILE_TYPES, optional=False)
+    errors.one_of(f"{path}.type", profile.type, _PROFILE_TYPES, optional=False)
     if profile.type == "Localhost" and not profile.localhostProfile:
-        found.required(f"{path}.localhostProfile", f"must be set when {profile_kind} type is Localhost")
+        errors.required(f"{path}.localhostProfile", f"must be set when {profile_kind} type is Localhost")
     elif profile.type != "Localhost" and profile.HasField("localhostProfile"):
         why = f"can only be set when {profile_kind} type is Localhost"
-        found.lenient.invalid(f"{path}.localhostProfile", profile.localhostProfile, why)
+        errors.lenient.invalid(f"{path}.localhostProfile", profile.localhostProfile, why)
 
 
-def _validate_sysctls(found: Findings, spec: core.PodSpec, path: str) -> None:
+def _validate_sysctls(errors: FieldErrors, spec: core.PodSpec, path: str) -> None:
     seen = set[str]()
     for index, sysctl in enumerate(spec.securityContext.sysctls):
         item_path = f"{path}[{index}].name"
         # kernel/msgmax and kernel.msgmax name the same sysctl.
         dotted = sysctl.name.replace("/", ".")
-        if found.check_required(item_path, sysctl.name, names.sysctl_name):
-            found.unique(item_path, dotted, seen)
+        if errors.check_required(item_path, sysctl.name, names.sysctl_name):
+            errors.unique(item_path, dotted, seen)
         if spec.hostNetwork and is_network_sysctl(sysctl.name):
-            found.invalid(item_path, sysctl.name, "may not be specified when 'hostNetwork' is true")
+            errors.invalid(item_path, sysctl.name, "may not be specified when 'hostNetwork' is true")
         elif spec.hostIPC and dotted.startswith(_IPC_SYSCTLS):
-            found.lenient.invalid(item_path, sysctl.name, "may not be specified when 'hostIPC' is true")
+            errors.lenient.invalid(item_path, sysctl.name, "may not be specified when 'hostIPC' is true")

@@ -23,7 +23,7 @@ from orchestra.objects.validation.pod.operating_system import validate_operating
 from orchestra.objects.validation.pod.resources import validate_pod_resources, validate_resource_list
 from orchestra.objects.validation.pod.security_context import validate_pod_security
 from orchestra.objects.validation.pod.volumes import validate_ephemeral_claims, validate_volumes
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core, node
 
 RESTART_POLICIES = ("Always", "OnFailure", "Never")
@@ -36,108 +36,112 @@ _DEADLINE_SECONDS_MAX = 2**31 - 1
 _CACHED_BYTES_MAX = 16 * 1024
 
 
-def validate_pod(found: Findings, pod: core.Pod) -> None:
+def validate_pod(errors: FieldErrors, pod: core.Pod) -> None:
     """Checks a pod."""
     data = encode_for_cache(pod.spec)
     if len(data) > _CACHED_BYTES_MAX or not _is_valid_spec(data):
-        _validate_spec_of_pod(found, pod.spec)
+        _validate_spec_of_pod(errors, pod.spec)
     if pod.metadata.annotations:
-        validate_pod_annotations(found.lenient, pod.metadata.annotations, pod.spec, "metadata.annotations")
-    validate_ephemeral_claims(found, pod)
+        validate_pod_annotations(errors.lenient, pod.metadata.annotations, pod.spec, "metadata.annotations")
+    validate_ephemeral_claims(errors, pod)
 
 
 @lru_cache(maxsize=64)
 def _is_valid_spec(data: bytes) -> bool:
     """Whether an encoded spec is valid. It is cached, because the pods of a template have equal specs."""
-    found = Findings()
-    _validate_spec_of_pod(found, core.PodSpec.FromString(data))
-    return not found.violations
+    errors = FieldErrors()
+    _validate_spec_of_pod(errors, core.PodSpec.FromString(data))
+    return not errors.violations
 
 
-def _validate_spec_of_pod(found: Findings, spec: core.PodSpec) -> None:
+def _validate_spec_of_pod(errors: FieldErrors, spec: core.PodSpec) -> None:
     """Checks a pod's spec. Its images must be complete, whereas a template's may be filled in later."""
-    validate_pod_spec(found, spec, "spec")
+    validate_pod_spec(errors, spec, "spec")
     for field in ("initContainers", "containers"):
         for index, container in enumerate(getattr(spec, field)):
             if container.image != container.image.strip():
                 why = "must not have leading or trailing whitespace"
-                found.invalid(f"spec.{field}[{index}].image", container.image, why)
+                errors.invalid(f"spec.{field}[{index}].image", container.image, why)
     for index, volume in enumerate(spec.volumes):
         if volume.volumeSource.HasField("image"):
-            found.needs(f"spec.volumes[{index}].image", volume.volumeSource.image, "reference")
+            errors.require_fields(f"spec.volumes[{index}].image", volume.volumeSource.image, "reference")
 
 
-def validate_pod_template(found: Findings, template: core.PodTemplateSpec, path: str) -> None:
+def validate_pod_template(errors: FieldErrors, template: core.PodTemplateSpec, path: str) -> None:
     """Checks a pod template."""
     # Kubernetes leaves `metadata` out of the paths of a template's labels and annotations.
-    validate_labels(found, template.metadata.labels, f"{path}.metadata.labels", f"{path}.labels")
+    validate_labels(errors, template.metadata.labels, f"{path}.metadata.labels", f"{path}.labels")
     if annotations := template.metadata.annotations:
         annotations_path = f"{path}.metadata.annotations"
-        annotation_errors = found.with_kubernetes_path(annotations_path, f"{path}.annotations")
+        annotation_errors = errors.with_kubernetes_path(annotations_path, f"{path}.annotations")
         validate_annotations(annotation_errors, annotations, annotations_path)
         validate_pod_annotations(annotation_errors.lenient, annotations, template.spec, annotations_path)
-    validate_pod_spec(found, template.spec, f"{path}.spec")
+    validate_pod_spec(errors, template.spec, f"{path}.spec")
     if template.spec.ephemeralContainers:
-        found.forbidden(
+        errors.forbidden(
             f"{path}.spec.ephemeralContainers", "ephemeral containers not allowed in pod template"
         )
 
 
-def validate_pod_spec(found: Findings, spec: core.PodSpec, path: str) -> None:
+def validate_pod_spec(errors: FieldErrors, spec: core.PodSpec, path: str) -> None:
     """Checks the spec of a pod or a template."""
-    volumes = validate_volumes(found, spec, path)
-    _validate_containers(found, spec, path, volumes)
-    validate_ephemeral_containers(found, spec, path, volumes)
-    found.one_of(f"{path}.restartPolicy", spec.restartPolicy, RESTART_POLICIES, optional=False)
-    found.one_of(f"{path}.dnsPolicy", spec.dnsPolicy, _DNS_POLICIES)
-    found.choice(path, spec, "preemptionPolicy", PREEMPTION_POLICIES)
+    volumes = validate_volumes(errors, spec, path)
+    _validate_containers(errors, spec, path, volumes)
+    validate_ephemeral_containers(errors, spec, path, volumes)
+    errors.one_of(f"{path}.restartPolicy", spec.restartPolicy, RESTART_POLICIES, optional=False)
+    errors.one_of(f"{path}.dnsPolicy", spec.dnsPolicy, _DNS_POLICIES)
+    errors.one_of_if_set(path, spec, "preemptionPolicy", PREEMPTION_POLICIES)
     if spec.HasField("activeDeadlineSeconds"):
-        found.between(f"{path}.activeDeadlineSeconds", spec.activeDeadlineSeconds, 1, _DEADLINE_SECONDS_MAX)
-    validate_labels(found, spec.nodeSelector, f"{path}.nodeSelector")
-    validate_tolerations(found, spec, path)
+        errors.between(f"{path}.activeDeadlineSeconds", spec.activeDeadlineSeconds, 1, _DEADLINE_SECONDS_MAX)
+    validate_labels(errors, spec.nodeSelector, f"{path}.nodeSelector")
+    validate_tolerations(errors, spec, path)
     if spec.HasField("affinity"):
-        validate_affinity(found, spec.affinity, f"{path}.affinity")
-    validate_spread_constraints(found, spec, path)
-    _validate_names(found, spec, path)
+        validate_affinity(errors, spec.affinity, f"{path}.affinity")
+    validate_spread_constraints(errors, spec, path)
+    _validate_names(errors, spec, path)
     if spec.HasField("dnsConfig") or spec.dnsPolicy == "None":
-        _validate_dns_config(found.lenient, spec, f"{path}.dnsConfig")
-    validate_pod_security(found, spec, path)
+        _validate_dns_config(errors.lenient, spec, f"{path}.dnsConfig")
+    validate_pod_security(errors, spec, path)
     contexts = (each.securityContext for each in (*spec.initContainers, *spec.containers))
     has_os_settings = spec.HasField("os") or spec.securityContext.HasField("windowsOptions")
     if has_os_settings or any(context.HasField("windowsOptions") for context in contexts):
-        validate_operating_system(found.lenient, spec, path)
-    validate_resource_list(found, spec.overhead, f"{path}.overhead")
+        validate_operating_system(errors.lenient, spec, path)
+    validate_resource_list(errors, spec.overhead, f"{path}.overhead")
     if spec.HasField("resources"):
-        validate_pod_resources(found, spec, path)
+        validate_pod_resources(errors, spec, path)
     if spec.resourceClaims:
-        _validate_resource_claims(found.lenient, spec, f"{path}.resourceClaims")
+        _validate_resource_claims(errors.lenient, spec, f"{path}.resourceClaims")
     for index, gate in enumerate(spec.readinessGates):
-        found.check(f"{path}.readinessGates[{index}].conditionType", gate.conditionType, names.qualified_name)
+        errors.check(
+            f"{path}.readinessGates[{index}].conditionType", gate.conditionType, names.qualified_name
+        )
     seen = set[str]()
     for index, scheduling_gate in enumerate(spec.schedulingGates):
         gate_path = f"{path}.schedulingGates[{index}]"
         name_path = f"{gate_path}.name"
-        at_gate = found.with_kubernetes_path(name_path, gate_path)
+        at_gate = errors.with_kubernetes_path(name_path, gate_path)
         if at_gate.check(name_path, scheduling_gate.name, names.qualified_name):
             at_gate.unique(name_path, scheduling_gate.name, seen)
 
 
-def _validate_containers(found: Findings, spec: core.PodSpec, path: str, volumes: Mapping[str, str]) -> None:
+def _validate_containers(
+    errors: FieldErrors, spec: core.PodSpec, path: str, volumes: Mapping[str, str]
+) -> None:
     """Checks each container, and that their names and host ports are unique."""
     if not spec.containers:
-        found.required(f"{path}.containers", "a pod needs at least one container")
+        errors.required(f"{path}.containers", "a pod needs at least one container")
     seen = set[str]()
     for field, containers in (("initContainers", spec.initContainers), ("containers", spec.containers)):
         for index, container in enumerate(containers):
             item_path = f"{path}.{field}[{index}]"
             if container.name:
-                found.unique(f"{item_path}.name", container.name, seen)
-            validate_container(found, container, item_path, spec, volumes, is_init=field == "initContainers")
+                errors.unique(f"{item_path}.name", container.name, seen)
+            validate_container(errors, container, item_path, spec, volumes, is_init=field == "initContainers")
             if spec.restartPolicy == "Never":
                 for number, policy in enumerate(container.resizePolicy):
                     if policy.restartPolicy == "RestartContainer" and not container.restartPolicy:
                         policy_path = f"{item_path}.resizePolicy[{number}].restartPolicy"
-                        at_list = found.with_kubernetes_path(policy_path, f"{item_path}.resizePolicy")
+                        at_list = errors.with_kubernetes_path(policy_path, f"{item_path}.resizePolicy")
                         detail = "must be 'NotRequired' when `restartPolicy` is 'Never'"
                         at_list.invalid(policy_path, policy.restartPolicy, detail)
     host_ports = set[tuple[int, str, str]]()
@@ -147,14 +151,14 @@ def _validate_containers(found: Findings, spec: core.PodSpec, path: str, volumes
                 item_path = f"{path}.containers[{index}].ports[{number}].hostPort"
                 key = (port.hostPort, port.protocol, port.hostIP)
                 if key in host_ports:
-                    found.duplicate(item_path, port.hostPort)
+                    errors.duplicate(item_path, port.hostPort)
                 host_ports.add(key)
                 if spec.hostNetwork and port.hostPort != port.containerPort:
                     why = "must match `containerPort` when `hostNetwork` is true"
-                    found.lenient.invalid(item_path, port.hostPort, why)
+                    errors.lenient.invalid(item_path, port.hostPort, why)
 
 
-def _validate_names(found: Findings, spec: core.PodSpec, path: str) -> None:
+def _validate_names(errors: FieldErrors, spec: core.PodSpec, path: str) -> None:
     """Checks the fields that name other objects or hosts."""
     for field, value, check in (
         ("nodeName", spec.nodeName, names.dns_subdomain),
@@ -164,66 +168,68 @@ def _validate_names(found: Findings, spec: core.PodSpec, path: str) -> None:
         ("subdomain", spec.subdomain, names.dns_label),
     ):
         if value:
-            found.check(f"{path}.{field}", value, check)
-    found.optional(path, spec, "runtimeClassName", names.dns_subdomain)
+            errors.check(f"{path}.{field}", value, check)
+    errors.check_if_set(path, spec, "runtimeClassName", names.dns_subdomain)
     for index, alias in enumerate(spec.hostAliases):
-        (found.lenient if alias.ip else found).check(f"{path}.hostAliases[{index}].ip", alias.ip, ip_problem)
+        (errors.lenient if alias.ip else errors).check(
+            f"{path}.hostAliases[{index}].ip", alias.ip, ip_problem
+        )
         for number, hostname in enumerate(alias.hostnames):
-            found.check(f"{path}.hostAliases[{index}].hostnames[{number}]", hostname, names.dns_subdomain)
+            errors.check(f"{path}.hostAliases[{index}].hostnames[{number}]", hostname, names.dns_subdomain)
 
 
-def _validate_dns_config(found: Findings, spec: core.PodSpec, path: str) -> None:
+def _validate_dns_config(errors: FieldErrors, spec: core.PodSpec, path: str) -> None:
     config = spec.dnsConfig
     if spec.dnsPolicy == "None" and not config.nameservers:
         missing_path = f"{path}.nameservers" if spec.HasField("dnsConfig") else path
-        found.required(missing_path, "must provide at least one DNS nameserver when `dnsPolicy` is None")
+        errors.required(missing_path, "must provide at least one DNS nameserver when `dnsPolicy` is None")
     for field, limit in (("nameservers", dns.NAMESERVERS_MAX), ("searches", dns.SEARCHES_MAX)):
         values = getattr(config, field)
         if len(values) > limit:
-            found.invalid(f"{path}.{field}", list(values), f"must not have more than {limit} {field}")
+            errors.invalid(f"{path}.{field}", list(values), f"must not have more than {limit} {field}")
     if len(" ".join(config.searches)) > dns.SEARCH_LINE_MAX:
         why = (
             f"must not have more than {dns.SEARCH_LINE_MAX} characters (including spaces) in the search list"
         )
-        found.invalid(f"{path}.searches", list(config.searches), why)
+        errors.invalid(f"{path}.searches", list(config.searches), why)
     for index, server in enumerate(config.nameservers):
-        found.check(f"{path}.nameservers[{index}]", server, ip_problem)
+        errors.check(f"{path}.nameservers[{index}]", server, ip_problem)
     for index, domain in enumerate(config.searches):
-        found.check(f"{path}.searches[{index}]", domain, names.search_domain)
+        errors.check(f"{path}.searches[{index}]", domain, names.search_domain)
     for index, option in enumerate(config.options):
         if not option.name:
-            found.required(f"{path}.options[{index}]", "must not be empty")
+            errors.required(f"{path}.options[{index}]", "must not be empty")
 
 
-def _validate_resource_claims(found: Findings, spec: core.PodSpec, path: str) -> None:
+def _validate_resource_claims(errors: FieldErrors, spec: core.PodSpec, path: str) -> None:
     seen = set[str]()
     for index, claim in enumerate(spec.resourceClaims):
         item_path = f"{path}[{index}]"
-        if found.check_required(f"{item_path}.name", claim.name, names.dns_label):
-            found.unique(f"{item_path}.name", claim.name, seen)
+        if errors.check_required(f"{item_path}.name", claim.name, names.dns_label):
+            errors.unique(f"{item_path}.name", claim.name, seen)
         if claim.HasField("resourceClaimName") == claim.HasField("resourceClaimTemplateName"):
             why = "must specify one of: `resourceClaimName`, `resourceClaimTemplateName`"
-            found.invalid(item_path, claim, why)
+            errors.invalid(item_path, claim, why)
         for field in ("resourceClaimName", "resourceClaimTemplateName"):
-            found.optional(item_path, claim, field, names.dns_subdomain)
+            errors.check_if_set(item_path, claim, field, names.dns_subdomain)
 
 
-def validate_tolerations(found: Findings, spec: core.PodSpec | node.Scheduling, path: str) -> None:
+def validate_tolerations(errors: FieldErrors, spec: core.PodSpec | node.Scheduling, path: str) -> None:
     """Checks the tolerations of a pod spec, or of a RuntimeClass's `scheduling`, which is at `path`."""
     for index, toleration in enumerate(spec.tolerations):
         item_path = f"{path}.tolerations[{index}]"
         if toleration.key:
-            found.check(f"{item_path}.key", toleration.key, names.qualified_name)
+            errors.check(f"{item_path}.key", toleration.key, names.qualified_name)
         elif toleration.operator != "Exists":
-            found.invalid(
+            errors.invalid(
                 f"{item_path}.operator",
                 toleration.operator,
                 'operator must be Exists when `key` is empty, which means "match all values and all keys"',
             )
-        found.one_of(f"{item_path}.operator", toleration.operator, _TOLERATION_OPERATORS)
-        found.one_of(f"{item_path}.effect", toleration.effect, TAINT_EFFECTS)
+        errors.one_of(f"{item_path}.operator", toleration.operator, _TOLERATION_OPERATORS)
+        errors.one_of(f"{item_path}.effect", toleration.effect, TAINT_EFFECTS)
         value_path = f"{item_path}.value"
-        at_operator = found.with_kubernetes_path(value_path, f"{item_path}.operator")
+        at_operator = errors.with_kubernetes_path(value_path, f"{item_path}.operator")
         if toleration.operator != "Exists":
             at_operator.check(value_path, toleration.value, names.label_value)
         elif toleration.value:
@@ -231,7 +237,7 @@ def validate_tolerations(found: Findings, spec: core.PodSpec | node.Scheduling, 
                 value_path, toleration.value, "value must be empty when `operator` is 'Exists'"
             )
         if toleration.HasField("tolerationSeconds") and toleration.effect != "NoExecute":
-            found.invalid(
+            errors.invalid(
                 f"{item_path}.effect",
                 toleration.effect,
                 "effect must be 'NoExecute' when `tolerationSeconds` is set",

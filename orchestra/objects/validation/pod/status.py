@@ -11,46 +11,46 @@ from orchestra.objects.pods.phases import PHASES
 from orchestra.objects.pods.readiness import AGENT_CONDITIONS
 from orchestra.objects.validation.addresses import family_of, ip_problem
 from orchestra.objects.validation.ports import validate_port_number
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
 
-def validate_pod_status_update(found: Findings, new: core.Pod, old: core.Pod) -> None:
+def validate_pod_status_update(errors: FieldErrors, new: core.Pod, old: core.Pod) -> None:
     """Checks a new status. A container that has terminated under restartPolicy Never may not run again."""
     status = new.status
-    found.one_of("status.phase", status.phase, PHASES)
+    errors.one_of("status.phase", status.phase, PHASES)
     if status.nominatedNodeName:
-        found.check("status.nominatedNodeName", status.nominatedNodeName, names.dns_subdomain)
+        errors.check("status.nominatedNodeName", status.nominatedNodeName, names.dns_subdomain)
     if status.podIP:
-        found.check("status.podIP", status.podIP, ip_problem)
-    lenient = found.lenient
+        errors.check("status.podIP", status.podIP, ip_problem)
+    lenient = errors.lenient
     _validate_addresses(lenient, status)
     lenient.at_least("status.observedGeneration", status.observedGeneration, 0)
     old_condition_types = {condition.type for condition in old.status.conditions[:]}
     for index, condition in enumerate(status.conditions[:]):
         if condition.type not in AGENT_CONDITIONS and condition.type not in old_condition_types:
-            found.check(f"status.conditions[{index}].type", condition.type, names.qualified_name)
+            errors.check(f"status.conditions[{index}].type", condition.type, names.qualified_name)
     container_names = set[str]()
     for index, container in enumerate(status.containerStatuses[:]):
         path = f"status.containerStatuses[{index}]"
-        found.unique(f"{path}.name", container.name, container_names)
-        found.at_least(f"{path}.restartCount", container.restartCount, 0)
+        errors.unique(f"{path}.name", container.name, container_names)
+        errors.at_least(f"{path}.restartCount", container.restartCount, 0)
         for number, port in enumerate(container.ports[:]):
             if port.hostPort:
-                validate_port_number(found, f"{path}.ports[{number}].hostPort", port.hostPort)
+                validate_port_number(errors, f"{path}.ports[{number}].hostPort", port.hostPort)
     terminated = {each.name for each in old.status.containerStatuses[:] if each.state.HasField("terminated")}
     if not terminated:
         return
     terminated &= _never_restarted(old.spec)
     for index, container in enumerate(status.containerStatuses):
         if container.name in terminated and not container.state.HasField("terminated"):
-            found.forbidden(
+            errors.forbidden(
                 f"status.containerStatuses[{index}].state",
                 "may not be transitioned to non-terminated state: the pod's restartPolicy is Never",
             )
 
 
-def _validate_addresses(found: Findings, status: core.PodStatus) -> None:
+def _validate_addresses(errors: FieldErrors, status: core.PodStatus) -> None:
     for field, primary, listed in (
         ("podIP", status.podIP, status.podIPs),
         ("hostIP", status.hostIP, status.hostIPs),
@@ -60,11 +60,13 @@ def _validate_addresses(found: Findings, status: core.PodStatus) -> None:
             # This is the usual case, with at most one address.
             continue
         for index, address in enumerate(addresses):
-            found.check(f"status.{field}s[{index}]", address, ip_problem)
+            errors.check(f"status.{field}s[{index}]", address, ip_problem)
         if len(set(map(family_of, addresses))) < len(addresses):
-            found.invalid(f"status.{field}s", addresses, "may specify no more than one IP for each IP family")
+            errors.invalid(
+                f"status.{field}s", addresses, "may specify no more than one IP for each IP family"
+            )
         if field == "hostIP" and addresses[0] != primary:
-            found.invalid("status.hostIPs[0].ip", addresses[0], "must be equal to `hostIP`")
+            errors.invalid("status.hostIPs[0].ip", addresses[0], "must be equal to `hostIP`")
 
 
 def _never_restarted(spec: core.PodSpec) -> set[str]:

@@ -13,7 +13,7 @@ from orchestra.objects.codec import to_json
 from orchestra.objects.copying import copy_field
 from orchestra.objects.pods.fencing import AT_MOST_ONE, is_fenced
 from orchestra.objects.validation.pod.known_annotations import validate_annotations_update
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.workloads.stateful_sets import POD_NAME_LABEL
 from orchestra.pb import core
 
@@ -27,30 +27,30 @@ _PATHS_MAX = 20
 _RevertedField = Literal["nodeName", "activeDeadlineSeconds", "terminationGracePeriodSeconds"]
 
 
-def validate_pod_update(found: Findings, new: core.Pod, old: core.Pod) -> None:
+def validate_pod_update(errors: FieldErrors, new: core.Pod, old: core.Pod) -> None:
     """Checks that only images, tolerations, deadlines and scheduling gates change.
 
     While a pod has scheduling gates, its node selector and node affinity may also be narrowed.
     """
-    _validate_fencing_annotation(found, new, old)
+    _validate_fencing_annotation(errors, new, old)
     if new.metadata.annotations != old.metadata.annotations:
-        validate_annotations_update(found.lenient, new.metadata.annotations, old.metadata.annotations)
+        validate_annotations_update(errors.lenient, new.metadata.annotations, old.metadata.annotations)
     if new.spec == old.spec:
         return
     # The new spec without the changes that are allowed. It has to equal the old one.
     reverted = core.PodSpec()
     reverted.CopyFrom(new.spec)
     if old.spec.nodeName and new.spec.nodeName != old.spec.nodeName:
-        found.immutable("spec.nodeName", new.spec.nodeName)
+        errors.immutable("spec.nodeName", new.spec.nodeName)
     elif new.spec.nodeName != old.spec.nodeName:
-        _forbid_change(found.lenient, "spec.nodeName")
+        _forbid_change(errors.lenient, "spec.nodeName")
     _copy_scalar(reverted, old.spec, "nodeName")
-    _validate_deadline(found, new.spec, old.spec)
+    _validate_deadline(errors, new.spec, old.spec)
     _copy_scalar(reverted, old.spec, "activeDeadlineSeconds")
     if old.spec.terminationGracePeriodSeconds < 0 and new.spec.terminationGracePeriodSeconds == 1:
         _copy_scalar(reverted, old.spec, "terminationGracePeriodSeconds")
-    _revert_images(found, reverted, old.spec)
-    _validate_tolerations_kept(found, new.spec, old.spec)
+    _revert_images(errors, reverted, old.spec)
+    _validate_tolerations_kept(errors, new.spec, old.spec)
     reverted.ClearField("tolerations")
     reverted.tolerations.extend(old.spec.tolerations)
     old_gates = {gate.name for gate in old.spec.schedulingGates}
@@ -58,26 +58,26 @@ def validate_pod_update(found: Findings, new: core.Pod, old: core.Pod) -> None:
         reverted.ClearField("schedulingGates")
         reverted.schedulingGates.extend(old.spec.schedulingGates)
     else:
-        found.forbidden("spec.schedulingGates", "only deletion is allowed, but found new scheduling gates")
+        errors.forbidden("spec.schedulingGates", "only deletion is allowed, but found new scheduling gates")
         return
     if old_gates:
-        _revert_node_selection(found, reverted, old.spec)
+        _revert_node_selection(errors, reverted, old.spec)
     if reverted == old.spec:
         return
     for path in changed_paths(to_json(reverted), to_json(old.spec), "spec")[:_PATHS_MAX]:
-        _forbid_change(found, path)
+        _forbid_change(errors, path)
 
 
-def _forbid_change(found: Findings, path: str) -> None:
+def _forbid_change(errors: FieldErrors, path: str) -> None:
     why = f"pod updates may not change fields other than {_MUTABLE_FIELDS}"
-    found.with_kubernetes_path(path, "spec").forbidden(path, why)
+    errors.with_kubernetes_path(path, "spec").forbidden(path, why)
 
 
-def _revert_node_selection(found: Findings, reverted: core.PodSpec, old: core.PodSpec) -> None:
+def _revert_node_selection(errors: FieldErrors, reverted: core.PodSpec, old: core.PodSpec) -> None:
     """Checks that a gated pod's node selector and affinity are only narrowed. Undoes that in `reverted`."""
     if any(reverted.nodeSelector.get(key) != value for key, value in old.nodeSelector.items()):
         why = "only additions to spec.nodeSelector are allowed (no mutations or deletions)"
-        found.invalid("spec.nodeSelector", dict(reverted.nodeSelector), why)
+        errors.invalid("spec.nodeSelector", dict(reverted.nodeSelector), why)
     reverted.nodeSelector.clear()
     reverted.nodeSelector.update(old.nodeSelector)
     field = "requiredDuringSchedulingIgnoredDuringExecution"
@@ -86,7 +86,7 @@ def _revert_node_selection(found: Findings, reverted: core.PodSpec, old: core.Po
         getattr(spec.affinity.nodeAffinity, field).nodeSelectorTerms for spec in (reverted, old)
     )
     if old_terms and len(terms) != len(old_terms):
-        found.invalid(
+        errors.invalid(
             path, len(terms), "no additions/deletions to non-empty NodeSelectorTerms list are allowed"
         )
     for index, (term, old_term) in enumerate(zip(terms, old_terms, strict=False)):
@@ -95,20 +95,20 @@ def _revert_node_selection(found: Findings, reverted: core.PodSpec, old: core.Po
         # An empty term matches no node, so an addition to it would widen the choice.
         fills_empty_term = term.ByteSize() and not old_term.ByteSize()
         if not only_appends or fills_empty_term:
-            found.invalid(f"{path}[{index}]", term, "only additions are allowed (no mutations or deletions)")
+            errors.invalid(f"{path}[{index}]", term, "only additions are allowed (no mutations or deletions)")
     copy_field("nodeAffinity", reverted.affinity, old.affinity)
     if reverted.affinity == old.affinity:
         copy_field("affinity", reverted, old)
 
 
-def _validate_fencing_annotation(found: Findings, new: core.Pod, old: core.Pod) -> None:
+def _validate_fencing_annotation(errors: FieldErrors, new: core.Pod, old: core.Pod) -> None:
     """Forbids changing the annotation that keeps a StatefulSet's pod from running twice (see `fencing.py`).
 
     The node's agent reads it only when the pod starts, and the masters must act on the same value.
     """
     is_changed = new.metadata.annotations.get(AT_MOST_ONE) != old.metadata.annotations.get(AT_MOST_ONE)
     if is_changed and is_fenced(old) and POD_NAME_LABEL in old.metadata.labels:
-        found.forbidden(f"metadata.annotations[{AT_MOST_ONE}]", "change it in the StatefulSet's template")
+        errors.forbidden(f"metadata.annotations[{AT_MOST_ONE}]", "change it in the StatefulSet's template")
 
 
 def _copy_scalar(target: core.PodSpec, source: core.PodSpec, field: _RevertedField) -> None:
@@ -119,28 +119,28 @@ def _copy_scalar(target: core.PodSpec, source: core.PodSpec, field: _RevertedFie
         target.ClearField(field)
 
 
-def _validate_deadline(found: Findings, new: core.PodSpec, old: core.PodSpec) -> None:
+def _validate_deadline(errors: FieldErrors, new: core.PodSpec, old: core.PodSpec) -> None:
     path = "spec.activeDeadlineSeconds"
     if not old.HasField("activeDeadlineSeconds"):
         return
     if not new.HasField("activeDeadlineSeconds"):
-        found.invalid(path, None, "must not update from a positive integer to nil value")
+        errors.invalid(path, None, "must not update from a positive integer to nil value")
     elif new.activeDeadlineSeconds > old.activeDeadlineSeconds:
-        found.invalid(
+        errors.invalid(
             path,
             new.activeDeadlineSeconds,
             f"must be less than or equal to previous value {old.activeDeadlineSeconds}",
         )
 
 
-def _revert_images(found: Findings, reverted: core.PodSpec, old: core.PodSpec) -> None:
+def _revert_images(errors: FieldErrors, reverted: core.PodSpec, old: core.PodSpec) -> None:
     """Undoes the changes of images in `reverted`, and checks that no container is added or removed."""
     for field, containers, old_containers in (
         ("containers", reverted.containers, old.containers),
         ("initContainers", reverted.initContainers, old.initContainers),
     ):
         if len(containers) != len(old_containers):
-            found.forbidden(f"spec.{field}", "pod updates may not add or remove containers")
+            errors.forbidden(f"spec.{field}", "pod updates may not add or remove containers")
             del containers[:]
             containers.extend(old_containers)
             continue
@@ -154,7 +154,7 @@ def _revert_images(found: Findings, reverted: core.PodSpec, old: core.PodSpec) -
                     container.ClearField("imagePullPolicy")
 
 
-def _validate_tolerations_kept(found: Findings, new: core.PodSpec, old: core.PodSpec) -> None:
+def _validate_tolerations_kept(errors: FieldErrors, new: core.PodSpec, old: core.PodSpec) -> None:
     """Checks that no toleration is removed or changed, except for its tolerationSeconds."""
     new_tolerations = {(each.key, each.operator, each.value, each.effect) for each in new.tolerations}
     # An empty operator means Equal. Kubernetes still rejects a change between the two, but 0.4.0 did not.
@@ -165,7 +165,7 @@ def _validate_tolerations_kept(found: Findings, new: core.PodSpec, old: core.Pod
         if (each.key, each.operator, each.value, each.effect) not in new_tolerations:
             is_equivalent = (each.key, each.operator or "Equal", each.value, each.effect) in normalized
             why = "existing toleration can not be modified except its tolerationSeconds"
-            (found.lenient if is_equivalent else found).forbidden("spec.tolerations", why)
+            (errors.lenient if is_equivalent else errors).forbidden("spec.tolerations", why)
             return
 
 

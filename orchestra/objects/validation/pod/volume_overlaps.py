@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from orchestra.base.errors import Violation
-from orchestra.objects.validation.violations import WholeSentence
+from orchestra.objects.validation.violations import WarningWithoutPath
 from orchestra.pb import core
 
 
@@ -32,7 +32,9 @@ def overlap_warnings(volume: core.Volume, path: str) -> Iterator[Violation]:
     ):
         for later, earlier in _overlaps(files):
             pair = f"{later} with {earlier}"
-            yield WholeSentence(path, f'volume "{volume.name}" ({description}): overlapping paths: {pair}')
+            yield WarningWithoutPath(
+                path, f'volume "{volume.name}" ({description}): overlapping paths: {pair}'
+            )
 
 
 def _files(items: Iterable[core.KeyToPath | core.DownwardAPIVolumeFile], source: str = "") -> Iterator[_File]:

@@ -15,7 +15,7 @@ from orchestra.objects.validation.metadata import validate_label_selector, valid
 from orchestra.objects.validation.pod.containers import PULL_POLICIES
 from orchestra.objects.validation.pod.downward_api import validate_field_ref, validate_resource_field_ref
 from orchestra.objects.validation.storage import validate_claim_spec
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.validation.volume_sources import validate_source
 from orchestra.objects.volumes import claim_name
 from orchestra.pb import core
@@ -29,13 +29,13 @@ _TOKEN_SECONDS_MAX = 2**32
 _TYPES_WITH_DEFAULT_MODE = ("secret", "configMap", "downwardAPI", "projected")
 
 
-def validate_volumes(found: Findings, spec: core.PodSpec, path: str) -> dict[str, str]:
+def validate_volumes(errors: FieldErrors, spec: core.PodSpec, path: str) -> dict[str, str]:
     """Checks the volumes of a pod. Returns a map from each volume's name to its type, such as "secret"."""
     if not spec.volumes:
         return {}
     parts = (part for volume in spec.volumes for part in volume.volumeSource.projected.sources)
     if sum(bool(part.clusterTrustBundle.signerName) for part in parts) > _SIGNER_SELECTIONS_MAX:
-        found.forbidden(
+        errors.forbidden(
             f"{path}.volumes", f"may select trust bundles by signer at most {_SIGNER_SELECTIONS_MAX} times"
         )
     mounted = {mount.name for each in (*spec.initContainers, *spec.containers) for mount in each.volumeMounts}
@@ -44,19 +44,19 @@ def validate_volumes(found: Findings, spec: core.PodSpec, path: str) -> dict[str
         item_path = f"{path}.volumes[{index}]"
         # Orchestra 0.4.0 ran a pod with an invalid volume as long as no container mounted it.
         ran_in_0_4 = volume.name not in mounted
-        if found.check_required(f"{item_path}.name", volume.name, names.dns_label) and volume.name in types:
-            found.duplicate(f"{item_path}.name", volume.name)
-        types[volume.name] = validate_source(found, volume.volumeSource, item_path, ran_in_0_4=ran_in_0_4)
+        if errors.check_required(f"{item_path}.name", volume.name, names.dns_label) and volume.name in types:
+            errors.duplicate(f"{item_path}.name", volume.name)
+        types[volume.name] = validate_source(errors, volume.volumeSource, item_path, ran_in_0_4=ran_in_0_4)
         for field, source in volume.volumeSource.ListFields():
-            _validate_pod_only_source(found, field.name, source, f"{item_path}.{field.name}")
+            _validate_pod_only_source(errors, field.name, source, f"{item_path}.{field.name}")
         iscsi = volume.volumeSource.iscsi
         if iscsi.HasField("initiatorName") and len(f"{volume.name}:{iscsi.targetPortal}") > 64:
             why = "NAME:TARGETPORTAL must have at most 64 characters if iscsi.initiatorName is specified"
-            found.lenient.invalid(f"{item_path}.name", volume.name, why)
+            errors.lenient.invalid(f"{item_path}.name", volume.name, why)
     return types
 
 
-def validate_ephemeral_claims(found: Findings, pod: core.Pod) -> None:
+def validate_ephemeral_claims(errors: FieldErrors, pod: core.Pod) -> None:
     """Checks the names of the PersistentVolumeClaims that will be created for a pod's ephemeral volumes."""
     claim_names = {
         claim_name(pod, each) for each in pod.spec.volumes if each.volumeSource.HasField("ephemeral")
@@ -68,129 +68,131 @@ def validate_ephemeral_claims(found: Findings, pod: core.Pod) -> None:
         if volume.volumeSource.HasField("ephemeral"):
             if len(name) > names.SUBDOMAIN_LENGTH_MAX:
                 why = f"together with the pod's name, it is too long for a claim's: {len(name)} characters"
-                found.invalid(f"spec.volumes[{index}].name", volume.name, why)
+                errors.invalid(f"spec.volumes[{index}].name", volume.name, why)
         elif name in claim_names:
             why = "must not reference a PVC that gets created for an ephemeral volume"
-            found.lenient.invalid(f"spec.volumes[{index}].persistentVolumeClaim.claimName", name, why)
+            errors.lenient.invalid(f"spec.volumes[{index}].persistentVolumeClaim.claimName", name, why)
 
 
-def _validate_pod_only_source(found: Findings, name: str, source: Any, path: str) -> None:
+def _validate_pod_only_source(errors: FieldErrors, name: str, source: Any, path: str) -> None:
     """Checks the volume types that only pods have. `source` is the VolumeSource's field `name`."""
     if name in _TYPES_WITH_DEFAULT_MODE:
-        _validate_file_mode(found, source.defaultMode, f"{path}.defaultMode")
+        _validate_file_mode(errors, source.defaultMode, f"{path}.defaultMode")
     if name == "configMap" and not source.localObjectReference.name:
-        found.required(f"{path}.name")
+        errors.required(f"{path}.name")
     if name in ("secret", "configMap"):
-        _validate_key_items(found, source.items, path)
+        _validate_key_items(errors, source.items, path)
     elif name == "downwardAPI":
-        _validate_downward_api_items(found, source.items, path)
+        _validate_downward_api_items(errors, source.items, path)
     elif name == "projected":
-        _validate_projected(found, source, path)
+        _validate_projected(errors, source, path)
     elif name == "image":
-        found.one_of(f"{path}.pullPolicy", source.pullPolicy, PULL_POLICIES)
+        errors.one_of(f"{path}.pullPolicy", source.pullPolicy, PULL_POLICIES)
     elif name == "emptyDir" and source.HasField("sizeLimit"):
-        found.quantity(f"{path}.sizeLimit", source.sizeLimit.string)
+        errors.quantity(f"{path}.sizeLimit", source.sizeLimit.string)
     elif name == "ephemeral":
-        _validate_claim_template(found, source, f"{path}.volumeClaimTemplate")
+        _validate_claim_template(errors, source, f"{path}.volumeClaimTemplate")
 
 
-def _validate_claim_template(found: Findings, source: core.EphemeralVolumeSource, path: str) -> None:
+def _validate_claim_template(errors: FieldErrors, source: core.EphemeralVolumeSource, path: str) -> None:
     """Checks an ephemeral volume. Errors in its spec are never lenient, since its pod could never start."""
     if not source.HasField("volumeClaimTemplate"):
-        found.required(path)
+        errors.required(path)
         return
-    validate_template_metadata(found.lenient, source.volumeClaimTemplate.metadata, f"{path}.metadata")
-    validate_claim_spec(found, source.volumeClaimTemplate.spec, f"{path}.spec")
+    validate_template_metadata(errors.lenient, source.volumeClaimTemplate.metadata, f"{path}.metadata")
+    validate_claim_spec(errors, source.volumeClaimTemplate.spec, f"{path}.spec")
 
 
-def _validate_key_items(found: Findings, items: Iterable[core.KeyToPath], path: str) -> None:
+def _validate_key_items(errors: FieldErrors, items: Iterable[core.KeyToPath], path: str) -> None:
     for index, item in enumerate(items):
         item_path = f"{path}.items[{index}]"
         if not item.key:
-            found.required(f"{item_path}.key")
-        _validate_file_path(found, item.path, f"{item_path}.path")
-        _validate_file_mode(found, item.mode, f"{item_path}.mode")
+            errors.required(f"{item_path}.key")
+        _validate_file_path(errors, item.path, f"{item_path}.path")
+        _validate_file_mode(errors, item.mode, f"{item_path}.mode")
 
 
 def _validate_downward_api_items(
-    found: Findings, items: Iterable[core.DownwardAPIVolumeFile], path: str
+    errors: FieldErrors, items: Iterable[core.DownwardAPIVolumeFile], path: str
 ) -> None:
     for index, file in enumerate(items):
         item_path = f"{path}.items[{index}]"
-        _validate_downward_api_file(found.with_kubernetes_path(item_path, path), file, item_path)
+        _validate_downward_api_file(errors.with_kubernetes_path(item_path, path), file, item_path)
 
 
-def _validate_downward_api_file(found: Findings, file: core.DownwardAPIVolumeFile, path: str) -> None:
-    _validate_file_path(found, file.path, f"{path}.path")
-    _validate_file_mode(found, file.mode, f"{path}.mode")
+def _validate_downward_api_file(errors: FieldErrors, file: core.DownwardAPIVolumeFile, path: str) -> None:
+    _validate_file_path(errors, file.path, f"{path}.path")
+    _validate_file_mode(errors, file.mode, f"{path}.mode")
     if not file.HasField("fieldRef") and not file.HasField("resourceFieldRef"):
-        found.required(path, "one of fieldRef and resourceFieldRef is required")
+        errors.required(path, "one of fieldRef and resourceFieldRef is required")
     elif file.HasField("fieldRef") and file.HasField("resourceFieldRef"):
-        found.invalid(path, file.path, "must specify exactly one of fieldRef and resourceFieldRef")
+        errors.invalid(path, file.path, "must specify exactly one of fieldRef and resourceFieldRef")
     elif file.HasField("fieldRef"):
-        validate_field_ref(found, file.fieldRef, f"{path}.fieldRef", in_file=True)
+        validate_field_ref(errors, file.fieldRef, f"{path}.fieldRef", in_file=True)
     else:
         if not file.resourceFieldRef.containerName:
-            found.required(f"{path}.resourceFieldRef.containerName")
-        validate_resource_field_ref(found, file.resourceFieldRef, f"{path}.resourceFieldRef")
+            errors.required(f"{path}.resourceFieldRef.containerName")
+        validate_resource_field_ref(errors, file.resourceFieldRef, f"{path}.resourceFieldRef")
 
 
-def _validate_projected(found: Findings, source: core.ProjectedVolumeSource, path: str) -> None:
+def _validate_projected(errors: FieldErrors, source: core.ProjectedVolumeSource, path: str) -> None:
     """Checks the sources of a projected volume, and that no two files have the same path."""
     seen = set[str]()
     for index, part in enumerate(source.sources):
         item_path = f"{path}.sources[{index}]"
         set_fields = [field.name for field, _ in part.ListFields()]
         for name in set_fields[1:]:
-            found.forbidden(f"{item_path}.{name}", "may not specify more than 1 volume type per source")
+            errors.forbidden(f"{item_path}.{name}", "may not specify more than 1 volume type per source")
         for field, projection in (("configMap", part.configMap), ("secret", part.secret)):
             if part.HasField(field):  # type: ignore[arg-type]
                 if not projection.localObjectReference.name:
-                    found.required(f"{item_path}.{field}.name")
-                _validate_key_items(found, projection.items, f"{item_path}.{field}")
-        _validate_downward_api_items(found, part.downwardAPI.items, f"{item_path}.downwardAPI")
+                    errors.required(f"{item_path}.{field}.name")
+                _validate_key_items(errors, projection.items, f"{item_path}.{field}")
+        _validate_downward_api_items(errors, part.downwardAPI.items, f"{item_path}.downwardAPI")
         if part.HasField("clusterTrustBundle"):
-            _validate_trust_bundle(found, part.clusterTrustBundle, f"{item_path}.clusterTrustBundle")
+            _validate_trust_bundle(errors, part.clusterTrustBundle, f"{item_path}.clusterTrustBundle")
         keys = (*part.configMap.items, *part.secret.items)
         files = [*(item.path for item in keys), *(item.path for item in part.downwardAPI.items)]
         if part.HasField("clusterTrustBundle"):
             files.append(part.clusterTrustBundle.path)
-            _validate_file_path(found, files[-1], f"{item_path}.clusterTrustBundle.path")
+            _validate_file_path(errors, files[-1], f"{item_path}.clusterTrustBundle.path")
         if part.HasField("serviceAccountToken"):
             token = part.serviceAccountToken
             token_path = f"{item_path}.serviceAccountToken"
             _validate_file_path(
-                found.with_kubernetes_path(token_path, path), token.path, f"{token_path}.path"
+                errors.with_kubernetes_path(token_path, path), token.path, f"{token_path}.path"
             )
             if not _TOKEN_SECONDS_MIN <= token.expirationSeconds <= _TOKEN_SECONDS_MAX:
                 why = "may not specify a duration less than 10 minutes, or larger than 2^32 seconds"
-                found.lenient.invalid(f"{token_path}.expirationSeconds", token.expirationSeconds, why)
+                errors.lenient.invalid(f"{token_path}.expirationSeconds", token.expirationSeconds, why)
         for wanted in files:
             if wanted in seen:
-                found.with_kubernetes_path(item_path, path).invalid(
+                errors.with_kubernetes_path(item_path, path).invalid(
                     item_path, wanted, "conflicting duplicate paths"
                 )
             seen.add(wanted)
 
 
-def _validate_trust_bundle(found: Findings, wanted: core.ClusterTrustBundleProjection, path: str) -> None:
+def _validate_trust_bundle(errors: FieldErrors, wanted: core.ClusterTrustBundleProjection, path: str) -> None:
     if not wanted.name:
-        found.check_required(f"{path}.signerName", wanted.signerName, names.signer_name, "unless name is set")
-        validate_label_selector(found, wanted.labelSelector, f"{path}.labelSelector")
+        errors.check_required(
+            f"{path}.signerName", wanted.signerName, names.signer_name, "unless name is set"
+        )
+        validate_label_selector(errors, wanted.labelSelector, f"{path}.labelSelector")
     elif wanted.signerName or wanted.HasField("labelSelector"):
-        found.forbidden(f"{path}.name", "may not be set together with signerName or labelSelector")
+        errors.forbidden(f"{path}.name", "may not be set together with signerName or labelSelector")
     else:
-        found.check(f"{path}.name", wanted.name, names.path_segment)
+        errors.check(f"{path}.name", wanted.name, names.path_segment)
 
 
-def _validate_file_mode(found: Findings, mode: int, path: str) -> None:
+def _validate_file_mode(errors: FieldErrors, mode: int, path: str) -> None:
     if not 0 <= mode <= _MODE_MAX:
-        found.invalid(path, mode, "must be a number between 0 and 0777 (octal), both inclusive")
+        errors.invalid(path, mode, "must be a number between 0 and 0777 (octal), both inclusive")
 
 
-def _validate_file_path(found: Findings, file_path: str, path: str) -> None:
+def _validate_file_path(errors: FieldErrors, file_path: str, path: str) -> None:
     """Checks the path of a file inside a volume. Names that begin with `..` are reserved for updates."""
     if not file_path:
-        found.required(path)
-    elif found.check(path, file_path, names.local_path) and file_path.startswith(".."):
-        found.invalid(path, file_path, "must not start with '..'")
+        errors.required(path)
+    elif errors.check(path, file_path, names.local_path) and file_path.startswith(".."):
+        errors.invalid(path, file_path, "must not start with '..'")

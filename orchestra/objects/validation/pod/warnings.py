@@ -21,7 +21,7 @@ from orchestra.objects.validation.deprecations import (
     unavailable_volume_warning,
 )
 from orchestra.objects.validation.pod.volume_overlaps import overlap_warnings
-from orchestra.objects.validation.violations import WholeSentence
+from orchestra.objects.validation.violations import WarningWithoutPath
 from orchestra.pb import core, meta
 
 _BYTE_RESOURCES = ("memory", "ephemeral-storage", "storage")
@@ -138,7 +138,7 @@ def _volume_warnings(volume: core.Volume, path: str) -> Iterator[Violation]:
         yield Violation(f"{path}.emptyDir.medium", message)
     for index, part in enumerate(source.projected.sources):
         if not part.ListFields():
-            yield WholeSentence(
+            yield WarningWithoutPath(
                 f"{path}.projected.sources[{index}]",
                 f'volume "{volume.name}" (Projected) has no sources provided',
             )

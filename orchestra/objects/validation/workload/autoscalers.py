@@ -3,8 +3,8 @@
 from typing import Any, Final, Literal
 
 from orchestra.objects import names
-from orchestra.objects.validation.field_checks import choice, each, present
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.field_checks import check_not_empty, check_supported, with_paths
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import autoscaling_v2 as v2
 
 _SourceField = Literal["object", "external", "pods", "resource", "containerResource"]
@@ -21,100 +21,100 @@ _WINDOW_SECONDS_MAX = 3600
 _PERIOD_SECONDS_MAX = 1800
 
 
-def validate_autoscaler(found: Findings, spec: v2.HorizontalPodAutoscalerSpec) -> None:
+def validate_autoscaler(errors: FieldErrors, spec: v2.HorizontalPodAutoscalerSpec) -> None:
     """Checks a spec whose defaults have been set."""
-    found.at_least("spec.minReplicas", spec.minReplicas, 1)
+    errors.at_least("spec.minReplicas", spec.minReplicas, 1)
     if spec.maxReplicas < 1:
-        found.invalid("spec.maxReplicas", spec.maxReplicas, "must be greater than 0")
+        errors.invalid("spec.maxReplicas", spec.maxReplicas, "must be greater than 0")
     if spec.maxReplicas < spec.minReplicas:
-        found.invalid("spec.maxReplicas", spec.maxReplicas, "must be greater than or equal to `minReplicas`")
+        errors.invalid("spec.maxReplicas", spec.maxReplicas, "must be greater than or equal to `minReplicas`")
     target = spec.scaleTargetRef
-    _validate_reference(found, target, "spec.scaleTargetRef")
+    _validate_reference(errors, target, "spec.scaleTargetRef")
     if not target.apiVersion.rpartition("/")[0] and target.kind != "ReplicationController":
-        found.invalid(
+        errors.invalid(
             "spec.scaleTargetRef.apiVersion", target.apiVersion, "apiVersion must specify API group"
         )
-    for path, metric in each("spec.metrics", spec.metrics):
-        _validate_metric(found, metric, path)
+    for path, metric in with_paths("spec.metrics", spec.metrics):
+        _validate_metric(errors, metric, path)
     if spec.minReplicas == 0 and not any(metric.type in ("Object", "External") for metric in spec.metrics):
         detail = "must specify at least one Object or External metric to support scaling to zero replicas"
-        found.forbidden("spec.metrics", detail)
+        errors.forbidden("spec.metrics", detail)
     if spec.HasField("behavior"):
-        _validate_scaling_rules(found, spec.behavior.scaleUp, "spec.behavior.scaleUp")
-        _validate_scaling_rules(found, spec.behavior.scaleDown, "spec.behavior.scaleDown")
+        _validate_scaling_rules(errors, spec.behavior.scaleUp, "spec.behavior.scaleUp")
+        _validate_scaling_rules(errors, spec.behavior.scaleDown, "spec.behavior.scaleDown")
 
 
-def _validate_reference(found: Findings, reference: v2.CrossVersionObjectReference, path: str) -> None:
-    found.check_required(f"{path}.kind", reference.kind, names.path_segment)
-    found.check_required(f"{path}.name", reference.name, names.path_segment)
+def _validate_reference(errors: FieldErrors, reference: v2.CrossVersionObjectReference, path: str) -> None:
+    errors.check_required(f"{path}.kind", reference.kind, names.path_segment)
+    errors.check_required(f"{path}.name", reference.name, names.path_segment)
     if reference.apiVersion.count("/") > 1:
-        found.invalid(f"{path}.apiVersion", reference.apiVersion, "must be <group>/<version>, or v1")
+        errors.invalid(f"{path}.apiVersion", reference.apiVersion, "must be <group>/<version>, or v1")
 
 
-def _validate_metric(found: Findings, metric: v2.MetricSpec, path: str) -> None:
-    present(found, f"{path}.type", metric.type, "must specify a metric source type")
-    choice(found, f"{path}.type", metric.type, sorted(_SOURCE_FIELDS))
+def _validate_metric(errors: FieldErrors, metric: v2.MetricSpec, path: str) -> None:
+    check_not_empty(errors, f"{path}.type", metric.type, "must specify a metric source type")
+    check_supported(errors, f"{path}.type", metric.type, sorted(_SOURCE_FIELDS))
     set_fields = [field for field in _SOURCE_FIELDS.values() if metric.HasField(field)]
     if set_fields:
         _validate_metric_source(
-            found, set_fields[0], getattr(metric, set_fields[0]), f"{path}.{set_fields[0]}"
+            errors, set_fields[0], getattr(metric, set_fields[0]), f"{path}.{set_fields[0]}"
         )
     expected = _SOURCE_FIELDS.get(metric.type)
     if expected is not None and expected not in set_fields:
-        found.required(f"{path}.{expected}", "must populate information for the given metric source")
+        errors.required(f"{path}.{expected}", "must populate information for the given metric source")
     for field in set_fields:
         if len(set_fields) > 1 and field != expected:
-            found.forbidden(f"{path}.{field}", "must populate the given metric source only")
+            errors.forbidden(f"{path}.{field}", "must populate the given metric source only")
 
 
-def _validate_metric_source(found: Findings, field: _SourceField, source: Any, path: str) -> None:
+def _validate_metric_source(errors: FieldErrors, field: _SourceField, source: Any, path: str) -> None:
     """Checks a metric source. `source` is the MetricSpec's field `field`, which decides its type."""
     target = source.target
     field_path = f"{path}.target"
     has_value = target.HasField("value")
     has_average_value = target.HasField("averageValue")
     has_utilization = target.HasField("averageUtilization")
-    _validate_metric_target(found, target, field_path)
+    _validate_metric_target(errors, target, field_path)
     if field in ("resource", "containerResource"):
-        present(found, f"{path}.name", source.name, "must specify a resource name")
+        check_not_empty(errors, f"{path}.name", source.name, "must specify a resource name")
         if not has_average_value and not has_utilization:
-            found.required(
+            errors.required(
                 f"{field_path}.averageUtilization",
                 "must set either a target raw value or a target utilization",
             )
         if has_average_value and has_utilization:
-            found.forbidden(
+            errors.forbidden(
                 f"{field_path}.averageValue", "may not set both a target raw value and a target utilization"
             )
     else:
         name = source.metric.name
-        found.check_required(f"{path}.metric.name", name, names.path_segment, "must specify a metric name")
+        errors.check_required(f"{path}.metric.name", name, names.path_segment, "must specify a metric name")
     if field == "containerResource":
         if source.name:
-            found.check(f"{path}.name", source.name, _container_resource_problem)
-        found.check_required(
+            errors.check(f"{path}.name", source.name, _container_resource_problem)
+        errors.check_required(
             f"{path}.container", source.container, names.dns_label, "must specify a container"
         )
     elif field == "pods":
-        present(
-            found,
+        check_not_empty(
+            errors,
             f"{field_path}.averageValue",
             has_average_value,
             "must specify a positive target averageValue",
         )
     elif field == "object":
-        _validate_reference(found, source.describedObject, f"{path}.describedObject")
-        present(
-            found,
+        _validate_reference(errors, source.describedObject, f"{path}.describedObject")
+        check_not_empty(
+            errors,
             f"{field_path}.averageValue",
             has_value or has_average_value,
             "must set either a target value or averageValue",
         )
     elif field == "external":
         detail = "must set either a target value for metric or a per-pod target"
-        present(found, f"{field_path}.averageValue", has_value or has_average_value, detail)
+        check_not_empty(errors, f"{field_path}.averageValue", has_value or has_average_value, detail)
         if has_value and has_average_value:
-            found.forbidden(
+            errors.forbidden(
                 f"{field_path}.value", "may not set both a target value for metric and a per-pod target"
             )
 
@@ -125,35 +125,35 @@ def _container_resource_problem(name: str) -> str | None:
     return names.qualified_name(name)
 
 
-def _validate_metric_target(found: Findings, target: v2.MetricTarget, path: str) -> None:
-    present(found, f"{path}.type", target.type, "must specify a metric target type")
+def _validate_metric_target(errors: FieldErrors, target: v2.MetricTarget, path: str) -> None:
+    check_not_empty(errors, f"{path}.type", target.type, "must specify a metric target type")
     if target.type not in ("Utilization", "Value", "AverageValue"):
-        found.invalid(f"{path}.type", target.type, "must be either Utilization, Value, or AverageValue")
+        errors.invalid(f"{path}.type", target.type, "must be either Utilization, Value, or AverageValue")
     for field in ("value", "averageValue"):
         if target.HasField(field):
             text = getattr(target, field).string
-            amount = found.quantity(f"{path}.{field}", text)
+            amount = errors.quantity(f"{path}.{field}", text)
             if amount is not None and not amount.nanos:
-                found.invalid(f"{path}.{field}", text, "must be positive")
+                errors.invalid(f"{path}.{field}", text, "must be positive")
     if target.HasField("averageUtilization") and target.averageUtilization < 1:
-        found.invalid(f"{path}.averageUtilization", target.averageUtilization, "must be greater than 0")
+        errors.invalid(f"{path}.averageUtilization", target.averageUtilization, "must be greater than 0")
 
 
-def _validate_scaling_rules(found: Findings, rules: v2.HPAScalingRules, path: str) -> None:
+def _validate_scaling_rules(errors: FieldErrors, rules: v2.HPAScalingRules, path: str) -> None:
     window = rules.stabilizationWindowSeconds
     field_path = f"{path}.stabilizationWindowSeconds"
     if window < 0:
-        found.invalid(field_path, window, "must be greater than or equal to zero")
+        errors.invalid(field_path, window, "must be greater than or equal to zero")
     elif window > _WINDOW_SECONDS_MAX:
-        found.invalid(field_path, window, f"must be less than or equal to {_WINDOW_SECONDS_MAX}")
-    found.choice(path, rules, "selectPolicy", ("Disabled", "Max", "Min"))
-    for field_path, policy in each(f"{path}.policies", rules.policies):
-        choice(found, f"{field_path}.type", policy.type, ("Percent", "Pods"))
+        errors.invalid(field_path, window, f"must be less than or equal to {_WINDOW_SECONDS_MAX}")
+    errors.one_of_if_set(path, rules, "selectPolicy", ("Disabled", "Max", "Min"))
+    for field_path, policy in with_paths(f"{path}.policies", rules.policies):
+        check_supported(errors, f"{field_path}.type", policy.type, ("Percent", "Pods"))
         for field in ("value", "periodSeconds"):
             if getattr(policy, field) <= 0:
-                found.invalid(f"{field_path}.{field}", getattr(policy, field), "must be greater than zero")
+                errors.invalid(f"{field_path}.{field}", getattr(policy, field), "must be greater than zero")
         if policy.periodSeconds > _PERIOD_SECONDS_MAX:
             detail = f"must be less than or equal to {_PERIOD_SECONDS_MAX}"
-            found.invalid(f"{field_path}.periodSeconds", policy.periodSeconds, detail)
+            errors.invalid(f"{field_path}.periodSeconds", policy.periodSeconds, detail)
     if rules.HasField("tolerance"):
-        found.quantity(f"{path}.tolerance", rules.tolerance.string)
+        errors.quantity(f"{path}.tolerance", rules.tolerance.string)

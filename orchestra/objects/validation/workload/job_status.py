@@ -9,7 +9,7 @@ A *lenient* error rejects only strict writes, such as REST requests; other write
 
 from collections.abc import Iterator
 
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.indexes import Indexes
 from orchestra.pb import batch
@@ -17,47 +17,49 @@ from orchestra.pb import batch
 _TERMINAL_CONDITIONS = (jobs.COMPLETE, jobs.FAILED)
 
 
-def validate_job_status(found: Findings, new: batch.Job, old: batch.Job) -> None:
+def validate_job_status(errors: FieldErrors, new: batch.Job, old: batch.Job) -> None:
     """Checks counters and indexes, that the status is consistent, and that a finished Job stays finished."""
     status = new.status
     old_status = old.status
     for field in ("active", "succeeded", "failed", "ready", "terminating"):
-        found.at_least(f"status.{field}", getattr(status, field), 0)
+        errors.at_least(f"status.{field}", getattr(status, field), 0)
     for field in ("completedIndexes", "failedIndexes"):
         text = getattr(status, field)
         if text != getattr(old_status, field):
-            _validate_indexes(found, new.spec, field, text)
+            _validate_indexes(errors, new.spec, field, text)
     seen: set[str] = set()
     for uid in (*status.uncountedTerminatedPods.succeeded, *status.uncountedTerminatedPods.failed):
-        found.unique("status.uncountedTerminatedPods", uid, seen)
+        errors.unique("status.uncountedTerminatedPods", uid, seen)
     new_conditions = _true_conditions(status)
     old_conditions = _true_conditions(old_status)
     for name in (*_TERMINAL_CONDITIONS, jobs.FAILURE_TARGET, jobs.SUCCESS_CRITERIA_MET):
         if name in old_conditions and name not in new_conditions:
-            condition_errors = found if name in _TERMINAL_CONDITIONS else found.lenient
+            condition_errors = errors if name in _TERMINAL_CONDITIONS else errors.lenient
             condition_errors.invalid("status.conditions", name, f"the condition {name} is final")
     if new_conditions.issuperset(_TERMINAL_CONDITIONS):
-        found.invalid("status.conditions", sorted(new_conditions), "a job cannot be both Complete and Failed")
+        errors.invalid(
+            "status.conditions", sorted(new_conditions), "a job cannot be both Complete and Failed"
+        )
     # An inconsistency that the stored status already has must not block updates.
     old_contradictions = set(_contradictions(old))
     for field, why in _contradictions(new):
         if (field, why) not in old_contradictions:
-            found.lenient.invalid(f"status.{field}", "…", why)
-    _validate_progress(found.lenient, new, old_status)
+            errors.lenient.invalid(f"status.{field}", "…", why)
+    _validate_progress(errors.lenient, new, old_status)
 
 
 def _true_conditions(status: batch.JobStatus) -> set[str]:
     return {each.type for each in status.conditions if each.status == "True"}
 
 
-def _validate_indexes(found: Findings, spec: batch.JobSpec, field: str, text: str) -> None:
+def _validate_indexes(errors: FieldErrors, spec: batch.JobSpec, field: str, text: str) -> None:
     try:
         indexes = Indexes.parse(text)
     except ValueError as problem:
-        found.invalid(f"status.{field}", text, str(problem))
+        errors.invalid(f"status.{field}", text, str(problem))
         return
     if len(indexes.below(spec.completions if jobs.is_indexed(spec) else 0)) < len(indexes):
-        found.lenient.invalid(f"status.{field}", text, "must be below the completions of an indexed job")
+        errors.lenient.invalid(f"status.{field}", text, "must be below the completions of an indexed job")
 
 
 def _contradictions(job: batch.Job) -> Iterator[tuple[str, str]]:
@@ -92,7 +94,7 @@ def _contradictions(job: batch.Job) -> Iterator[tuple[str, str]]:
         yield "startTime", "startTime is required for finished job"
 
 
-def _validate_progress(found: Findings, new: batch.Job, old_status: batch.JobStatus) -> None:
+def _validate_progress(errors: FieldErrors, new: batch.Job, old_status: batch.JobStatus) -> None:
     """Checks that counters do not decrease, and that the start and completion times do not change."""
     spec = new.spec
     status = new.status
@@ -102,10 +104,10 @@ def _validate_progress(found: Findings, new: batch.Job, old_status: batch.JobSta
     for field in counters:
         count = getattr(status, field)
         if count < getattr(old_status, field):
-            found.invalid(f"status.{field}", count, f"cannot decrease the {field} counter")
+            errors.invalid(f"status.{field}", count, f"cannot decrease the {field} counter")
     completed_at = old_status.completionTime.seconds
     if completed_at and status.completionTime.seconds not in (0, completed_at):
-        found.immutable("status.completionTime", status.completionTime)
+        errors.immutable("status.completionTime", status.completionTime)
     is_suspended = spec.suspend or jobs.true_condition(old_status, jobs.SUSPENDED)
     if old_status.startTime.seconds not in (0, status.startTime.seconds) and not is_suspended:
-        found.required("status.startTime", "startTime cannot be removed for unsuspended job")
+        errors.required("status.startTime", "startTime cannot be removed for unsuspended job")

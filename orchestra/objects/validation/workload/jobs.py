@@ -9,7 +9,7 @@ from orchestra.objects import names
 from orchestra.objects.selectors import selector_from
 from orchestra.objects.validation.metadata import validate_label_selector
 from orchestra.objects.validation.pod.spec import validate_pod_template
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.validation.workload.replicated import SELECTOR_MISMATCH
 from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.indexes import Indexes
@@ -37,21 +37,21 @@ _IMMUTABLE_FIELDS = (
 )
 
 
-def validate_job_spec(found: Findings, spec: batch.JobSpec, path: str) -> None:
+def validate_job_spec(errors: FieldErrors, spec: batch.JobSpec, path: str) -> None:
     """Checks a Job's spec, or a CronJob's template of one, except for the selector."""
     for field in _NON_NEGATIVE_FIELDS:
-        found.at_least(f"{path}.{field}", getattr(spec, field), 0)
-    found.choice(path, spec, "completionMode", ("NonIndexed", "Indexed"))
+        errors.at_least(f"{path}.{field}", getattr(spec, field), 0)
+    errors.one_of_if_set(path, spec, "completionMode", ("NonIndexed", "Indexed"))
     policies = ("Failed",) if spec.HasField("podFailurePolicy") else ("Failed", "TerminatingOrFailed")
-    found.choice(path, spec, "podReplacementPolicy", policies)
-    found.optional(path, spec, "managedBy", _managed_by_problem)
+    errors.one_of_if_set(path, spec, "podReplacementPolicy", policies)
+    errors.check_if_set(path, spec, "managedBy", _managed_by_problem)
     if len(spec.managedBy) > names.LABEL_LENGTH_MAX:
-        found.lenient.too_long(f"{path}.managedBy", names.LABEL_LENGTH_MAX)
-    _validate_template(found, spec, f"{path}.template")
-    _validate_index_fields(found, spec, path)
-    found.at_most(f"{path}.podFailurePolicy.rules", len(spec.podFailurePolicy.rules), _RULES_MAX)
+        errors.lenient.too_long(f"{path}.managedBy", names.LABEL_LENGTH_MAX)
+    _validate_template(errors, spec, f"{path}.template")
+    _validate_index_fields(errors, spec, path)
+    errors.max_items(f"{path}.podFailurePolicy.rules", len(spec.podFailurePolicy.rules), _RULES_MAX)
     for index, rule in enumerate(spec.podFailurePolicy.rules):
-        _validate_failure_rule(found, spec, rule, f"{path}.podFailurePolicy.rules[{index}]")
+        _validate_failure_rule(errors, spec, rule, f"{path}.podFailurePolicy.rules[{index}]")
 
 
 def _managed_by_problem(text: str) -> str | None:
@@ -60,137 +60,139 @@ def _managed_by_problem(text: str) -> str | None:
     return None if is_valid else "must be a domain and a name: example.com/queue"
 
 
-def _validate_template(found: Findings, spec: batch.JobSpec, path: str) -> None:
+def _validate_template(errors: FieldErrors, spec: batch.JobSpec, path: str) -> None:
     if not spec.HasField("template"):
-        found.required(path)
+        errors.required(path)
         return
-    validate_pod_template(found, spec.template, path)
+    validate_pod_template(errors, spec.template, path)
     policy = spec.template.spec.restartPolicy
     if policy == "Always":
-        found.required(f"{path}.spec.restartPolicy", 'the pods of a job need "OnFailure" or "Never"')
+        errors.required(f"{path}.spec.restartPolicy", 'the pods of a job need "OnFailure" or "Never"')
     if policy == "OnFailure" and spec.HasField("podFailurePolicy"):
-        found.invalid(f"{path}.spec.restartPolicy", policy, 'must be "Never" with podFailurePolicy')
+        errors.invalid(f"{path}.spec.restartPolicy", policy, 'must be "Never" with podFailurePolicy')
 
 
-def _validate_index_fields(found: Findings, spec: batch.JobSpec, path: str) -> None:
+def _validate_index_fields(errors: FieldErrors, spec: batch.JobSpec, path: str) -> None:
     if not jobs.is_indexed(spec):
         for field in ("backoffLimitPerIndex", "maxFailedIndexes", "successPolicy"):
             if spec.HasField(field):
-                found.invalid(f"{path}.{field}", getattr(spec, field), "requires completionMode: Indexed")
+                errors.invalid(f"{path}.{field}", getattr(spec, field), "requires completionMode: Indexed")
         return
     if not spec.HasField("completions"):
-        found.required(f"{path}.completions", "when completionMode is Indexed")
+        errors.required(f"{path}.completions", "when completionMode is Indexed")
     if spec.parallelism > _INDEXES_MAX:
-        found.invalid(f"{path}.parallelism", spec.parallelism, f"must be at most {_INDEXES_MAX} with indexes")
+        errors.invalid(
+            f"{path}.parallelism", spec.parallelism, f"must be at most {_INDEXES_MAX} with indexes"
+        )
     is_large = spec.completions > _INDEXES_MAX
     if is_large and spec.HasField("backoffLimitPerIndex"):
-        found.lenient.between(f"{path}.parallelism", spec.parallelism, 0, _LARGE_JOB_FAILED_INDEXES_MAX)
+        errors.lenient.between(f"{path}.parallelism", spec.parallelism, 0, _LARGE_JOB_FAILED_INDEXES_MAX)
     if spec.HasField("maxFailedIndexes"):
         limit = _LARGE_JOB_FAILED_INDEXES_MAX if is_large else spec.completions
         if spec.maxFailedIndexes > limit:
             detail = f"must be at most {limit} with {spec.completions} completions"
-            found.invalid(f"{path}.maxFailedIndexes", spec.maxFailedIndexes, detail)
+            errors.invalid(f"{path}.maxFailedIndexes", spec.maxFailedIndexes, detail)
         if not spec.HasField("backoffLimitPerIndex"):
-            found.required(f"{path}.backoffLimitPerIndex", "when maxFailedIndexes is set")
+            errors.required(f"{path}.backoffLimitPerIndex", "when maxFailedIndexes is set")
     elif is_large and spec.HasField("backoffLimitPerIndex"):
-        found.required(f"{path}.maxFailedIndexes", f"with more than {_INDEXES_MAX} completions")
+        errors.required(f"{path}.maxFailedIndexes", f"with more than {_INDEXES_MAX} completions")
     if spec.HasField("successPolicy") and not spec.successPolicy.rules:
-        found.required(f"{path}.successPolicy.rules")
-    found.at_most(f"{path}.successPolicy.rules", len(spec.successPolicy.rules), _RULES_MAX)
+        errors.required(f"{path}.successPolicy.rules")
+    errors.max_items(f"{path}.successPolicy.rules", len(spec.successPolicy.rules), _RULES_MAX)
     for index, rule in enumerate(spec.successPolicy.rules):
-        _validate_success_rule(found, rule, spec.completions, f"{path}.successPolicy.rules[{index}]")
+        _validate_success_rule(errors, rule, spec.completions, f"{path}.successPolicy.rules[{index}]")
 
 
-def _parse_indexes(found: Findings, path: str, text: str) -> Indexes:
+def _parse_indexes(errors: FieldErrors, path: str, text: str) -> Indexes:
     """Parses a list of indexes such as `1,3-5`. If it is malformed, reports that and returns no indexes."""
     try:
         return Indexes.parse(text)
     except ValueError as problem:
-        found.invalid(path, text, str(problem))
+        errors.invalid(path, text, str(problem))
         return Indexes()
 
 
 def _validate_success_rule(
-    found: Findings, rule: batch.SuccessPolicyRule, completions: int, path: str
+    errors: FieldErrors, rule: batch.SuccessPolicyRule, completions: int, path: str
 ) -> None:
     if not rule.succeededIndexes and not rule.HasField("succeededCount"):
-        found.required(path, "succeededIndexes, succeededCount or both")
-    indexes = _parse_indexes(found, f"{path}.succeededIndexes", rule.succeededIndexes)
+        errors.required(path, "succeededIndexes, succeededCount or both")
+    indexes = _parse_indexes(errors, f"{path}.succeededIndexes", rule.succeededIndexes)
     if len(indexes.below(completions)) < len(indexes):
-        found.invalid(f"{path}.succeededIndexes", rule.succeededIndexes, "must be less than completions")
+        errors.invalid(f"{path}.succeededIndexes", rule.succeededIndexes, "must be less than completions")
     limit = len(indexes) or completions
     if rule.HasField("succeededIndexes") and rule.succeededCount and not rule.succeededIndexes:
-        found.lenient.invalid(
+        errors.lenient.invalid(
             f"{path}.succeededCount", rule.succeededCount, "succeededIndexes names no index"
         )
     if rule.HasField("succeededCount") and not 0 <= rule.succeededCount <= limit:
-        found.invalid(f"{path}.succeededCount", rule.succeededCount, f"must be between 0 and {limit}")
+        errors.invalid(f"{path}.succeededCount", rule.succeededCount, f"must be between 0 and {limit}")
 
 
 def _validate_failure_rule(
-    found: Findings, spec: batch.JobSpec, rule: batch.PodFailurePolicyRule, path: str
+    errors: FieldErrors, spec: batch.JobSpec, rule: batch.PodFailurePolicyRule, path: str
 ) -> None:
-    found.one_of(f"{path}.action", rule.action, ("Count", "FailIndex", "FailJob", "Ignore"), optional=False)
+    errors.one_of(f"{path}.action", rule.action, ("Count", "FailIndex", "FailJob", "Ignore"), optional=False)
     if rule.action == "FailIndex" and not spec.HasField("backoffLimitPerIndex"):
-        found.invalid(f"{path}.action", rule.action, "requires backoffLimitPerIndex")
+        errors.invalid(f"{path}.action", rule.action, "requires backoffLimitPerIndex")
     if rule.HasField("onExitCodes") == bool(rule.onPodConditions):
-        found.invalid(path, rule, "must have exactly one of onExitCodes and onPodConditions")
+        errors.invalid(path, rule, "must have exactly one of onExitCodes and onPodConditions")
     if rule.HasField("onExitCodes"):
-        _validate_exit_codes(found, spec.template.spec, rule.onExitCodes, f"{path}.onExitCodes")
-    found.at_most(f"{path}.onPodConditions", len(rule.onPodConditions), _RULES_MAX)
+        _validate_exit_codes(errors, spec.template.spec, rule.onExitCodes, f"{path}.onExitCodes")
+    errors.max_items(f"{path}.onPodConditions", len(rule.onPodConditions), _RULES_MAX)
     for index, pattern in enumerate(rule.onPodConditions):
-        found.check(f"{path}.onPodConditions[{index}].type", pattern.type, names.qualified_name)
-        found.one_of(f"{path}.onPodConditions[{index}].status", pattern.status, ("True", "False", "Unknown"))
+        errors.check(f"{path}.onPodConditions[{index}].type", pattern.type, names.qualified_name)
+        errors.one_of(f"{path}.onPodConditions[{index}].status", pattern.status, ("True", "False", "Unknown"))
 
 
 def _validate_exit_codes(
-    found: Findings, pod: core.PodSpec, codes: batch.PodFailurePolicyOnExitCodesRequirement, path: str
+    errors: FieldErrors, pod: core.PodSpec, codes: batch.PodFailurePolicyOnExitCodesRequirement, path: str
 ) -> None:
-    found.one_of(f"{path}.operator", codes.operator, ("In", "NotIn"), optional=False)
+    errors.one_of(f"{path}.operator", codes.operator, ("In", "NotIn"), optional=False)
     container_names = [each.name for each in (*pod.containers, *pod.initContainers)]
     why = "must be one of the container or initContainer names in the pod template"
-    found.optional(path, codes, "containerName", lambda name: None if name in container_names else why)
+    errors.check_if_set(path, codes, "containerName", lambda name: None if name in container_names else why)
     if not codes.values:
-        found.invalid(f"{path}.values", [], "at least one value is required")
+        errors.invalid(f"{path}.values", [], "at least one value is required")
     elif sorted(codes.values) != list(codes.values):
-        found.lenient.invalid(f"{path}.values", list(codes.values), "must be ordered")
-    found.at_most(f"{path}.values", len(codes.values), _EXIT_CODES_MAX)
+        errors.lenient.invalid(f"{path}.values", list(codes.values), "must be ordered")
+    errors.max_items(f"{path}.values", len(codes.values), _EXIT_CODES_MAX)
     seen: set[int] = set()
     for index, code in enumerate(codes.values):
-        found.unique(f"{path}.values[{index}]", code, seen)
+        errors.unique(f"{path}.values[{index}]", code, seen)
         if code == 0 and codes.operator == "In":
-            found.invalid(f"{path}.values[{index}]", code, "exit code 0 is no failure")
+            errors.invalid(f"{path}.values[{index}]", code, "exit code 0 is no failure")
 
 
-def validate_job_selector(found: Findings, job: batch.Job) -> None:
+def validate_job_selector(errors: FieldErrors, job: batch.Job) -> None:
     """Checks that the selector matches the template. Without manualSelector, it must be the generated one."""
     selector = job.spec.selector
     labels = dict(job.spec.template.metadata.labels)
-    before = len(found.violations)
-    validate_label_selector(found, selector, "spec.selector")
-    if len(found.violations) > before:
+    before = len(errors.violations)
+    validate_label_selector(errors, selector, "spec.selector")
+    if len(errors.violations) > before:
         return
     if job.spec.manualSelector:
         if not job.spec.HasField("selector"):
-            found.required("spec.selector", "when manualSelector is true")
+            errors.required("spec.selector", "when manualSelector is true")
     elif not selector_from(selector).matches(jobs.generated_labels(job)):
-        found.invalid("spec.selector", selector, "is generated: leave it out, or set manualSelector: true")
+        errors.invalid("spec.selector", selector, "is generated: leave it out, or set manualSelector: true")
         return
     if not selector_from(selector).matches(labels):
-        found.invalid("spec.template.metadata.labels", labels, SELECTOR_MISMATCH)
+        errors.invalid("spec.template.metadata.labels", labels, SELECTOR_MISMATCH)
 
 
-def validate_job_update(found: Findings, new: batch.Job, old: batch.Job) -> None:
+def validate_job_update(errors: FieldErrors, new: batch.Job, old: batch.Job) -> None:
     """Checks that an update changes neither the work of the Job's pods nor how they are counted."""
     new_fields, before = ({field.name: value for field, value in job.spec.ListFields()} for job in (new, old))
     for field in _IMMUTABLE_FIELDS:
         if new_fields.get(field) != before.get(field):
-            found.immutable(f"spec.{field}", new_fields.get(field))
+            errors.immutable(f"spec.{field}", new_fields.get(field))
     if new_fields.get("completions") != before.get("completions"):
         if not jobs.is_indexed(new.spec) or jobs.end_of(old):
-            found.immutable("spec.completions", new.spec.completions)
+            errors.immutable("spec.completions", new.spec.completions)
         elif new.spec.completions != new.spec.parallelism:
-            found.invalid(
+            errors.invalid(
                 "spec.completions",
                 new.spec.completions,
                 "can only change together with parallelism, to the same value",
@@ -199,7 +201,7 @@ def validate_job_update(found: Findings, new: batch.Job, old: batch.Job) -> None
     if new.spec.template == old.spec.template or same_template(new.spec.template, old.spec.template):
         return
     if not (is_idle and _immutable_pod_spec(new) == _immutable_pod_spec(old)):
-        found.invalid("spec.template", "…", "field is immutable: delete the job and create it again")
+        errors.invalid("spec.template", "…", "field is immutable: delete the job and create it again")
 
 
 def _immutable_pod_spec(job: batch.Job) -> core.PodSpec:

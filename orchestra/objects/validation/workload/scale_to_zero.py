@@ -23,7 +23,7 @@ from orchestra.objects.kinds import (
 )
 from orchestra.objects.kinds.families import ScalableObject
 from orchestra.objects.times import parse_duration_ns
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.workloads.scale_to_zero import ASLEEP, SLEEP_AFTER, replicas_in
 from orchestra.pb import core
 
@@ -51,27 +51,29 @@ def parse_idle_ns(text: str) -> int:
     return parse_duration_ns(f"{int(with_days[1]) * 24}h{with_days[2]}")
 
 
-def validate_sleeping(found: Findings, obj: ApiObject) -> None:
+def validate_sleeping(errors: FieldErrors, obj: ApiObject) -> None:
     """Checks the annotations of a workload that can sleep."""
     annotations = obj.metadata.annotations
     if ASLEEP in annotations and not replicas_in(annotations[ASLEEP]):
         why = "must be the number of replicas with which the workload wakes"
-        found.invalid(f"metadata.annotations[{ASLEEP}]", annotations[ASLEEP], why)
+        errors.invalid(f"metadata.annotations[{ASLEEP}]", annotations[ASLEEP], why)
     if SLEEP_AFTER not in annotations:
         return
     path = f"metadata.annotations[{SLEEP_AFTER}]"
     text = annotations[SLEEP_AFTER]
     try:
         if parse_idle_ns(text) < _IDLE_NS_MIN:
-            found.invalid(path, text, "must be at least 10ms; remove the annotation to keep the pods running")
+            errors.invalid(
+                path, text, "must be at least 10ms; remove the annotation to keep the pods running"
+            )
     except ValueError:
-        found.invalid(path, text, "must be a duration in the units ms, s, m, h and d, such as 10m or 1h30m")
+        errors.invalid(path, text, "must be a duration in the units ms, s, m, h and d, such as 10m or 1h30m")
     if (
         kind_of(obj) is STATEFUL_SET
         and cast("apps.StatefulSet", obj).spec.persistentVolumeClaimRetentionPolicy.whenScaled == "Delete"
     ):
         policy = "spec.persistentVolumeClaimRetentionPolicy.whenScaled"
-        found.forbidden(path, f"falling asleep would delete the set's claims, because {policy} is Delete")
+        errors.forbidden(path, f"falling asleep would delete the set's claims, because {policy} is Delete")
 
 
 def sleeping_warnings(obj: ApiObject, template: core.PodTemplateSpec | None = None) -> Iterator[Violation]:

@@ -7,35 +7,35 @@ from orchestra.objects import intstr, names
 from orchestra.objects.copying import copy_field
 from orchestra.objects.pods.fencing import AT_MOST_ONE, PINNED
 from orchestra.objects.validation.storage import validate_claim_spec
-from orchestra.objects.validation.violations import INVALID, Findings
+from orchestra.objects.validation.violations import INVALID, FieldErrors
 from orchestra.objects.validation.workload.replicated import validate_replicas, validate_template_and_selector
 from orchestra.objects.workloads.stateful_sets import add_claims
 from orchestra.pb import apps
 
 
-def validate_stateful_set(found: Findings, obj: apps.StatefulSet) -> None:
+def validate_stateful_set(errors: FieldErrors, obj: apps.StatefulSet) -> None:
     """Checks the spec, and the template's annotation that keeps a pod from running twice (`fencing.py`)."""
     spec = obj.spec
-    _validate_templates(found, spec)
+    _validate_templates(errors, spec)
     fencing = spec.template.metadata.annotations.get(AT_MOST_ONE, "true")
     path = f"spec.template.metadata.annotations[{AT_MOST_ONE}]"
-    found.with_kubernetes_path("spec.template.metadata", "spec.template").one_of(
+    errors.with_kubernetes_path("spec.template.metadata", "spec.template").one_of(
         path, fencing, ("true", PINNED, "false"), optional=False
     )
-    validate_replicas(found, spec)
-    found.at_least("spec.ordinals.start", spec.ordinals.start, 0)
-    found.with_kubernetes_reason(INVALID).one_of(
+    validate_replicas(errors, spec)
+    errors.at_least("spec.ordinals.start", spec.ordinals.start, 0)
+    errors.with_kubernetes_reason(INVALID).one_of(
         "spec.podManagementPolicy", spec.podManagementPolicy, ("OrderedReady", "Parallel")
     )
     if spec.serviceName:
-        found.check("spec.serviceName", spec.serviceName, names.dns_label)
+        errors.check("spec.serviceName", spec.serviceName, names.dns_label)
     for when in ("whenDeleted", "whenScaled"):
         policy = getattr(spec.persistentVolumeClaimRetentionPolicy, when)
-        found.one_of(f"spec.persistentVolumeClaimRetentionPolicy.{when}", policy, ("Retain", "Delete"))
-    _validate_update_strategy(found, spec.updateStrategy)
+        errors.one_of(f"spec.persistentVolumeClaimRetentionPolicy.{when}", policy, ("Retain", "Delete"))
+    _validate_update_strategy(errors, spec.updateStrategy)
 
 
-def _validate_templates(found: Findings, spec: apps.StatefulSetSpec) -> None:
+def _validate_templates(errors: FieldErrors, spec: apps.StatefulSetSpec) -> None:
     """Checks the claim templates, and the pod template with a volume added for each claim template."""
     expanded = apps.StatefulSetSpec(template=spec.template)
     copy_field("selector", expanded, spec)
@@ -44,15 +44,15 @@ def _validate_templates(found: Findings, spec: apps.StatefulSetSpec) -> None:
     expanded.template.spec.ClearField("subdomain")
     for index, claim in enumerate(spec.volumeClaimTemplates):
         path = f"spec.volumeClaimTemplates[{index}]"
-        if found.check_required(f"{path}.metadata.name", claim.metadata.name, names.dns_label):
+        if errors.check_required(f"{path}.metadata.name", claim.metadata.name, names.dns_label):
             # The ordinal "0" stands for any pod of the set.
             add_claims(expanded.template.spec, [claim], "0")
-        validate_claim_spec(found, claim.spec, f"{path}.spec")
-    validate_template_and_selector(found, expanded)
+        validate_claim_spec(errors, claim.spec, f"{path}.spec")
+    validate_template_and_selector(errors, expanded)
 
 
-def _validate_update_strategy(found: Findings, strategy: apps.StatefulSetUpdateStrategy) -> None:
-    as_invalid = found.with_kubernetes_reason(INVALID)
+def _validate_update_strategy(errors: FieldErrors, strategy: apps.StatefulSetUpdateStrategy) -> None:
+    as_invalid = errors.with_kubernetes_reason(INVALID)
     as_invalid.with_kubernetes_path("spec.updateStrategy.type", "spec.updateStrategy").one_of(
         "spec.updateStrategy.type", strategy.type, ("RollingUpdate", "OnDelete")
     )
@@ -62,12 +62,12 @@ def _validate_update_strategy(found: Findings, strategy: apps.StatefulSetUpdateS
     if strategy.type != "RollingUpdate":
         as_invalid.forbidden(path, "only allowed when `type` is 'RollingUpdate'")
         return
-    found.at_least(f"{path}.partition", strategy.rollingUpdate.partition, 0)
+    errors.at_least(f"{path}.partition", strategy.rollingUpdate.partition, 0)
     max_unavailable = strategy.rollingUpdate.maxUnavailable
     if intstr.is_string(max_unavailable):
         if not 1 <= (intstr.percent(max_unavailable) or 0) <= 100:
-            found.invalid(
+            errors.invalid(
                 f"{path}.maxUnavailable", max_unavailable.strVal, "must be a number, or from 1% to 100%"
             )
     elif strategy.rollingUpdate.HasField("maxUnavailable"):
-        found.at_least(f"{path}.maxUnavailable", max_unavailable.intVal, 1)
+        errors.at_least(f"{path}.maxUnavailable", max_unavailable.intVal, 1)

@@ -24,7 +24,7 @@ from orchestra.objects.network.ranges import (
 from orchestra.objects.strategies.ip_address import parent_text
 from orchestra.objects.validation.addresses import family_of
 from orchestra.objects.validation.service_addresses import HEADLESS, address_path
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core, networking
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Op, Range, Result, Target, Txn
@@ -96,19 +96,19 @@ class ClusterIps:
         ):
             ranges = ranges_of(cidrs[KUBERNETES])
             networks = service_networks(cidrs.values())
-            found = Findings()
-            rules.set_families(found, new, networks)
+            errors = FieldErrors()
+            rules.set_families(errors, new, networks)
             for index, address in enumerate(rules.addresses_of(new)):
                 if address in held:
                     continue
                 hint = f"leave it out, or use an address of {joined(networks)}"
                 if why := rules.refusal(new, address, ranges):
-                    found.invalid(address_path(index), address, f"{why}: {hint}")
+                    errors.invalid(address_path(index), address, f"{why}: {hint}")
                 elif strict and not any(ip_address(address) in each for each in networks):
                     why = f"failed to allocate IP {address}: {_OUTSIDE}: {hint}"
-                    found.invalid("spec.clusterIPs", list(rules.addresses_of(new)), why)
-            if found.violations:
-                raise invalid(SERVICE.kind, new.metadata.name, found.violations)
+                    errors.invalid("spec.clusterIPs", list(rules.addresses_of(new)), why)
+            if errors.violations:
+                raise invalid(SERVICE.kind, new.metadata.name, errors.violations)
             taken = await self._fill(new, held, ranges, networks)
         kept = rules.addresses_of(new)
         return Claims(taken, await self.release(new, (each for each in held if each not in kept)))
@@ -136,7 +136,7 @@ class ClusterIps:
             spec.ClearField("clusterIP")
             spec.clusterIPs[:] = kept
         # No user is there to correct a stored Service, so it gets the families that the cluster has.
-        rules.set_families(Findings(), service, networks)
+        rules.set_families(FieldErrors(), service, networks)
         return Claims(await self._fill(service, held, ranges, networks))
 
     async def release(self, service: core.Service, addresses: Iterable[str]) -> list[Op]:
@@ -187,7 +187,7 @@ class ClusterIps:
         for which in (0, 1):
             addresses = (str(each[offset]) for each in networks for offset in rules.bands(each)[which])
             if free := list(islice((each for each in addresses if _key(each) not in taken), _CHOICES)):
-                return self._rng.choice(free)
+                return self._rng.one_of_if_set(free)
         name = service.metadata.name
         raise forbidden(
             SERVICE.resource,
