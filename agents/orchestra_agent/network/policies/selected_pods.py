@@ -42,15 +42,18 @@ class SelectedPods:
         self._ranges: dict[str, str] | None = None
 
     def set_pod(self, pod: core.Pod, number: int | None) -> bool:
-        """Adds or replaces a pod. Returns whether that makes a difference to what is enforced."""
-        policies = self._catalog.policies_of(pod)
+        """Adds or replaces a pod. Returns whether that makes a difference to what is enforced.
+
+        A pinned pod stays pinned if it is the same object as before, since then only its number has changed.
+        """
         entry = self._entries.setdefault(pod.metadata.uid, PodPolicyEntry(pod, None, None))
+        entry.is_pinned = entry.is_pinned and pod is entry.pod
+        policies = entry.policies if entry.is_pinned else self._catalog.policies_of(pod)
         has_changed = entry.number != number or entry.policies != policies
         is_or_was_selected = policies is not None or entry.policies is not None
         entry.pod = pod
         entry.number = number
         entry.policies = policies
-        entry.is_pinned = False
         return has_changed and is_or_was_selected
 
     def has_number(self, uid: str) -> bool:

@@ -6,6 +6,7 @@ from orchestra.objects.traffic.compiling import compile_policy
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import policies_v1_pb2 as wire
 from orchestra_agent.network.policies.loader import PolicyLoader
+from tests.unit.agents.network.samples import LAYOUT
 from tests.unit.objects.traffic.making import pod, policy
 
 
@@ -46,4 +47,19 @@ async def test_labels_and_policies_that_changed_while_the_agent_was_away_take_ef
         await gate.handle(orders)
         assert gate.selects("web")
     await gate.handle(agent.Orders(orders=[{"object": {"pod": labelled("app=old")}}]))
+    assert not gate.selects("web")
+
+
+async def test_a_deleted_pod_that_still_runs_keeps_its_policies_when_the_layout_changes():
+    gate = PolicyLoader()
+    web = labelled("app=web")
+    gate.add_pod(web)
+    await gate.handle(agent.Orders(orders=[selecting("web")]))
+    await gate.handle(agent.Orders(orders=[{"object": {"pod": web}, "removed": True}]))
+    await gate.handle(agent.Orders(orders=[{**selecting("web"), "removed": True}]))
+    assert gate.selects("web")
+    await gate.use(LAYOUT)
+    assert gate.selects("web")
+    # A master that sends the pod again also sends all policies that select it.
+    await gate.handle(agent.Orders(orders=[{"object": {"pod": web}}]))
     assert not gate.selects("web")
