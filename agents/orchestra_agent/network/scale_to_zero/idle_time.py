@@ -29,7 +29,7 @@ _NFTA_DATA_VALUE: Final = 1
 _BUSY_MS: Final = 100
 
 
-class ServiceAddresses(NamedTuple):
+class WatchedService(NamedTuple):
     """The addresses by which a Service's traffic is recognized in the kernel."""
 
     frontends: Collection[NatFrontend]
@@ -38,7 +38,7 @@ class ServiceAddresses(NamedTuple):
 
 
 @netns.in_pod_network
-def idle_ms(table: str, services: Mapping[str, ServiceAddresses]) -> dict[str, int]:
+def idle_ms(table: str, services: Mapping[str, WatchedService]) -> dict[str, int]:
     """Returns for how long each Service has had no connection. `table` names the node's nftables table."""
     families = {family_of(each.ip) for watched in services.values() for each in watched.frontends}
     with Netlink(NETFILTER) as kernel:
@@ -52,7 +52,7 @@ def idle_ms(table: str, services: Mapping[str, ServiceAddresses]) -> dict[str, i
 
 
 def _ms_since_last_use(
-    kernel: Netlink, table: str, families: Collection[int], services: Mapping[str, ServiceAddresses]
+    kernel: Netlink, table: str, families: Collection[int], services: Mapping[str, WatchedService]
 ) -> dict[str, int]:
     ages_ms = {}
     for family in families:
@@ -73,7 +73,7 @@ def _element_key(frontend: NatFrontend) -> bytes:
 
 
 def _with_open_connections(
-    kernel: Netlink, family: int, services: Mapping[str, ServiceAddresses]
+    kernel: Netlink, family: int, services: Mapping[str, WatchedService]
 ) -> Iterator[str]:
     """Yields the Services that have open TCP connections. It lists the tracked connections only once."""
     service_by_destination = {

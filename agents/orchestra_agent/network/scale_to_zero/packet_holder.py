@@ -199,7 +199,7 @@ class PacketHolder:
                 host for each in slices for endpoint in each.endpoints for host in endpoint.addresses
             }
             if frontends := rules.frontends(key):
-                watched[service] = idle_time.ServiceAddresses(frontends, endpoint_ips)
+                watched[service] = idle_time.WatchedService(frontends, endpoint_ips)
         # A Service with held packets is in use.
         in_use = {"/".join(each): 0 for each in self._held.services()}
         measured = await asyncio.to_thread(idle_time.idle_ms, rules.layout.names.table, watched)
