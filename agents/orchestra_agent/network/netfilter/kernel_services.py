@@ -14,7 +14,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Final, Protocol
 
 from orchestra.aio.backoff import Backoff
-from orchestra.aio.waiting import in_thread
+from orchestra.aio.waiting import in_thread, run_to_completion
 from orchestra.base.log import get_logger
 from orchestra.linux import netlink
 from orchestra.linux.ip import Ip
@@ -164,12 +164,18 @@ class KernelServices:
         self._wake.set()
 
     async def sync(self) -> None:
-        """Writes all pending changes to the kernel. A failure sets `error`, and `run` retries."""
+        """Writes all pending changes to the kernel. A failure sets `error`, and `run` retries.
+
+        A sync that has begun is completed even if the caller is cancelled. It has taken the dirty owners and
+        updated the model, so no later sync would make up for the part that is missing.
+        """
         async with self._lock:
-            if self._layout is None:
-                return
-            previous_error = self.error
-            self.error = await self._update_or_replace_tables(self._layout)
+            if self._layout is not None:
+                await run_to_completion(self._sync_locked(self._layout))
+
+    async def _sync_locked(self, layout: NetworkLayout) -> None:
+        previous_error = self.error
+        self.error = await self._update_or_replace_tables(layout)
         if self.error:
             self._wake.set()
         if self.error != previous_error:

@@ -1,5 +1,6 @@
-"""The pure parts of the pod network."""
+"""The parts of the pod network that can be tested without a kernel."""
 
+import asyncio
 import re
 from dataclasses import replace
 from ipaddress import ip_address, ip_network
@@ -18,9 +19,10 @@ from orchestra_agent.network.addressing.topology import Topology
 from orchestra_agent.network.load_balancer.candidates import announced_addresses
 from orchestra_agent.network.load_balancer.health_state import ServiceHealth
 from orchestra_agent.network.load_balancer.node_health import health_page
-from orchestra_agent.network.netfilter import iptables
+from orchestra_agent.network.netfilter import iptables, kernel_services
 from orchestra_agent.network.netfilter.ruleset import Ruleset, keep_positions
 from orchestra_agent.network.prerequisites import find_overlap
+from orchestra_agent.network.services.catalog import ServiceCatalog
 from orchestra_agent.network.services.endpoints import Address, routes_of
 from orchestra_agent.network.services.frontends import (
     NatFrontend,
@@ -338,3 +340,27 @@ def test_a_host_port_does_not_open_another_clusters_local_master_to_pods():
         if each.startswith("add element") and " masters " in each
     )
     assert opened.endswith(f"{{ {LOCAL_API_HOST} . 6 . 7070 }}")
+
+
+async def test_a_cancelled_sync_loses_no_service(monkeypatch):
+    """The task that calls `sync` is cancelled when its session with a master ends."""
+    committed = []
+
+    async def commit_in_thread(_commit, commands):
+        committed.extend(commands)
+
+    monkeypatch.setattr(kernel_services, "in_thread", commit_in_thread)
+    catalog = ServiceCatalog()
+    for number in range(1, 251):
+        catalog.set_service(service(f"web-{number}", clusterIP=f"10.96.0.{number}"))
+    rules = kernel_services.KernelServices(catalog)
+    await rules.set_layout(LAYOUT)
+
+    interrupted = asyncio.create_task(rules.sync())
+    await asyncio.sleep(0)
+    interrupted.cancel()
+    await asyncio.wait([interrupted])
+    await rules.sync()
+
+    assert interrupted.cancelled()
+    assert sum(each.startswith("add element") and " services " in each for each in committed) == 250
