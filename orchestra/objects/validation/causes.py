@@ -21,22 +21,25 @@ class _DualViolation(Violation):
     in_kubernetes: Violation | None = None
 
 
-class _LenientDualViolation(_DualViolation, LenientViolation):
-    """A violation that is `lenient`, and that Kubernetes reports with another path or reason."""
+class _LenientDualViolation(LenientViolation):
+    """The same as _DualViolation, for a violation that is `lenient`."""
+
+    in_kubernetes: Violation | None = None
 
 
 def with_kubernetes_version(violation: Violation, in_kubernetes: Violation) -> Violation:
     """Returns a violation that equals `violation`, and that also carries Kubernetes' version."""
     if in_kubernetes == violation:
         return violation
+    dual: _DualViolation | _LenientDualViolation
     dual = _LenientDualViolation(*violation) if violation.lenient else _DualViolation(*violation)
     dual.in_kubernetes = in_kubernetes
     return dual
 
 
 def _kubernetes_version(violation: Violation) -> Violation:
-    if isinstance(violation, _DualViolation) and violation.in_kubernetes is not None:
-        return violation.in_kubernetes
+    if isinstance(violation, (_DualViolation, _LenientDualViolation)):
+        return violation.in_kubernetes or violation
     return violation
 
 

@@ -187,7 +187,7 @@ class ClusterIps:
         for which in (0, 1):
             addresses = (str(each[offset]) for each in networks for offset in rules.bands(each)[which])
             if free := list(islice((each for each in addresses if _key(each) not in taken), _CHOICES)):
-                return self._rng.one_of_if_set(free)
+                return self._rng.choice(free)
         name = service.metadata.name
         raise forbidden(
             SERVICE.resource,
