@@ -41,7 +41,7 @@ CLOSE_TIMEOUT_S = 120.0
 _REAP_TIMEOUT_S = 2.0
 # The exit code of a container whose program could not be run.
 _EXIT_CODE_NOT_RUN = 128
-_CONTAINER_STATE_DEFAULTS: protocol.ContainerStateOptions = {
+_CONTAINER_RECORD_DEFAULTS: protocol.ContainerRecordOptions = {
     "user": (), "signalled": False, "oom_killed": False,
 }  # fmt: skip
 
@@ -328,12 +328,12 @@ def _failed_start(reply: protocol.ProcessErrorReply) -> Exit:
     return Exit(reply["container"], reply["pod"], _EXIT_CODE_NOT_RUN, 0, started_ns, started_ns, why)
 
 
-def completed_state(state: protocol.ContainerState) -> protocol.ContainerState:
+def completed_state(state: protocol.ContainerRecord) -> protocol.ContainerRecord:
     """Returns a container's state with the keys that an older spawner leaves out."""
-    return {**_CONTAINER_STATE_DEFAULTS, **state}
+    return {**_CONTAINER_RECORD_DEFAULTS, **state}
 
 
-def exit_of(state: protocol.ContainerState) -> Exit:
+def exit_of(state: protocol.ContainerRecord) -> Exit:
     """Converts the spawner's description of a container that has ended."""
     state = completed_state(state)
     return Exit(

@@ -342,7 +342,7 @@ class Reply(TypedDict):
     given: NotRequired[list[int]]
 
 
-class Failure(TypedDict):
+class ErrorDetails(TypedDict):
     """Why a request has failed. A forked child also reports its failure to the spawner in this form."""
 
     # The step that has failed, such as "volumes" or "exec"; "prepare" for anything before the fork.
@@ -353,7 +353,7 @@ class Failure(TypedDict):
     error: str
 
 
-class ErrorReply(Reply, Failure):
+class ErrorReply(Reply, ErrorDetails):
     """The reply to any request that has failed."""
 
 
@@ -372,7 +372,7 @@ class ProcessErrorReply(ErrorReply):
 
 
 class UserOptions(TypedDict):
-    """The key that spawners up to version 0.5.0 leave out of StartReply and ContainerState."""
+    """The key that spawners up to version 0.5.0 leave out of StartReply and ContainerRecord."""
 
     # The ids that the container has started with: the uid, the gid, then the supplementary groups.
     user: Sequence[int]
@@ -439,8 +439,8 @@ class VersionReply(Reply):
     build: str
 
 
-class ContainerStateOptions(UserOptions):
-    """The keys of ContainerState that an older spawner leaves out."""
+class ContainerRecordOptions(UserOptions):
+    """The keys of ContainerRecord that an older spawner leaves out."""
 
     # Whether an agent has sent the stop signal.
     signalled: bool
@@ -448,7 +448,7 @@ class ContainerStateOptions(UserOptions):
     oom_killed: bool
 
 
-class ContainerState(ContainerStateOptions):
+class ContainerRecord(ContainerRecordOptions):
     """A container that runs, or whose exit is not yet in a checkpoint."""
 
     # The container's name, and its pod's uid.
@@ -502,10 +502,10 @@ class ListReply(Reply, ListReplyOptions):
     # The checkpoints from `remember`, by pod.
     records: dict[str, str]
     # Every container that the spawner knows.
-    containers: list[ContainerState]
+    containers: list[ContainerRecord]
 
 
-class ExitEvent(ContainerState):
+class ExitEvent(ContainerRecord):
     """A container has ended."""
 
     event: Literal["exit"]

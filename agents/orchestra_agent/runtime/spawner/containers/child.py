@@ -32,7 +32,7 @@ from orchestra_agent.runtime.spawner.linux.descriptors import close_others
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.config import ProcessConfig
-    from orchestra_agent.runtime.spawner.protocol import Failure
+    from orchestra_agent.runtime.spawner.protocol import ErrorDetails
 
 EXIT_NOT_STARTED = 127
 # Signals that Python ignores or the spawner handles.
@@ -210,7 +210,7 @@ def run(
     except BaseException as error:  # noqa: BLE001 - the spawner reports every failure to the agent
         number = error.errno if isinstance(error, OSError) else 0
         text = (error.strerror if isinstance(error, OSError) else None) or str(error) or type(error).__name__
-        failure: Failure = {"stage": stage, "errno": number or 0, "error": text}
+        failure: ErrorDetails = {"stage": stage, "errno": number or 0, "error": text}
         with contextlib.suppress(OSError):
             os.write(status_fd, json.dumps(failure).encode())
     finally:

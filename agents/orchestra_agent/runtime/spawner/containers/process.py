@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from typing import ClassVar, Self
 
     from orchestra_agent.runtime.spawner.config import ProcessConfig
-    from orchestra_agent.runtime.spawner.protocol import ContainerState, Failure
+    from orchestra_agent.runtime.spawner.protocol import ContainerRecord, ErrorDetails
 
 # Bytes that are kept of a probe's or hook's output.
 _OUTPUT_MAX = 10 << 10
@@ -71,7 +71,7 @@ class SpawnedProcess(Serializable):
         # The uid, the gid and the other groups, which the process sends through that pipe before exec.
         self.user: list[int] = []
         # Why the program could not be run, or None.
-        self.failure: Failure | None = None
+        self.failure: ErrorDetails | None = None
         # The id of the agent's request, for the reply.
         self.request_id = config["id"]
         # Commands in the container get the same environment, directory and privileges. If an older spawner
@@ -131,7 +131,7 @@ class SpawnedProcess(Serializable):
             return 128 + number, number
         return os.WEXITSTATUS(status), 0
 
-    def describe(self) -> ContainerState:
+    def describe(self) -> ContainerRecord:
         """Returns the container's state for the agent."""
         code, number = self.exit_code()
         return {
@@ -158,7 +158,7 @@ class SpawnedProcess(Serializable):
             # The kernel kills everything else in the namespace first: pid_namespaces(7).
             os.kill(self.pause_pid, signal.SIGKILL)
 
-    def read_failure(self) -> Failure | None:
+    def read_failure(self) -> ErrorDetails | None:
         """Reads the status pipe. Returns why the program could not be run, or None if it runs.
 
         Raises: BlockingIOError while the outcome is not known yet.
@@ -173,7 +173,7 @@ class SpawnedProcess(Serializable):
                 self.status_text = rest
             if self.status_text:
                 try:
-                    failure: Failure = json.loads(self.status_text)
+                    failure: ErrorDetails = json.loads(self.status_text)
                 except ValueError:
                     return {"stage": "prepare", "errno": 0, "error": self.status_text}
                 return failure
