@@ -7,7 +7,7 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.validation import validate_create, validate_update, warnings_of
 from orchestra.objects.manifests import load_documents
-from orchestra.objects.validation.pod.downward_api import _VARIABLE_FIELDS
+from orchestra.objects.validation.pod.downward_api import VARIABLE_FIELDS
 from orchestra_agent.pod_model.spec.environment import NodeFacts, field_value
 
 PC = "spec.containers[0]"
@@ -109,7 +109,7 @@ spec:
 
 
 def test_nodes_support_every_valid_field_ref():
-    for path in _VARIABLE_FIELDS:
+    for path in VARIABLE_FIELDS:
         assert isinstance(field_value(pod(), path, NodeFacts("n", "10.0.0.1", 1000, 1 << 30, {})), str)
 
 

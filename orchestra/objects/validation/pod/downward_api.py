@@ -13,7 +13,7 @@ from orchestra.objects.validation.violations import INVALID, FieldErrors
 from orchestra.pb import core
 
 # The fields that an environment variable may refer to.
-_VARIABLE_FIELDS = (
+VARIABLE_FIELDS = (
     "metadata.name",
     "metadata.namespace",
     "metadata.uid",
@@ -25,7 +25,7 @@ _VARIABLE_FIELDS = (
     "status.podIPs",
 )
 # The fields that a file in a volume may refer to. Only a file can hold all labels or annotations.
-_FILE_FIELDS = ("metadata.annotations", "metadata.labels", *_VARIABLE_FIELDS[:3])
+_FILE_FIELDS = ("metadata.annotations", "metadata.labels", *VARIABLE_FIELDS[:3])
 # A reference to a single label or annotation, such as metadata.labels['app']. The groups are map and key.
 _MAP_ENTRY_REFERENCE = re.compile(r"metadata\.(labels|annotations)\['([^']*)'\]")
 _STANDARD_RESOURCES = ("cpu", "memory", "ephemeral-storage")
@@ -56,9 +56,9 @@ def validate_field_ref(
     # spec.host is the old name of spec.nodeName.
     field = "spec.nodeName" if selector.fieldPath == "spec.host" else selector.fieldPath
     # 0.4.0 also accepted the fields of variables in files.
-    field_errors = errors.lenient if field in _VARIABLE_FIELDS else errors
+    field_errors = errors.lenient if field in VARIABLE_FIELDS else errors
     field_errors.with_kubernetes_reason(INVALID).one_of(
-        item_path, field, _FILE_FIELDS if in_file else _VARIABLE_FIELDS
+        item_path, field, _FILE_FIELDS if in_file else VARIABLE_FIELDS
     )
 
 
