@@ -311,3 +311,11 @@ def test_an_annotation_names_the_class() -> None:
     assert mismatch(claim, stored("PersistentVolume", "spec: {storageClassName: shared}")) == ""
     assert mismatch(claim, stored("PersistentVolume", annotated)) == ""
     assert mismatch(claim, stored("PersistentVolume")) == 'has the class ""'
+
+
+def test_a_claims_malformed_limit_does_not_break_its_warnings() -> None:
+    """Validation does not look at a claim's limits, so a protobuf client can store any text there."""
+    claim = stored("PersistentVolumeClaim")
+    claim.spec.resources.limits["storage"].string = "abc"
+    assert validate_create(claim) == []
+    assert warnings_of(claim) == warnings_of(claim, claim) == []

@@ -176,9 +176,17 @@ def fractional_byte_warnings(
     yield from _fractional_amount_warnings(resources.requests, f"{path}.requests")
 
 
+def _is_fractional(quantity: str) -> bool:
+    try:
+        return parse_quantity(quantity).milli() % 1000 != 0
+    except ValueError:
+        # Validation does not check every quantity: not the limits of a PersistentVolumeClaim, for example.
+        return False
+
+
 def _fractional_amount_warnings(amounts: Mapping[str, meta.Quantity], path: str) -> Iterator[Violation]:
     for name in _BYTE_RESOURCES:
-        if name in amounts and parse_quantity(amounts[name].string).milli() % 1000:
+        if name in amounts and _is_fractional(amounts[name].string):
             message = f'fractional byte value "{amounts[name].string}" is invalid, must be an integer'
             yield Violation(f"{path}[{name}]", message)
 
