@@ -6,10 +6,13 @@ The scheduler, the DaemonSet controller, volume binding and the diagnosis of `or
 from collections.abc import Iterable, Mapping
 from typing import Protocol
 
+from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.pb import core
 
 # The reason of the Event that names the node which comes closest to fitting an unschedulable pod.
 NEAREST_NODE = "NearestNode"
+# An integer for the operators Gt and Lt. Unlike Kubernetes, `int` alone would also accept `1_0`.
+_INTEGER = lazy_pattern(r"[+-]?[0-9]{1,19}")
 
 
 class LabelledNode(Protocol):
@@ -97,9 +100,8 @@ def _satisfies(operator: str, values: Iterable[str], actual: str | None) -> bool
 
 
 def _compare_integers(operator: str, actual: str | None, values: list[str]) -> bool:
-    try:
-        left = int(actual or "")
-        right = int(values[0])
-    except (ValueError, IndexError):
+    if actual is None or not values or not (_INTEGER.fullmatch(actual) and _INTEGER.fullmatch(values[0])):
         return False
+    left = int(actual)
+    right = int(values[0])
     return left > right if operator == "Gt" else left < right

@@ -5,6 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.base.errors import BadRequest
+from orchestra.objects.pods.placement import term_matches
 from orchestra.objects.selectors import (
     EVERYTHING,
     NOTHING,
@@ -17,7 +18,7 @@ from orchestra.objects.selectors import (
     selector_from,
     selector_from_map,
 )
-from orchestra.pb import meta
+from orchestra.pb import core, meta
 
 LABELS = {"app": "web", "tier": "front", "n": "5", "example.com/x": "", "in": "notin"}
 
@@ -186,3 +187,12 @@ def test_too_many_requirements() -> None:
     parse_label_selector(",".join(["a"] * 2000))
     with pytest.raises(BadRequest, match="more than 2000 requirements"):
         parse_label_selector(",".join(["a"] * 2001))
+
+
+@pytest.mark.parametrize(
+    ("label", "bound", "matches"), [("10", "5", True), ("1_0", "5", False), ("10", "0_5", False)]
+)
+def test_node_affinity_compares_only_plain_integers(label: str, bound: str, matches: bool) -> None:
+    term = core.NodeSelectorTerm()
+    term.matchExpressions.add(key="rack", operator="Gt", values=[bound])
+    assert term_matches(term, meta.ObjectMeta(labels={"rack": label})) == matches
