@@ -21,7 +21,7 @@ from orchestra.hosts.fleet.cluster_client import UnlistedMachine
 from orchestra.hosts.fleet.haproxy import ensure_haproxy
 from orchestra.hosts.fleet.launch import Launch
 from orchestra.hosts.fleet.operation import FleetOperation
-from orchestra.hosts.fleet.plans import MasterInfo, is_older, target_and_port
+from orchestra.hosts.fleet.plans import ListedMaster, is_older, target_and_port
 from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.fleet.rolling_changes import RollingChanges, copy_release
 from orchestra.hosts.fleet.saved import SavedFleet
@@ -143,7 +143,7 @@ async def status(session: Session) -> int:
 
 
 def _health(
-    member: MasterInfo | None, node: "core.Node | None", roles: Collection[str]
+    member: ListedMaster | None, node: "core.Node | None", roles: Collection[str]
 ) -> tuple[str, str, bool]:
     """Returns the cells MASTER and NODE of a machine that is to have these roles, and whether it is well."""
     master, agent = ("Unknown" if role in roles else "<none>" for role in (MASTER, AGENT))
@@ -155,7 +155,7 @@ def _health(
     return master, agent + ",SchedulingDisabled" * (node is not None and node.spec.unschedulable), is_well
 
 
-def _row(remote: RemoteHost, member: MasterInfo | None, node: "core.Node | None") -> list[str]:
+def _row(remote: RemoteHost, member: ListedMaster | None, node: "core.Node | None") -> list[str]:
     master, agent, is_well = _health(member, node, remote.host.roles)
     faults = {
         "unreachable": remote.failure,

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from orchestra.base.addresses import host_and_port
 from orchestra.base.errors import OrchestraError
-from orchestra.hosts.fleet.plans import MasterInfo, masters_blocking_stop
+from orchestra.hosts.fleet.plans import ListedMaster, masters_blocking_stop
 from orchestra.hosts.fleet.remote import RemoteHost, poll_until_ok
 from orchestra.hosts.fleet.ssh.shell import CommandFailed, Unreachable
 from orchestra.hosts.services.layout import AGENT, MASTER
@@ -35,7 +35,7 @@ class UnlistedMachine(NamedTuple):
     """A machine of the cluster that the fleet's inventory does not name."""
 
     # Its master, and its Node object. At least one of the two is set.
-    member: MasterInfo | None
+    member: ListedMaster | None
     node: "core.Node | None"
 
     @property
@@ -100,7 +100,7 @@ class SshClusterClient:
         """Returns the node of this name, or None if there is none."""
         return next(iter(await self.get_objects(NODE, f"--field-selector=metadata.name={name}")), None)
 
-    async def get_members(self) -> dict[str, MasterInfo]:
+    async def get_members(self) -> dict[str, ListedMaster]:
         """Returns the masters by name.
 
         It asks the leader's host if the fleet has it, since only the leader knows which masters are down.
@@ -113,11 +113,11 @@ class SshClusterClient:
         self._preferred = leader
         return await self._list_members()
 
-    async def _list_members(self) -> dict[str, MasterInfo]:
+    async def _list_members(self) -> dict[str, ListedMaster]:
         listed = json.loads(await self.run("member", "list", "-o", "json"))["members"]
         # A master that was added and has never started has no name yet.
         return {
-            each["name"] or each["id"]: MasterInfo(each["status"], each["role"], each["apiAddress"])
+            each["name"] or each["id"]: ListedMaster(each["status"], each["role"], each["apiAddress"])
             for each in listed
         }
 
@@ -138,7 +138,7 @@ class SshClusterClient:
                 if role == AGENT:
                     node = await self.get_node(name)
                     return "" if node is not None and is_ready(node) else "its node is not ready"
-                member = (await self.get_members()).get(name, MasterInfo("missing", "member"))
+                member = (await self.get_members()).get(name, ListedMaster("missing", "member"))
             except OrchestraError as error:
                 return f"the cluster does not answer ({error})"
             return "" if member.is_healthy else f"its master is still {member.status} as a {member.role}"

@@ -51,7 +51,7 @@ class Launch:
     async def check(self, masters: int, *, fix: bool) -> None:
         """Examines the hosts and assigns their roles.
 
-        `master_hosts` is the number of masters to have, or 0 for the default. With `fix`, it also repairs the
+        `masters` is the number of masters to have, or 0 for the default. With `fix`, it also repairs the
         problems that have an automatic fix.
 
         Raises: OrchestraError unless the launch can begin.

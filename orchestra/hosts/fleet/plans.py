@@ -65,7 +65,7 @@ class Installation:
         return role in self.settings and "join" not in self.settings[role]
 
 
-class MasterInfo(NamedTuple):
+class ListedMaster(NamedTuple):
     """A master as `orchestra member list` shows it."""
 
     # "started" if the master runs and the leader reaches it.
@@ -188,14 +188,14 @@ def is_older(release: str, than: str) -> bool:
     return Version(release.rpartition("-")[0]) < Version(than.rpartition("-")[0])
 
 
-def restart_rank(name: str, members: Mapping[str, MasterInfo]) -> int:
+def restart_rank(name: str, members: Mapping[str, ListedMaster]) -> int:
     """Returns a sort key that puts agents first and the leader last, so that leadership moves only once."""
     if name not in members:
         return 0
     return 2 if members[name].role == "leader" else 1
 
 
-def masters_blocking_stop(name: str, members: Mapping[str, MasterInfo]) -> list[str]:
+def masters_blocking_stop(name: str, members: Mapping[str, ListedMaster]) -> list[str]:
     """Returns the unhealthy masters that have to recover before the named host may stop.
 
     A host without a healthy master may always stop, because that costs no vote.

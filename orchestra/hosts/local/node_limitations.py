@@ -28,7 +28,7 @@ _NETWORK_SETUP_SECONDS: Final = 10.0
 # The consequence of each node condition that is not True. It is "" if the condition's message says enough.
 _CONSEQUENCES: Final = {
     "PodsIsolated": (
-        "Images are ignored but for pushed folders, volumes are not mounted, and pods see all files of "
+        "Images are ignored except for pushed folders, volumes are not mounted, and pods see all files of "
         "this user"
     ),
     POD_NETWORK: "Cluster IPs and DNS do not work, and a program has to listen on $PORT or on a free port",

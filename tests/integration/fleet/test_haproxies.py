@@ -51,7 +51,7 @@ async def test_a_node_gets_haproxy_only_if_it_needs_one_and_gets_its_fixes(mirro
             fleet = FleetOperation(
                 [InventoryHost("pi1", roles=frozenset(["agent"]))], ssh, FleetProgress(out), 300
             )
-            await fleet.survey()
+            await fleet.inspect()
             (remote,) = fleet.remotes
 
             def run(script):
@@ -60,7 +60,7 @@ async def test_a_node_gets_haproxy_only_if_it_needs_one_and_gets_its_fixes(mirro
             async def bring(archive=mirror.archive):
                 before = out.tell()
                 let_a_day_pass(cache)
-                await ensure_haproxy(BundleBuilder(cache=cache, say=fleet.say, debian=archive), remote)
+                await ensure_haproxy(BundleBuilder(cache=cache, say=fleet.print_line, debian=archive), remote)
                 return out.getvalue()[before:]
 
             away = DebianArchive((tmp_path / "away").as_uri())

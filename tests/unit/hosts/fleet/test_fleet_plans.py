@@ -4,7 +4,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.fleet import labels, plans
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
-from orchestra.hosts.fleet.plans import Installation, MasterInfo
+from orchestra.hosts.fleet.plans import Installation, ListedMaster
 from orchestra.hosts.fleet.recognizing import find_moved_hosts, with_installed_settings
 from orchestra.pb import core
 
@@ -92,9 +92,9 @@ def test_what_an_installed_host_cannot_become(role, changed, why):
 
 def test_masters_stop_last_and_never_two():
     members = {
-        "a": MasterInfo("started", "leader"),
-        "b": MasterInfo("started", "follower"),
-        "c": MasterInfo("unreachable", "follower"),
+        "a": ListedMaster("started", "leader"),
+        "b": ListedMaster("started", "follower"),
+        "c": ListedMaster("unreachable", "follower"),
     }
     assert sorted("abn", key=lambda name: plans.restart_rank(name, members)) == list("nba")
     assert [plans.masters_blocking_stop(name, members) for name in "abcn"] == [["c"], ["c"], [], []]
