@@ -65,8 +65,8 @@ class LocalCluster:
 
     Args:
         agents, masters: How many of each to run.
-        data_dir: The folder for all data and logs. With None, a temporary one is used, and removed at the
-        end.
+        data_dir: The folder for all data and logs. With None, a temporary one is used, and removed
+            at the end.
         port: The first master's API port on 127.0.0.1. The other masters get the following ports. If it is 0
             or in use, other addresses are chosen.
         exact_port: Whether a port that is in use is an error instead.
