@@ -36,5 +36,5 @@ def format_pull_progress(pulled: int, total: int) -> str:
 
 def megabytes_pulled(message: str) -> float:
     """Parses the megabytes pulled so far from a waiting container's message. Returns 0 for other messages."""
-    found = re.fullmatch(r'pulling image "[^"]*": (\d+\.\d) of \d+\.\d MB', message)
-    return float(found[1]) if found else 0
+    match = re.fullmatch(r'pulling image "[^"]*": (\d+\.\d) of \d+\.\d MB', message)
+    return float(match[1]) if match else 0

@@ -4,13 +4,13 @@ It is a separate module because loading CEL is slow. `webhooks.validate_expressi
 """
 
 from collections.abc import Sequence
-from typing import Any
 
 from orchestra.objects.expressions.compiling import Expression, TooMuch, compile_all
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.validation.violations import FieldErrors
 
 
-def validate_cel_expressions(errors: FieldErrors, obj: Any) -> None:
+def validate_cel_expressions(errors: FieldErrors, obj: ApiObject) -> None:
     """Compiles the expressions of a ValidatingAdmissionPolicy or of a webhook configuration."""
     is_policy = not hasattr(obj, "webhooks")
     try:

@@ -10,13 +10,15 @@ Other writes only get a warning, so that existing manifests keep working.
 
 import json
 from collections.abc import Callable, Iterable
-from typing import Any, Final
+from typing import Final, TypeVar
 
 from google.protobuf.message import Message
 
 from orchestra.base.errors import LenientViolation, Violation
 from orchestra.objects.quantity import Quantity, parse_quantity
 from orchestra.objects.validation.causes import with_kubernetes_version, with_path_prefix
+
+T = TypeVar("T")
 
 # A syntax check. It returns an error message, or None if the text is valid.
 Check = Callable[[str], str | None]
@@ -265,7 +267,7 @@ class FieldErrors:
             return None
         return amount
 
-    def unique(self, path: str, value: Any, seen: set[Any]) -> None:
+    def unique(self, path: str, value: T, seen: set[T]) -> None:
         """Checks that a value is not in `seen`, and adds it."""
         if value in seen:
             self.duplicate(path, value)

@@ -5,7 +5,7 @@ and APIServices reuse the rules for client configurations and Service references
 """
 
 from collections.abc import Iterable, Sequence
-from typing import Any
+from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from google.protobuf.message import Message
@@ -21,6 +21,11 @@ from orchestra.objects.validation.field_checks import (
 from orchestra.objects.validation.metadata import validate_label_selector
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import admissionregistration as admission
+
+if TYPE_CHECKING:
+    from orchestra.objects.kinds import ApiObject
+    from orchestra.objects.kinds.families import ServiceReference, WebhookClientConfig
+    from orchestra.pb import apiregistration
 
 FAILURE_POLICIES = ("Fail", "Ignore")
 _SELECTORS = ("namespaceSelector", "objectSelector")
@@ -53,7 +58,7 @@ def set_resources_defaults(match: admission.MatchResources) -> None:
     set_match_defaults(match, (rule.ruleWithOperations for rule in named))
 
 
-def set_client_defaults(client: Any) -> None:
+def set_client_defaults(client: "WebhookClientConfig | apiregistration.APIServiceSpec") -> None:
     """Sets the default port in the `service` of a webhook's client configuration or an APIService's spec."""
     if client.HasField("service"):
         default_number(client.service, "port", 443)
@@ -100,7 +105,7 @@ def validate_review_versions(errors: FieldErrors, versions: Sequence[str], path:
         errors.invalid(path, list(versions), f"must include at least one of {supported}")
 
 
-def validate_client(errors: FieldErrors, client: Any, path: str) -> None:
+def validate_client(errors: FieldErrors, client: "WebhookClientConfig", path: str) -> None:
     """Checks the clientConfig of an admission webhook or a conversion webhook."""
     if client.HasField("url") == client.HasField("service"):
         errors.required(path, "exactly one of url or service is required")
@@ -111,7 +116,7 @@ def validate_client(errors: FieldErrors, client: Any, path: str) -> None:
         _validate_service_path(errors, client.service.path, f"{path}.service.path")
 
 
-def validate_service(errors: FieldErrors, service: Any, path: str) -> None:
+def validate_service(errors: FieldErrors, service: "ServiceReference", path: str) -> None:
     """Checks a reference to a port of a Service."""
     check_not_empty(errors, f"{path}.namespace", service.namespace)
     check_not_empty(errors, f"{path}.name", service.name)
@@ -164,7 +169,7 @@ def validate_match_conditions(
             errors.unique(f"{item_path}.name", condition.name, seen)
 
 
-def validate_expressions(errors: FieldErrors, obj: Any) -> None:
+def validate_expressions(errors: FieldErrors, obj: "ApiObject") -> None:
     """Compiles the CEL expressions of a policy or a webhook configuration. CEL is loaded only if needed."""
     has_expressions = not hasattr(obj, "webhooks") or any(hook.matchConditions for hook in obj.webhooks)
     if errors.compiles and has_expressions:
