@@ -10,7 +10,7 @@ from orchestra.store.events import Recorder
 from orchestra.store.kv.contract import Store
 from orchestra.store.kv.election import LeaderElection
 from orchestra.store.objects import ObjectStore
-from orchestra.store.replication.health import Contact
+from orchestra.store.replication.health import GroupContact
 
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
@@ -34,7 +34,7 @@ class StoreBackend(Protocol):
         ...
 
     @property
-    def contact(self) -> Contact:
+    def contact(self) -> GroupContact:
         """Whether this master is in touch with the others."""
         ...
 

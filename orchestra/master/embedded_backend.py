@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
     from orchestra.api.etcd.server import EtcdServer
     from orchestra.master.backups.scheduled import ScheduledBackups
-    from orchestra.store.replication.network.grpc_transport import PeerLinks
+    from orchestra.store.replication.network.grpc_transport import GrpcTransport
 
 log = get_logger("master")
 
@@ -54,7 +54,7 @@ class EmbeddedBackend:
         self,
         settings: MasterSettings,
         member: Member,
-        links: "PeerLinks | None",
+        links: "GrpcTransport | None",
         ask_hello: AskHello = ask_hello,
         gate: Gate | None = None,
     ) -> None:
@@ -114,7 +114,7 @@ class EmbeddedBackend:
 
     async def live_addresses(self) -> list[str]:
         """Returns the API addresses of the active members, or of all if it is unknown which are active."""
-        active = self._member.active()
+        active = self._member.active_member_ids()
         return [
             info.api_address
             for info in self._member.membership()
@@ -167,11 +167,13 @@ class EmbeddedBackend:
         """Adds the metrics of Raft and its disk, and those of scheduled backups if there are any."""
         term = self._member.core.term
         metrics.gauge("orchestra_raft_term", "Raft's term, which each election raises by one.", term)
-        pace = self._member.disk_pace
-        metrics.counter("orchestra_store_syncs_total", "Writes of the log, each with a sync.", pace.writes)
-        metrics.counter("orchestra_store_sync_seconds_total", "The time that they took.", pace.seconds)
+        latency = self._member.disk_latency
+        metrics.counter("orchestra_store_syncs_total", "Writes of the log, each with a sync.", latency.writes)
         metrics.counter(
-            "orchestra_store_slow_syncs_total", "Those that took a second or more.", pace.slow_writes
+            "orchestra_store_sync_seconds_total", "The time that they took.", latency.total_seconds
+        )
+        metrics.counter(
+            "orchestra_store_slow_syncs_total", "Those that took a second or more.", latency.slow_writes
         )
         if self._backups is not None:
             self._backups.add_metrics(metrics)
@@ -216,9 +218,9 @@ async def open_embedded(settings: MasterSettings) -> EmbeddedBackend:
     keys = gate.keys
     links = None
     if settings.peer_listen:
-        from orchestra.store.replication.network.grpc_transport import PeerLinks
+        from orchestra.store.replication.network.grpc_transport import GrpcTransport
 
-        links = PeerLinks(responder.hello, guard=PortGuard(gate, _PEER_RULES), tls=keys.dial_tls)
+        links = GrpcTransport(responder.hello, guard=PortGuard(gate, _PEER_RULES), tls=keys.dial_tls)
         keys.subscribe(links.tls_changed)
     try:
         if links is not None:
@@ -235,7 +237,7 @@ async def open_embedded(settings: MasterSettings) -> EmbeddedBackend:
         raise
     responder.member = member
     if links is not None:
-        member.pulse = links.pulse
+        member.report_on_time = links.report_on_time
         # The stored addresses of a majority may be out of date: members find each other by the new list.
         listed = settings.initial_cluster
         hints = {info.id: (listed[info.name],) for info in member.membership() if info.name in listed}

@@ -22,7 +22,7 @@ from orchestra.store.kv.etcd.presence import Presence
 from orchestra.store.mvcc.model import Range
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.guarded_store import mapped
-from orchestra.store.replication.health import Contact
+from orchestra.store.replication.health import GroupContact
 
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
@@ -44,7 +44,7 @@ class EtcdBackend:
     ) -> None:
         self.gate = gate
         # The masters form no group that this one could lose touch with.
-        self.contact = Contact()
+        self.contact = GroupContact()
         self._store = store
         self._election = election
         self._stack = stack

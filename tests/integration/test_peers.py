@@ -17,7 +17,7 @@ from orchestra.base.errors import PreconditionFailed, Unavailable
 from orchestra.hosts.local.addresses import free_port
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.raft.model import Heartbeat
-from orchestra.store.replication.network.grpc_transport import PeerLinks
+from orchestra.store.replication.network.grpc_transport import GrpcTransport
 from orchestra.store.replication.network.hello import ask_hello
 from orchestra.store.replication.network.messages import PeerMessage, Propose
 from orchestra.store.replication.network.peer_link import QUEUED_BYTES_MAX, QUEUED_MAX
@@ -34,7 +34,7 @@ class End:
         self.received: list[PeerMessage] = []
         self.lost: list[int] = []
         self.restored: list[int] = []
-        self.links = PeerLinks(
+        self.links = GrpcTransport(
             lambda: pb.HelloResponse(cluster=cluster, member=member), rng=random.Random(member)
         )
         self.address = ""
@@ -129,9 +129,9 @@ async def test_a_peer_that_is_killed_is_missed_without_a_ping(monkeypatch: pytes
     one = await End(1).open()
     body = (
         "import asyncio, sys\n"
-        "from orchestra.store.replication.network.grpc_transport import PeerLinks\n"
+        "from orchestra.store.replication.network.grpc_transport import GrpcTransport\n"
         "async def main():\n"
-        "    links = PeerLinks()\n"
+        "    links = GrpcTransport()\n"
         "    port = await links.listen('127.0.0.1:0')\n"
         "    links.start(lambda _: None, lambda _: None, lambda _: print(port, flush=True))\n"
         "    links.identify('c1', 2)\n"
@@ -317,7 +317,7 @@ async def test_what_waits_is_bounded() -> None:
 
 
 async def test_hello_is_answered_before_there_is_an_identity() -> None:
-    links = PeerLinks(lambda: pb.HelloResponse(cluster="c1", member=2, leader=3))
+    links = GrpcTransport(lambda: pb.HelloResponse(cluster="c1", member=2, leader=3))
     address = f"127.0.0.1:{await links.listen(LOCAL)}"
     try:
         answers = await ask_hello([address, "127.0.0.1:1"], member=1, timeout_seconds=DEADLINE_SECONDS)

@@ -14,7 +14,7 @@ from orchestra.aio.rpc.metadata import HAS_OTHER_MASTERS
 from orchestra.aio.rpc.server import TrackedCall, end_call
 from orchestra.aio.rpc.status import abort
 from orchestra.base.errors import Unavailable
-from orchestra.store.replication.health import Contact
+from orchestra.store.replication.health import GroupContact
 
 # These need no other master, and are how an operator learns what is wrong.
 _ALWAYS_SERVED: Final = ("/orchestra.api.v1.Cluster/Version", "/orchestra.api.v1.Cluster/Members")
@@ -24,7 +24,7 @@ _WATCH: Final = "/orchestra.api.v1.Objects/Watch"
 class Deflection:
     """A Guard around another one: checking a caller may need the group, too."""
 
-    def __init__(self, guard: AccessGuard, contact: Contact) -> None:
+    def __init__(self, guard: AccessGuard, contact: GroupContact) -> None:
         self._guard = guard
         self._contact = contact
         self._watches: set[asyncio.Task[Any]] = set()

@@ -16,7 +16,7 @@ from orchestra.base.errors import (
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.election import Leader, LeaderElection
-from orchestra.store.replication.health import Condition
+from orchestra.store.replication.health import MemberCondition
 from orchestra.store.replication.membership import (
     ChangeUnderWay,
     InvalidMember,
@@ -63,7 +63,7 @@ class StoreMember(Protocol):
         """The leader's id, 0 while there is none."""
         ...
 
-    def active(self) -> Sequence[int] | None:
+    def active_member_ids(self) -> Sequence[int] | None:
         """Ids of the members that the leader has heard from lately; None on any other member."""
         ...
 
@@ -89,7 +89,7 @@ class Members:
         self,
         member: StoreMember,
         election: LeaderElection,
-        conditions: Callable[[], Mapping[int, Condition]] = dict,
+        conditions: Callable[[], Mapping[int, MemberCondition]] = dict,
         connected: Callable[[], frozenset[int]] | None = None,
     ) -> None:
         """Creates the service.
@@ -105,7 +105,7 @@ class Members:
     def listed(self) -> api.MembersResponse:
         """All members, as this one knows them."""
         leader = self._member.leader
-        active = self._member.active()
+        active = self._member.active_member_ids()
         response = api.MembersResponse(cluster=self._member.cluster_id)
         conditions = self._conditions()
         for info in self._member.membership():

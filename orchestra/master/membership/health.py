@@ -6,7 +6,7 @@ from typing import Final
 
 from orchestra.pb import coordination
 from orchestra.store.events import Recorder
-from orchestra.store.replication.health import SLOW_DISK, Condition, condition_of
+from orchestra.store.replication.health import SLOW_DISK, MemberCondition, diagnose_silent_member
 from orchestra.store.replication.member import Member
 from orchestra.store.replication.membership import MemberInfo
 from orchestra.store.replication.network.hello import AskHello
@@ -25,19 +25,19 @@ class MemberHealth:
         self._member = member
         self._ask_hello = ask_hello
         self._own = int(member.member_id, 16)
-        self._found: dict[int, Condition] = {}
+        self._found: dict[int, MemberCondition] = {}
         # For each member: the reason of the last check, and how many checks in a row have found it.
         self._checks: dict[int, tuple[str, int]] = {}
         # The reason of each member's last event.
         self._recorded: dict[int, str] = {}
 
-    def conditions(self) -> Mapping[int, Condition]:
+    def conditions(self) -> Mapping[int, MemberCondition]:
         """The conditions of unhealthy members, by id."""
-        own = self._member.condition()
-        active = self._member.active() or ()
+        own = self._member.disk_condition()
+        active = self._member.active_member_ids() or ()
         # A member may have come back since the last check.
         silent = {id_: condition for id_, condition in self._found.items() if id_ not in active}
-        return {**self._member.lagging(), **silent, **({self._own: own} if own else {})}
+        return {**self._member.lagging_followers(), **silent, **({self._own: own} if own else {})}
 
     async def run(self, recorder: Recorder) -> None:
         """Checks the other members until cancelled, and records events. Only the leader runs it."""
@@ -53,7 +53,7 @@ class MemberHealth:
 
     async def _check(self) -> None:
         member = self._member
-        active = member.active()
+        active = member.active_member_ids()
         silent = [
             info
             for info in member.membership()
@@ -62,14 +62,14 @@ class MemberHealth:
         found = await asyncio.gather(*(self._ask(info) for info in silent))
         self._found = {info.id: condition for info, condition in zip(silent, found, strict=True)}
 
-    async def _ask(self, info: MemberInfo) -> Condition:
+    async def _ask(self, info: MemberInfo) -> MemberCondition:
         answers = await self._ask_hello(
             info.peer_addresses,
             cluster=self._member.cluster_id,
             member=info.id,
             timeout_seconds=HELLO_SECONDS,
         )
-        conditions = {at: condition_of(info.id, at, answer) for at, answer in answers.items()}
+        conditions = {at: diagnose_silent_member(info.id, at, answer) for at, answer in answers.items()}
         # If the member answers at one of its addresses, that answer counts.
         own = (
             conditions[at]

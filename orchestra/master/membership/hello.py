@@ -36,7 +36,7 @@ def _answer(member: Member) -> pb.HelloResponse:
     """
     core = member.core
     leads = core.leader == core.node
-    condition = member.condition()
+    condition = member.disk_condition()
     return pb.HelloResponse(
         reason=condition.reason if condition else "",
         problem=condition.problem if condition else "",

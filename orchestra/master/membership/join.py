@@ -24,7 +24,7 @@ from orchestra.pb import api_v1_pb2 as api
 from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.security.pki.certificates import pinned_authority
 from orchestra.store.raft.model import Configuration
-from orchestra.store.replication.membership import MemberInfo, encode
+from orchestra.store.replication.membership import MemberInfo, encode_membership
 from orchestra.store.replication.storage.bootstrap import Bootstrap
 
 log = get_logger("master")
@@ -160,5 +160,5 @@ def _configuration(answer: api.MembersResponse) -> Configuration:
     return Configuration(
         voters=frozenset(info.id for info in infos if info.is_voter),
         learners=frozenset(info.id for info in infos if info.is_learner),
-        context=encode(infos),
+        context=encode_membership(infos),
     )

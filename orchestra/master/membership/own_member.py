@@ -54,7 +54,7 @@ class OwnMember:
                     logged = str(error)
                     log.info("could not publish the peer address", address=peer, why=error)
                 await asyncio.sleep(backoff.next_ms() / 1000)
-        await self._member.publish(api_address, etcd_address)
+        await self._member.publish_addresses(api_address, etcd_address)
 
     async def _claim(self, peer: str) -> None:
         """Takes a peer address from another master, if it leads to this one.

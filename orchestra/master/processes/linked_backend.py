@@ -23,7 +23,7 @@ from orchestra.store.kv.contract import Store
 from orchestra.store.kv.election import Leader
 from orchestra.store.mvcc.model import Compare
 from orchestra.store.objects import ObjectStore
-from orchestra.store.replication.health import Contact
+from orchestra.store.replication.health import GroupContact
 
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
@@ -190,7 +190,7 @@ class LinkedBackend:
         self.gate = gate
         self.election = LinkedElection(link)
         self.members = LinkedMembers(link, lambda: self.view)
-        self.contact = Contact()
+        self.contact = GroupContact()
         self._link = link
         self.take(view)
 

@@ -1,13 +1,14 @@
-"""A member of the Raft group that stores the cluster's data: its log, its peers, and the store on top.
+"""A member of the Raft group that stores the cluster's data, like etcd's server. Each master has one.
 
-This package knows the order in which entries become durable, sent, applied and answered, how a write survives
-a change of leader, when to take snapshots, and what to do when the disk is full. It must not know what is
-stored, nor who asks. Consensus itself is in `orchestra.store.raft`, without disk, network or clock.
+This package decides in which order log entries are persisted, sent, applied and answered, how a write
+survives a change of leader, when to take snapshots, and what to do when the disk is full. It must not depend
+on what is stored or on who the callers are. The consensus algorithm itself is in `orchestra.store.raft`,
+which has no disk, network or clock. Start reading at `member.py` and `raft_loop/driver.py`.
 
 Each row imports only the rows below it:
 
     member.py              assembles a member; the master opens it and uses its `store`
-    leader/, backups/      what only the leader does; backup files
+    leader/, backups/      the work that only the leader does; backup files
     raft_loop/             the loop that persists, sends and applies entries
     requests/, storage/    the writes and reads that wait for Raft; the data directory
     network/               messages between members, and their transport

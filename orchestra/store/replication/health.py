@@ -1,7 +1,8 @@
-"""What a member reports about itself: its status, its contact with the group, and its problems.
+"""The health of a member of the store's Raft group: its status, its contact with the group, and its problems.
 
-The APIs read `Contact` to send callers to another master. `MemberStatus` is for etcd's API, and `Condition`
-for the list of members and the masters' health checks.
+Each master has one member. The APIs read `GroupContact` to send clients to another master when this one is
+cut off. `MemberStatus` is for etcd's API. `MemberCondition` is for `orchestra member list` and for the
+leader's health checks of the masters.
 """
 
 from collections.abc import Callable, Sequence
@@ -14,11 +15,13 @@ from orchestra.base.records import dataclass
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.raft.model import RaftRole
 
-# An ordinary change of leader is over by then.
+# A member reports lost contact after this long without a leader. An ordinary election takes less.
 LEADERLESS_SECONDS: Final = 0.5
-# A read takes up to three round trips, and the leader may be far away.
+# It also does when a linearizable read has been held up for this long. A read takes up to three round trips,
+# and the leader may be far away.
 BEHIND_SECONDS: Final = 1.0
 
+# The reasons of a MemberCondition. They are also the reasons of Events.
 DISK_FULL: Final = "DiskFull"
 DISK_HANGS: Final = "DiskHangs"
 SLOW_DISK: Final = "SlowDisk"
@@ -32,41 +35,46 @@ UNREACHABLE: Final = "Unreachable"
 
 @dataclass(frozen=True, slots=True)
 class MemberStatus:
-    """The status of a member, as etcd's API reports it.
-
-    leader: 0 if unknown. cluster: the first 8 bytes of the cluster's id. raft_index: the last entry known to
-    be committed. errors: in etcd's words. state_bytes: about the size of the newest snapshot and the log
-    after it.
-    """
+    """The status of a member, as etcd's API reports it."""
 
     id: int
+    # The first 8 bytes of the cluster's id.
     cluster: int
     name: str
     term: int
+    # The id of the leader, or 0 if it is unknown.
     leader: int
     role: RaftRole
+    # The index of the last log entry that is known to be committed.
     raft_index: int
     applied_index: int
     is_learner: bool
+    # The member's current problems, worded as in etcd.
     errors: Sequence[str]
+    # The approximate size of the newest snapshot and the log after it.
     state_bytes: int
 
 
-class Contact:
-    """Whether a member is in touch with its group, so that its callers need not look for another one.
+class GroupContact:
+    """Tracks whether a member can serve requests, or is cut off from its leader or far behind it.
 
-    Times are passed in, in seconds of one monotonic clock.
+    All times are passed in, in seconds of one monotonic clock.
     """
 
     def __init__(self) -> None:
-        # Why this member cannot serve, for a caller; "" while it can.
+        # Why this member cannot serve, as a message for clients; "" while it can.
         self.problem = ""
-        # Each is called when a problem begins.
+        # Callbacks that run when contact is lost, that is, when `problem` stops being empty.
         self.on_loss: list[Callable[[], None]] = []
+        # When the member lost its leader; None while it has one.
         self._leaderless_since: float | None = None
 
     def update(self, now: float, *, has_leader: bool, behind_since: float | None) -> None:
-        """Takes the member's state. has_leader: it knows a leader, and has applied an entry of its term."""
+        """Recomputes `problem`.
+
+        `has_leader` is True if the member knows a leader and has applied an entry of that leader's term.
+        `behind_since` is the time since which linearizable reads have been held up, or None if they are not.
+        """
         if has_leader:
             self._leaderless_since = None
         elif self._leaderless_since is None:
@@ -79,7 +87,7 @@ class Contact:
             self.problem = ""
 
     def set_problem(self, problem: str) -> None:
-        """Sets `problem`, and tells the listeners if there was none before."""
+        """Sets `problem`, and runs the `on_loss` callbacks if there was no problem before."""
         before, self.problem = self.problem, problem
         if problem and not before:
             for listener in self.on_loss:
@@ -87,42 +95,52 @@ class Contact:
 
 
 @dataclass(frozen=True, slots=True)
-class Condition:
-    """A problem of a member. reason: one of the constants above. problem: a sentence for the operator."""
+class MemberCondition:
+    """A problem of a member."""
 
+    # A code for programs, such as DISK_FULL.
     reason: str
+    # A sentence for the operator.
     problem: str
 
 
-def condition_of(member: int, address: str, answer: pb.HelloResponse | ApiError) -> Condition:
-    """The condition of a member that the leader does not hear from. answer: to a Hello at its address."""
+def diagnose_silent_member(member: int, address: str, answer: pb.HelloResponse | ApiError) -> MemberCondition:
+    """Diagnoses a member that the leader does not hear from.
+
+    `answer` is the result of calling Hello, the RPC that asks a peer who it is, at the member's `address`.
+    """
     if isinstance(answer, PreconditionFailed):
-        return Condition(OTHER_CLUSTER, f"a master of another cluster answers at {address}")
+        return MemberCondition(OTHER_CLUSTER, f"a master of another cluster answers at {address}")
     if isinstance(answer, ApiError):
         cause = answer.__cause__
         if isinstance(cause, CallError) and not is_from_orchestra(cause):
-            return Condition(UNREACHABLE, f"{address}: {cause.cause}")
-        return Condition(STARTING, answer.message)
+            return MemberCondition(UNREACHABLE, f"{address}: {cause.cause}")
+        return MemberCondition(STARTING, answer.message)
     if answer.member != member:
-        who = f"master {answer.member:016x}" if answer.member else "a master without data"
-        return Condition(OTHER_MEMBER, f"{who} answers at {address}: has its address changed, or its disk?")
+        responder = f"master {answer.member:016x}" if answer.member else "a master without data"
+        return MemberCondition(
+            OTHER_MEMBER, f"{responder} answers at {address}: has its address changed, or its disk?"
+        )
+    # A slow disk would not explain the silence, because heartbeats do not wait for the disk.
     if answer.reason not in ("", SLOW_DISK):
-        return Condition(answer.reason, answer.problem)
-    return Condition(NOT_FOLLOWING, "it runs, but the leader does not hear from it")
+        return MemberCondition(answer.reason, answer.problem)
+    return MemberCondition(NOT_FOLLOWING, "it runs, but the leader does not hear from it")
 
 
-def catching_up(missing: int) -> Condition:
-    """The condition of a member that lacks many log entries."""
-    return Condition(CATCHING_UP, f"it is {missing} entries behind the leader")
+def catching_up_condition(missing_entries: int) -> MemberCondition:
+    """Returns the condition of a member that is far behind the leader's log."""
+    return MemberCondition(CATCHING_UP, f"it is {missing_entries} entries behind the leader")
 
 
-def slow_disk(seconds: float) -> Condition:
-    """The condition of a member whose longest recent write of its log took that long."""
-    return Condition(
+def slow_disk_condition(seconds: float) -> MemberCondition:
+    """Returns the condition of a member whose slowest recent write of its log took `seconds`."""
+    return MemberCondition(
         SLOW_DISK, f"its disk is slow: a sync of its log took {seconds:.1f} s within the last minute"
     )
 
 
-def disk_hangs(seconds: float) -> Condition:
-    """The condition of a member that has waited that long for one write of its log."""
-    return Condition(DISK_HANGS, f"its disk hangs: a sync of its log has not ended after {seconds:.0f} s")
+def disk_hangs_condition(seconds: float) -> MemberCondition:
+    """Returns the condition of a member that has been waiting for `seconds` for one write of its log."""
+    return MemberCondition(
+        DISK_HANGS, f"its disk hangs: a sync of its log has not ended after {seconds:.0f} s"
+    )

@@ -1,8 +1,8 @@
-"""A member of the replicated store, alone or in a group.
+"""Member: one replica of the cluster's key-value store, alone or in a Raft group. Each master opens one.
 
-A write is answered when a majority has stored it and this member has applied it. The driver moves entries:
-
-    persist → sync → send → apply → advance        (raft_loop/driver.py)
+This module assembles the parts. The "core" is the Raft algorithm without I/O, and the "driver" is the loop
+that does its I/O. The "machine" is the key-value state machine to which committed entries are applied. A
+write is answered when a majority has stored it and this member has applied it.
 """
 
 import asyncio
@@ -10,7 +10,6 @@ import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import lru_cache
-from itertools import cycle
 from pathlib import Path
 from types import TracebackType
 from typing import Self
@@ -27,7 +26,13 @@ from orchestra.store.persistence.disk import Disk, SystemDisk
 from orchestra.store.persistence.errors import StorageError
 from orchestra.store.raft.membership import CAUGHT_UP_ENTRIES
 from orchestra.store.raft.model import Configuration, Entry, SnapshotMark
-from orchestra.store.replication.health import Condition, Contact, MemberStatus, catching_up, slow_disk
+from orchestra.store.replication.health import (
+    GroupContact,
+    MemberCondition,
+    MemberStatus,
+    catching_up_condition,
+    slow_disk_condition,
+)
 from orchestra.store.replication.leader.election import MemberElection
 from orchestra.store.replication.leader.housekeeping import RoleTracker
 from orchestra.store.replication.leader.reconfiguration import Reconfiguration
@@ -38,81 +43,95 @@ from orchestra.store.replication.membership import (
     MemberNotFound,
     Membership,
     UnhealthyCluster,
-    decode,
+    decode_membership,
     encode_member,
 )
-from orchestra.store.replication.network.messages import Ask
-from orchestra.store.replication.network.transport import Links, NoTransport, Transport
-from orchestra.store.replication.raft_loop.applier import Applier
-from orchestra.store.replication.raft_loop.driver import Driver, MemberRemoved
-from orchestra.store.replication.raft_loop.log_writer import DiskPace
+from orchestra.store.replication.network.messages import LeaderRequest
+from orchestra.store.replication.network.transport import MemberLinks, NoTransport, PeerTransport
+from orchestra.store.replication.raft_loop.applier import EntryApplier
+from orchestra.store.replication.raft_loop.driver import MemberRemoved, RaftDriver
+from orchestra.store.replication.raft_loop.log_writer import DiskLatency
 from orchestra.store.replication.raft_loop.snapshots import SnapshotTaker
 from orchestra.store.replication.requests.replicated_log import ReplicatedLog
 from orchestra.store.replication.settings import MemberSettings
 from orchestra.store.replication.storage.bootstrap import Bootstrap
 from orchestra.store.replication.storage.io_thread import IoThread, SystemIoThread
 from orchestra.store.replication.storage.member_files import MemberFiles
-from orchestra.store.replication.storage.recovery import restored_core
+from orchestra.store.replication.storage.recovery import restore_core
 from orchestra.store.replication.tasks import MemberTasks
 
-# A member that is closed waits this long for another one to take over and for its last writes.
+# `close` waits this long for another member to take over the leadership, and for pending writes.
 CLOSE_SECONDS = 1.0
+# The link to a removed member stays open for this many election timeouts, so that it learns of its removal.
+_REMOVED_PEER_TIMEOUTS = 5
 
 log = get_logger("cluster.member")
 
 
-# A follower asks after each batch of writes.
+# Cached, because a follower looks up its leader's name after each batch of writes.
 @lru_cache(16)
-def _name_in(configuration: Configuration, member: int) -> str:
-    return next((each.name for each in decode(configuration) if each.id == member), "")
+def _member_name(configuration: Configuration, member: int) -> str:
+    return next((each.name for each in decode_membership(configuration) if each.id == member), "")
 
 
 class Member:
-    """A running member. `async with await Member.open(data_dir) as member: member.store`."""
+    """A running member. Create it with `open`, and read and write through its `store`."""
 
     def __init__(
         self,
         files: MemberFiles,
         clock: Clock,
         settings: MemberSettings,
-        transport: Transport,
+        transport: PeerTransport,
         rng: random.Random,
     ) -> None:
-        """Use `open`."""
+        """Assembles the member and starts its tasks. Only `open` calls this."""
         directory = files.directory
         self._files = files
         self._transport = transport
         self._rng = rng
-        self._id = own = int(directory.identity.member_id, 16)
+        self._id = own_id = int(directory.identity.member_id, 16)
+        # The address of this master's API, which the election stores when this member leads.
         self.api_address = ""
+        # Set once this member has become a working leader, or its disk is full so that it can only read.
         self._serving = asyncio.Event()
         self._closed = False
         self._time = asyncio.get_running_loop().time
-        self.contact = Contact()
-        # It is called with the term and the leader whenever a heartbeat is due. See `PeerLinks.pulse`.
-        self.pulse: Callable[[int, int], None] = lambda term, leader: None
-        self._pulses = cycle(range(settings.heartbeat_ticks))
+        self.contact = GroupContact()
+        # The master sets this to `GrpcTransport.report_on_time`. It is called with the term and the leader's
+        # id at each heartbeat interval, to show that the event loop is not lagging, and with zeros at a stop.
+        self.report_on_time: Callable[[int, int], None] = lambda term, leader: None
+        self._heartbeat_ticks = settings.heartbeat_ticks
+        self._tick_count = 0
         self._tasks = MemberTasks(self._fail)
 
         tick_seconds = settings.tick_ms / 1000
-        self.core = restored_core(directory, settings, rng)
-        links = Links(own, transport, 5 * settings.election_ticks * tick_seconds)
+        self.core = restore_core(directory, settings, rng)
+        links = MemberLinks(
+            own_id, transport, _REMOVED_PEER_TIMEOUTS * settings.election_ticks * tick_seconds
+        )
         self._requests = ReplicatedLog(
-            self.core, settings, rng, directory.machine.applied_index, self._answer, self._renew, links.send
+            self.core,
+            settings,
+            rng,
+            directory.machine.applied_index,
+            self._answer_locally,
+            self._renew_lease_locally,
+            links.send,
         )
         self.store = LocalStore(directory.machine, self._requests)
-        self._applier = Applier(
-            own,
+        self._applier = EntryApplier(
+            own_id,
             directory.machine,
             directory.mark,
             self.store,
             self._requests.proposals,
-            lambda: self._role.lessor(),  # noqa: PLW0108 - the role is set below
+            lambda: self._role_tracker.lessor(),  # noqa: PLW0108 - the role tracker is set below
         )
-        self._role = RoleTracker(
+        self._role_tracker = RoleTracker(
             self.core, self._applier, self._requests, self._tasks, clock, settings.retention, rng
         )
-        self._driver = Driver(
+        self._driver = RaftDriver(
             directory,
             self.core,
             self._applier,
@@ -127,7 +146,7 @@ class Member:
         self._leader_service = LeaderService(
             self.core,
             self._reconfiguration,
-            lambda: self._role.housekeeping,
+            lambda: self._role_tracker.housekeeping,
             self._requests.read_barrier,
             links.send,
             settings.propose_timeout_ms / 1000,
@@ -137,18 +156,18 @@ class Member:
             settings,
             files.log_io,
             files.snapshot_io,
-            self._driver.state,
+            self._driver.applied_state,
             lambda: self.core.durable,
         )
         self.election = MemberElection(self, self._tasks.watch, rng)
         self._tasks.start(self._driver.run())
         self._tasks.start(self.snapshots.run())
-        transport.start(self._driver.receive, self._driver.lost, self._driver.restored)
+        transport.start(self._driver.receive, self._driver.on_link_lost, self._driver.on_link_restored)
 
-    async def _answer(self, request: pb.Ask) -> pb.Answer:
+    async def _answer_locally(self, request: pb.Ask) -> pb.Answer:
         return await self._leader_service.answer(request)
 
-    def _renew(self, lease: int) -> Awaitable[int]:
+    def _renew_lease_locally(self, lease: int) -> Awaitable[int]:
         return self._leader_service.keep_alive(lease)
 
     @classmethod
@@ -162,12 +181,13 @@ class Member:
         start_io: Callable[[str], IoThread] = SystemIoThread,
         settings: MemberSettings | None = None,
         bootstrap: Bootstrap | None = None,
-        transport: Transport | None = None,
+        transport: PeerTransport | None = None,
         rng: random.Random | None = None,
     ) -> Self:
-        """Opens the data directory and starts the member. The only member of a cluster serves on return.
+        """Opens the data directory and starts the member.
 
-        bootstrap: how to make a new data directory; None for that of a cluster of one.
+        The only voter of a cluster is ready to serve when this returns. `bootstrap` gives the identity and
+        the initial members for a new data directory; None creates a cluster of one member.
         Raises: StorageError, which names the file and what to do.
         """
         settings = settings or MemberSettings()
@@ -189,6 +209,7 @@ class Member:
             snapshot=directory.mark.index,
             log=len(directory.entries),
         )
+        # The core has its own list now. This one would keep the entries in memory forever.
         directory.entries.clear()
         return member
 
@@ -213,27 +234,27 @@ class Member:
 
     @property
     def machine(self) -> Machine:
-        """The store's state machine. Read only."""
+        """The store's state machine. Callers must not change it."""
         return self._applier.machine
 
     @property
     def name(self) -> str:
-        """The name in the data directory."""
+        """This member's name, as stored in its data directory."""
         return self._files.directory.identity.name
 
     @property
     def member_id(self) -> str:
-        """16 hexadecimal digits. Never changes."""
+        """This member's id, as 16 hexadecimal digits. It never changes."""
         return self._files.directory.identity.member_id
 
     @property
     def cluster_id(self) -> str:
-        """32 hexadecimal digits, the same for all members. Never changes."""
+        """The cluster's id, as 32 hexadecimal digits. It never changes."""
         return self._files.directory.identity.cluster_id
 
     @property
     def disk_bytes_written(self) -> int:
-        """Since `open`."""
+        """How many bytes this member has written to its disk since `open`."""
         return self._files.disk.bytes_written
 
     @property
@@ -257,42 +278,46 @@ class Member:
         leader = self.core.leader
         if leader == self._id:
             return self.name
-        return _name_in(self.core.configuration, leader)
+        return _member_name(self.core.configuration, leader)
 
     @property
     def leading_term(self) -> int:
         """The term that this member leads, once it has applied all earlier entries; else 0."""
-        housekeeping = self._role.housekeeping
+        housekeeping = self._role_tracker.housekeeping
         return housekeeping.term if housekeeping is not None else 0
 
     def membership(self) -> Membership:
         """The members of the cluster, as far as this member knows."""
-        return decode(self.core.configuration, committed=self.core.configuration_at(self.core.commit))
+        return decode_membership(
+            self.core.configuration, committed=self.core.configuration_at(self.core.commit)
+        )
 
-    def active(self) -> Sequence[int] | None:
-        """The leader, and those it has heard from lately whose disks work; None on any other member."""
-        if self._role.housekeeping is None:
+    def active_member_ids(self) -> Sequence[int] | None:
+        """On the leader, returns its own id and those of its healthy followers. Elsewhere it returns None."""
+        if self._role_tracker.housekeeping is None:
             return None
         return (self._id, *(each.node for each in self.core.progress() if each.is_healthy))
 
-    def condition(self) -> Condition | None:
+    def disk_condition(self) -> MemberCondition | None:
         """The problem of this member's disk, None if there is none."""
-        return self._driver.writer.condition()
+        return self._driver.writer.disk_condition()
 
     @property
-    def disk_pace(self) -> DiskPace:
+    def disk_latency(self) -> DiskLatency:
         """How long the writes of the log take."""
-        return self._driver.writer.pace
+        return self._driver.writer.latency
 
-    def lagging(self) -> Mapping[int, Condition]:
-        """The active followers that have a slow disk or are far behind; empty unless this member leads."""
-        last = self.core.last_index
-        slow = self._driver.leadership.slow_disks
-        return {
-            each.node: slow_disk(slow[each.node]) if each.node in slow else catching_up(last - each.match)
-            for each in self.core.progress()
-            if each.is_healthy and (each.node in slow or last - each.match > CAUGHT_UP_ENTRIES)
-        }
+    def lagging_followers(self) -> Mapping[int, MemberCondition]:
+        """Returns the responsive followers that have a slow disk or are far behind. Only the leader knows."""
+        slow_disks = self._driver.leader_transferrer.slow_disks
+        conditions: dict[int, MemberCondition] = {}
+        for follower in self.core.progress():
+            missing_entries = self.core.last_index - follower.match
+            if follower.is_healthy and follower.node in slow_disks:
+                conditions[follower.node] = slow_disk_condition(slow_disks[follower.node])
+            elif follower.is_healthy and missing_entries > CAUGHT_UP_ENTRIES:
+                conditions[follower.node] = catching_up_condition(missing_entries)
+        return conditions
 
     def status(self) -> MemberStatus:
         """The status that etcd's API reports."""
@@ -325,14 +350,14 @@ class Member:
         return await self._requests.lease_remaining(lease)
 
     async def add_member(self, name: str, peer_addresses: Sequence[str], learner: bool) -> MemberInfo:
-        """Returns the new member. Raises: MembershipRefused, StoreUnavailable."""
+        """Adds a member to the cluster, and returns it. Raises: MembershipRefused, StoreUnavailable."""
         id_ = self._rng.randrange(1, 1 << 63)
         info = pb.MemberInfo(id=id_, name=name, peer_addresses=peer_addresses)
         await self._requests.leader.ask(pb.Ask(member_add=pb.MemberAdd(member=info, learner=learner)))
         return MemberInfo(id_, name, tuple(peer_addresses), is_learner=learner, is_voter=not learner)
 
     async def remove_member(self, id: int) -> None:
-        """Has the leader remove a member from the cluster. Raises: MembershipRefused, StoreUnavailable."""
+        """Removes a member from the cluster. Raises: MembershipRefused, StoreUnavailable."""
         await self._requests.leader.ask(pb.Ask(member_remove=id))
 
     async def update_member(self, info: MemberInfo) -> None:
@@ -344,17 +369,17 @@ class Member:
         await self._requests.leader.ask(pb.Ask(member_promote=id))
 
     async def move_leader(self, to: int = 0) -> None:
-        """Transfers leadership to a member, or (0) to the one with the newest log.
+        """Transfers the leadership to member `to`, or with 0 to the best available follower.
 
         Raises: CannotLead, StoreUnavailable.
         """
         await self._requests.leader.ask(pb.Ask(move_leader=to))
 
     def set_cold(self, cold: bool) -> None:
-        """Says whether other members are to be preferred as the next leader."""
+        """Sets whether this master's caches are still cold, so that other members should be elected first."""
         self._driver.core.set_cold(cold)
 
-    async def publish(self, api_address: str, etcd_address: str) -> None:
+    async def publish_addresses(self, api_address: str, etcd_address: str) -> None:
         """Writes this member's addresses to the membership, and retries until that is done.
 
         Raises: StoreUnavailable when the member closes.
@@ -363,15 +388,15 @@ class Member:
         self.election.notify()
         backoff = Backoff(100, 2000, rng=self._rng)
         while True:
-            own = next((each for each in self.membership() if each.id == self._id), None)
+            stored = next((each for each in self.membership() if each.id == self._id), None)
             wanted = replace(
-                own or MemberInfo(self._id, self.name),
+                stored or MemberInfo(self._id, self.name),
                 name=self.name,
                 api_address=api_address,
                 etcd_address=etcd_address,
                 started=True,
             )
-            if own == wanted:
+            if stored == wanted:
                 return
             try:
                 await self.update_member(wanted)
@@ -381,74 +406,75 @@ class Member:
                 await asyncio.sleep(backoff.next_ms() / 1000)
 
     async def snapshot_chunks(self) -> AsyncIterator[bytes]:
-        """The bytes of a backup, with every write answered before the call. Raises: StoreUnavailable."""
+        """Yields a backup that includes every write answered before the call. Raises: StoreUnavailable."""
         # Imported here, because it needs `zipfile` and three libraries for compression.
         from orchestra.store.replication.backups.backup import backup_parts
 
         await self._requests.read_barrier()
-        mark, machine = self._driver.state()
+        mark, machine = self._driver.applied_state()
         for part in backup_parts(self._files.directory.identity, mark, snapshot(machine)):
             yield part
             await asyncio.sleep(0)
 
-    # DriverEvents.
+    # The driver's callbacks: the protocol DriverEvents.
 
-    def updated(self) -> None:
+    def on_state_changed(self) -> None:
         """Reacts when the role, term, leader, configuration or state of the disk may have changed."""
         if self._driver.writer.is_blocked:
-            # It can still serve reads.
+            # The disk is full, but this member can still serve reads.
             self._serving.set()
-        if self._role.update():
-            self.pulse(self.core.term, self.core.leader)
+        if self._role_tracker.update():
+            self.report_on_time(self.core.term, self.core.leader)
             self._reconfiguration.notify()
             self.election.update()
 
-    def applied(self, entries: Sequence[Entry]) -> None:
-        """Reacts to newly applied entries: wakes those who wait, and considers compaction and a snapshot."""
-        if self._role.applied():
+    def on_applied(self, entries: Sequence[Entry]) -> None:
+        """Wakes the tasks that wait for applied entries, and starts a compaction or a snapshot if due."""
+        if self._role_tracker.start_housekeeping_if_due():
             self._serving.set()
             self.election.notify()
         if self.contact.problem:
-            self._check_contact()
+            self._update_contact()
         self._reconfiguration.notify()
         self.election.update()
-        if self._role.housekeeping is not None:
-            self._role.housekeeping.compact()
-        self.snapshots.consider(self.machine.applied_index)
+        if self._role_tracker.housekeeping is not None:
+            self._role_tracker.housekeeping.compact()
+        self.snapshots.schedule_if_due(self.machine.applied_index)
 
-    def written(self) -> None:
+    def on_log_persisted(self) -> None:
         """Reacts when more of the log may be durable."""
-        self.snapshots.written()
+        self.snapshots.on_log_persisted()
 
-    def ticked(self) -> None:
-        """Shows that this member is on time, and looks whether it is in touch with its group."""
-        if not next(self._pulses):
-            self.pulse(self.core.term, self.core.leader)
-        self._check_contact()
+    def on_tick(self) -> None:
+        """Reports at each heartbeat interval that the event loop is on time, and updates `contact`."""
+        if self._tick_count % self._heartbeat_ticks == 0:
+            self.report_on_time(self.core.term, self.core.leader)
+        self._tick_count += 1
+        self._update_contact()
 
-    def _check_contact(self) -> None:
-        has_leader = bool(self.core.leader) and self._applier.term == self.core.term
+    def _update_contact(self) -> None:
+        has_leader = bool(self.core.leader) and self._applier.applied_term == self.core.term
         self.contact.update(
             self._time(), has_leader=has_leader, behind_since=self._requests.reads.behind_since
         )
 
-    def installed(self, mark: SnapshotMark) -> None:
+    def on_snapshot_installed(self, mark: SnapshotMark) -> None:
         """Reacts when a snapshot from the leader has replaced the machine."""
-        self.snapshots.installed(mark.index)
+        self.snapshots.on_snapshot_installed(mark.index)
         self.election.update()
 
-    def asked(self, ask: Ask) -> None:
-        """Passes another member's request to the service that answers for the leader."""
-        self._leader_service.asked(ask)
+    def on_leader_request(self, ask: LeaderRequest) -> None:
+        """Passes on another member's request that only the leader can answer."""
+        self._leader_service.handle_request(ask)
 
-    # The end.
+    # Stopping.
 
     def _fail(self, error: BaseException) -> None:
         expected = isinstance(error, StorageError | MemberRemoved)
         log.error("the member has failed", cause=None if expected else error, why=error)
         reason = f"the store has failed: {error}"
         self._driver.stop()
-        self.pulse(0, 0)
+        self.report_on_time(0, 0)
         self._leader_service.stop()
         self._requests.fail(reason)
         self.store.fail(reason)
@@ -469,12 +495,12 @@ class Member:
         proposals = self._requests.proposals
         try:
             async with asyncio.timeout(None if self.is_alone else CLOSE_SECONDS):
-                if self._role.housekeeping is not None:
-                    await self._role.housekeeping.lessor.checkpoint()
+                if self._role_tracker.housekeeping is not None:
+                    await self._role_tracker.housekeeping.lessor.checkpoint()
                 proposals.close("the store is stopping")
-                if self._role.housekeeping is not None and not self.is_alone:
+                if self._role_tracker.housekeeping is not None and not self.is_alone:
                     await self._reconfiguration.step_down()
-                await proposals.drained()
+                await proposals.wait_until_empty()
         except StoreUnavailable as error:
             log.info("could not write the remaining time of leases", why=error)
         except TimeoutError:
@@ -483,9 +509,9 @@ class Member:
     async def _stop(self) -> None:
         reason = "the store has stopped"
         self._driver.stop()
-        self.pulse(0, 0)
+        self.report_on_time(0, 0)
         self.snapshots.stop()
-        self._role.stop()
+        self._role_tracker.stop()
         self._requests.leader.fail(reason)
         await self._leader_service.close()
         await self.election.close(reason)
@@ -493,7 +519,7 @@ class Member:
         self._requests.fail(reason)
         self.store.fail(reason)
         await self._transport.close()
-        await self._files.close(self._driver.abort)
+        await self._files.close(self._driver.abort_snapshot)
 
     async def __aenter__(self) -> Self:
         return self

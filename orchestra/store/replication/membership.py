@@ -1,7 +1,8 @@
-"""The members of the cluster, and plans to change them. Pure.
+"""The members of the store's Raft group, and the rules for adding, removing, promoting and updating them.
 
-Raft's configuration has the ids of voters and learners; its context has a Membership with names and
-addresses.
+Raft's `Configuration` has only the ids of the voters and the learners. Their names and addresses are encoded
+in its opaque field `context`. The `plan_*` functions check a requested change and compute the new
+configuration, without I/O. The leader calls them from `leader/reconfiguration.py`.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -18,17 +19,19 @@ LEARNERS_MAX = 1
 
 @dataclass(frozen=True, slots=True)
 class MemberInfo:
-    """One member. name: may be empty until it has started.
-
-    started: it has run, and must never start again with an empty disk.
-    """
+    """One member of the Raft group, and so one master."""
 
     id: int
+    # May be empty until the member has started.
     name: str
+    # The HOST:PORT addresses at which the other members reach it.
     peer_addresses: Sequence[str] = ()
+    # The addresses of its API and, if it serves that, of etcd's API. It publishes them when it starts.
     api_address: str = ""
     etcd_address: str = ""
+    # Whether it has ever run. If so it may have voted, and must never start again with an empty disk.
     started: bool = False
+    # Both are True while the member's promotion is not committed yet; see `decode_membership`.
     is_learner: bool = False
     is_voter: bool = True
 
@@ -66,7 +69,7 @@ class NotALearner(MembershipRefused):
 
 
 class LearnerNotReady(MembershipRefused):
-    """The learner lacks too much of the log."""
+    """The learner is too far behind the leader's log."""
 
 
 class TooManyLearners(MembershipRefused):
@@ -86,9 +89,10 @@ class InvalidMember(MembershipRefused):
 
 
 class CannotLead(MembershipRefused):
-    """The chosen member is unknown, has no vote, or lacks too much of the log."""
+    """The chosen successor is unknown, is not a voter, or is too far behind the leader's log."""
 
 
+# The errors by class name. The leader sends these names to other members, so they must not change.
 REFUSALS: Mapping[str, type[MembershipRefused]] = {
     kind.__name__: kind
     for kind in (
@@ -110,7 +114,7 @@ REFUSALS: Mapping[str, type[MembershipRefused]] = {
 
 
 def encode_member(member: MemberInfo) -> pb.MemberInfo:
-    """For the wire, and for the context of a configuration."""
+    """Converts a member to protobuf, for messages and for the context of a configuration."""
     return pb.MemberInfo(
         id=member.id,
         name=member.name,
@@ -135,18 +139,19 @@ def decode_member(encoded: pb.MemberInfo, *, is_learner: bool = False, is_voter:
     )
 
 
-def encode(members: Iterable[MemberInfo]) -> bytes:
-    """A configuration's context."""
+def encode_membership(members: Iterable[MemberInfo]) -> bytes:
+    """Encodes members as the context of a configuration. Equal members give equal bytes."""
     ordered = sorted(members, key=lambda member: member.id)
     return pb.Membership(members=map(encode_member, ordered)).SerializeToString(deterministic=True)
 
 
 @lru_cache(8)
-def decode(configuration: Configuration, *, committed: Configuration | None = None) -> Membership:
-    """All members of a configuration, ordered by id. One that the context lacks has an id only.
+def decode_membership(configuration: Configuration, *, committed: Configuration | None = None) -> Membership:
+    """Returns all members of a configuration, ordered by id.
 
-    committed: the newest committed configuration. A member promoted since then counts as a learner: if the
-    leader dies, the promotion may be lost.
+    A member that is missing from the context has only its id. `committed` is the newest committed
+    configuration. If it is given, a member that was promoted since then still counts as a learner, because
+    the promotion may be lost if the leader dies.
     """
     learners = configuration.learners
     if committed is not None:
@@ -162,13 +167,13 @@ def decode(configuration: Configuration, *, committed: Configuration | None = No
     )
 
 
-def addresses(configuration: Configuration, but: int) -> dict[int, Sequence[str]]:
-    """The peer addresses of all members but one."""
+def addresses_of_peers(configuration: Configuration, own_id: int) -> dict[int, Sequence[str]]:
+    """Returns the peer addresses of all members except `own_id`, by member id."""
     members = pb.Membership.FromString(configuration.context).members
-    return {member.id: tuple(member.peer_addresses) for member in members if member.id != but}
+    return {member.id: tuple(member.peer_addresses) for member in members if member.id != own_id}
 
 
-# Plans. `active`: the members that the leader has heard from lately, itself included.
+# Plans. In each, `active` has the ids of the leader and of its responsive followers with working disks.
 
 
 def plan_add(
@@ -178,12 +183,12 @@ def plan_add(
 
     Raises: MemberExists, PeerAddressExists, TooManyLearners, UnhealthyCluster, ChangeUnderWay, InvalidMember.
     """
-    members = decode(configuration)
+    members = decode_membership(configuration)
     if found := _find(members, member.id):
         if found.peer_addresses == tuple(member.peer_addresses) and found.name == member.name:
-            return _same(configuration)
+            return _no_change(configuration)
         raise MemberExists(f"member {member.id:016x} exists already")
-    _check_settled(configuration)
+    _check_no_change_in_progress(configuration)
     _check_addresses(members, member)
     if member.name and any(other.name == member.name for other in members):
         raise MemberExists(f"a member named {member.name!r} exists already: remove it first")
@@ -192,58 +197,60 @@ def plan_add(
     if learner:
         if len(learners) >= LEARNERS_MAX:
             raise TooManyLearners(
-                f"{_named(members, min(learners))} is still a learner: promote or remove it first"
+                f"{_describe(members, min(learners))} is still a learner: promote or remove it first"
             )
         learners |= {member.id}
     else:
         voters |= {member.id}
-        _check_health(
+        _check_majority_active(
             voters, active, "a new member is not running yet: add it as a learner, and promote it later"
         )
-    return MembershipChange(voters, learners, encode((*members, member)))
+    return MembershipChange(voters, learners, encode_membership((*members, member)))
 
 
 def plan_remove(configuration: Configuration, member: int, *, active: Collection[int]) -> MembershipChange:
     """Removes a member. Raises: MemberNotFound, UnhealthyCluster, ChangeUnderWay."""
-    members = decode(configuration)
+    members = decode_membership(configuration)
     if not _find(members, member):
         raise _not_found(member)
-    _check_settled(configuration)
+    _check_no_change_in_progress(configuration)
     voters = configuration.voters - {member}
     if not voters:
         raise UnhealthyCluster("the only voting member cannot be removed")
     if member in configuration.voters:
-        _check_health(voters, active, "start the others, or remove one that is lost")
+        _check_majority_active(voters, active, "start the others, or remove one that is lost")
     rest = (other for other in members if other.id != member)
-    return MembershipChange(voters, configuration.learners - {member}, encode(rest))
+    return MembershipChange(voters, configuration.learners - {member}, encode_membership(rest))
 
 
 def plan_promote(
     configuration: Configuration, member: int, *, caught_up: bool, active: Collection[int]
 ) -> MembershipChange:
-    """Makes a learner a voter. Raises: MemberNotFound, NotALearner, LearnerNotReady, UnhealthyCluster,
-    ChangeUnderWay.
+    """Makes a learner a voter.
+
+    Raises: MemberNotFound, NotALearner, LearnerNotReady, UnhealthyCluster, ChangeUnderWay.
     """
-    members = decode(configuration)
+    members = decode_membership(configuration)
     if not _find(members, member):
         raise _not_found(member)
     if member not in configuration.learners:
-        raise NotALearner(f"{_named(members, member)} is a voting member already")
-    _check_settled(configuration)
+        raise NotALearner(f"{_describe(members, member)} is a voting member already")
+    _check_no_change_in_progress(configuration)
     if not caught_up:
         raise LearnerNotReady(
-            f"{_named(members, member)} lacks too much of the log: check that it runs, and try again"
+            f"{_describe(members, member)} lacks too much of the log: check that it runs, and try again"
         )
     voters = configuration.voters | {member}
-    _check_health(voters, active, "start the others first")
+    _check_majority_active(voters, active, "start the others first")
     return MembershipChange(voters, configuration.learners - {member}, configuration.context)
 
 
 def plan_update(configuration: Configuration, member: MemberInfo) -> MembershipChange:
-    """Replaces a member's name and addresses. Raises: MemberNotFound, PeerAddressExists,
-    ChangeUnderWay, InvalidMember.
+    """Replaces a member's name and addresses.
+
+    Raises: MemberNotFound, MemberExists, PeerAddressExists, ChangeUnderWay, InvalidMember.
     """
-    members = decode(configuration)
+    members = decode_membership(configuration)
     found = _find(members, member.id)
     if not found:
         raise _not_found(member.id)
@@ -252,18 +259,20 @@ def plan_update(configuration: Configuration, member: MemberInfo) -> MembershipC
     _check_addresses(members, member)
     updated = replace(member, is_learner=found.is_learner, is_voter=found.is_voter)
     if encode_member(updated) == encode_member(found):
-        return _same(configuration)
-    _check_settled(configuration)
+        return _no_change(configuration)
+    _check_no_change_in_progress(configuration)
     others = (other for other in members if other.id != member.id)
-    return MembershipChange(configuration.voters, configuration.learners, encode((*others, updated)))
+    return MembershipChange(
+        configuration.voters, configuration.learners, encode_membership((*others, updated))
+    )
 
 
-def changes(configuration: Configuration, change: MembershipChange) -> bool:
-    """Whether it differs from the configuration."""
-    return change != _same(configuration)
+def has_effect(configuration: Configuration, change: MembershipChange) -> bool:
+    """Returns whether the planned change would alter the configuration."""
+    return change != _no_change(configuration)
 
 
-def _same(configuration: Configuration) -> MembershipChange:
+def _no_change(configuration: Configuration) -> MembershipChange:
     return MembershipChange(configuration.voters, configuration.learners, configuration.context)
 
 
@@ -271,7 +280,7 @@ def _find(members: Membership, id_: int) -> MemberInfo | None:
     return next((member for member in members if member.id == id_), None)
 
 
-def _named(members: Membership, id_: int) -> str:
+def _describe(members: Membership, id_: int) -> str:
     found = _find(members, id_)
     return f"member {found.name!r} ({id_:016x})" if found and found.name else f"member {id_:016x}"
 
@@ -280,7 +289,7 @@ def _not_found(member: int) -> MemberNotFound:
     return MemberNotFound(f"there is no member {member:016x}")
 
 
-def _check_settled(configuration: Configuration) -> None:
+def _check_no_change_in_progress(configuration: Configuration) -> None:
     if configuration.is_joint:
         raise ChangeUnderWay("another membership change is in progress: try again in a moment")
 
@@ -292,10 +301,11 @@ def _check_addresses(members: Membership, member: MemberInfo) -> None:
             raise InvalidMember(f"peer address {address!r} is not of the form host:port")
     for other in members:
         if other.id != member.id and set(other.peer_addresses) & set(member.peer_addresses):
-            raise PeerAddressExists(f"{_named(members, other.id)} has that peer address already")
+            raise PeerAddressExists(f"{_describe(members, other.id)} has that peer address already")
 
 
-def _check_health(voters: frozenset[int], active: Collection[int], remedy: str) -> None:
+def _check_majority_active(voters: frozenset[int], active: Collection[int], remedy: str) -> None:
+    """Raises UnhealthyCluster unless a majority of the future `voters` is active."""
     running = len(voters.intersection(active))
     needed = len(voters) // 2 + 1
     if running < needed:

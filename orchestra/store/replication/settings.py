@@ -1,4 +1,7 @@
-"""The settings of a member. Names of fields end with their unit."""
+"""The settings of a member of the store's Raft group, which are passed to `Member.open`.
+
+Masters run with the defaults; tests use smaller values. The name of each field ends with its unit.
+"""
 
 from dataclasses import field
 
@@ -9,32 +12,35 @@ from orchestra.store.persistence.wal import SEGMENT_BYTES
 
 @dataclass(frozen=True, slots=True)
 class MemberSettings:
-    """The sizes, time-outs and bounds with which a member runs."""
+    """The sizes, timeouts and limits with which a member runs."""
 
-    # The size of one log file.
+    # The size of one file of the write-ahead log.
     segment_bytes: int = SEGMENT_BYTES
     # A snapshot is taken when the log has grown by this many bytes, or this many entries, since the last one.
-    # Both grow with the size of that snapshot, so that a large state is not written again for a few changes.
+    # Both thresholds are raised for a large store, so that it is not written again for a few changes.
     snapshot_log_bytes: int = 64 * 1024 * 1024
     snapshot_log_entries: int = 100_000
-    # How much history the store keeps.
+    # How many past revisions the store keeps.
     retention: Retention = field(default_factory=Retention)
+    # The length of a tick, which is Raft's unit of time.
     tick_ms: int = 50
-    # A leader that is silent for this time, or up to twice as long, is replaced.
+    # A leader that is silent for a random time between this and twice as long is replaced.
     election_ticks: int = 10
+    # The interval between the leader's heartbeats.
     heartbeat_ticks: int = 2
-    # How long a request waits for a leader and a majority.
+    # How long a request waits for a leader and a majority before it fails.
     propose_timeout_ms: int = 5000
-    # After this time, a request without an answer is sent again.
+    # A request that the leader has not answered after this time is sent again.
     resend_ms: int = 500
     # The pause between two attempts to write to a full disk.
     retry_full_ms: int = 250
-    # How much of the log stays in memory, so that members that are slightly behind need no snapshot.
+    # Applied entries stay in memory up to whichever of these limits is reached first, so that a follower that
+    # is slightly behind can catch up without a snapshot.
     snapshot_catch_up_entries: int = 5000
     snapshot_catch_up_bytes: int = 4 * 1024 * 1024
-    # The limit on that memory while a member still needs more of the log.
+    # Up to this size, older entries also stay in memory while a follower still lacks them.
     snapshot_catch_up_bytes_max: int = 32 * 1024 * 1024
-    # The size of one append message.
+    # Limits the size of the entries in one append message from the leader.
     append_bytes_max: int = 512 * 1024
-    # How many append messages may be unanswered.
+    # How many append messages to one follower may be unanswered.
     inflight_max: int = 64

@@ -1,35 +1,39 @@
-"""The background tasks of a member: if one fails, so does the member."""
+"""Supervises the background tasks of a member of the store's Raft group, such as its Raft loop.
+
+`Member` creates one MemberTasks. No task is restarted: if any of them raises, the whole member fails.
+"""
 
 import asyncio
 from collections.abc import Callable, Coroutine
 
 
 class MemberTasks:
-    """Watches a member's background tasks, and calls `failed` with the first error of any of them."""
+    """Watches background tasks, and calls `on_failure` once, with the first exception of any of them."""
 
-    def __init__(self, failed: Callable[[BaseException], None]) -> None:
-        self._failed = failed
+    def __init__(self, on_failure: Callable[[BaseException], None]) -> None:
+        self._on_failure = on_failure
         self._loop = asyncio.get_running_loop()
         self._running: set[asyncio.Task[None]] = set()
-        # The first error.
+        # Completes with that first exception as its result.
         self.failure: asyncio.Future[BaseException] = self._loop.create_future()
 
     def start(self, work: Coroutine[None, None, None]) -> None:
-        """Runs a coroutine as a task."""
+        """Runs a coroutine as a task, and watches it."""
         self.watch(self._loop.create_task(work))
 
     def watch(self, task: asyncio.Task[None]) -> None:
-        """Takes a task that was started elsewhere."""
+        """Watches a task that was started elsewhere."""
         self._running.add(task)
         task.add_done_callback(self._done)
 
     def _done(self, task: asyncio.Task[None]) -> None:
         self._running.discard(task)
-        if task.cancelled() or (error := task.exception()) is None:
+        if task.cancelled():
             return
-        if not self.failure.done():
+        error = task.exception()
+        if error is not None and not self.failure.done():
             self.failure.set_result(error)
-            self._failed(error)
+            self._on_failure(error)
 
     async def wait(self) -> None:
         """Returns when all tasks have ended."""

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 
 from orchestra.store.raft.model import VoteRequest, VoteResponse
 from orchestra.store.replication.network.messages import PeerMessage
-from orchestra.store.replication.network.transport import Lost, Receive
+from orchestra.store.replication.network.transport import LinkCallback, ReceiveCallback
 from tests.simulation.group.record import Violation
 from tests.simulation.processes import Process, Timeline
 
@@ -118,11 +118,11 @@ class SimTransport:
         self._peers: frozenset[int] = frozenset()
         # Who has spoken to this life can be answered, peer or not.
         self._heard: set[int] = set()
-        self._receive: Receive | None = None
-        self._lost: Lost | None = None
-        self._restored: Lost | None = None
+        self._receive: ReceiveCallback | None = None
+        self._lost: LinkCallback | None = None
+        self._restored: LinkCallback | None = None
 
-    def start(self, receive: Receive, lost: Lost, restored: Lost) -> None:
+    def start(self, receive: ReceiveCallback, lost: LinkCallback, restored: LinkCallback) -> None:
         self._receive, self._lost, self._restored = receive, lost, restored
         self._network.attach(self._node, self)
         self._network.opened(self._node)
@@ -155,6 +155,6 @@ class SimTransport:
     def tell_restored(self, node: int, moment: float) -> None:
         self.process.loop.call_at_moment(moment, self._tell, self._restored, node)
 
-    def _tell(self, told: Lost | None, node: int) -> None:
+    def _tell(self, told: LinkCallback | None, node: int) -> None:
         if told is not None and self._receive is not None and self.process.alive and node in self._peers:
             told(node)

@@ -176,12 +176,12 @@ def reads_before_its_own_term_is_committed(patches: Patches) -> None:
 
 @mutant("thesis §6.4, step 4: a follower reads once it has applied what it was told")
 def reads_before_it_is_applied(patches: Patches) -> None:
-    answered = read_index.Reads.answered
+    answered = read_index.ReadQueue.handle_answers
 
-    def hasty(self: read_index.Reads, states: Sequence[Any], applied: int) -> None:
+    def hasty(self: read_index.ReadQueue, states: Sequence[Any], applied: int) -> None:
         answered(self, states, 1 << 62)
 
-    patches.attribute(read_index.Reads, "answered", hasty)
+    patches.attribute(read_index.ReadQueue, "handle_answers", hasty)
 
 
 # Slow disks.

@@ -380,7 +380,7 @@ async def _reconfigure(t: Turbulence) -> None:
             now = core.configuration
             core.change_membership(voters, now.all_members - voters, now.context)
 
-        await member._driver.request(begin)
+        await member._driver.call_core(begin)
 
     t.world.say(f"voters are to be {' '.join(f'{each:x}'[:2] for each in sorted(voters))}")
     await _asked(t, leader, change)

@@ -22,7 +22,7 @@ from tests.simulation.group.planting import Patches, mutant
 @mutant("etcd #13766: the applied index saved apart from the data it covers")
 def saves_the_applied_index_apart(patches: Patches) -> None:
     open_ = datadir.DataDirectory.__dict__["open"].__func__
-    make = recovery.restored_core
+    make = recovery.restore_core
 
     def opened(cls: Any, *arguments: Any, **more: Any) -> Any:
         directory = open_(cls, *arguments, **more)
@@ -76,12 +76,12 @@ def takes_a_failed_sync_for_done(patches: Patches) -> None:
     ("depose", "flap", "kill all"),
 )
 def replays_the_entry_that_was_replaced(patches: Patches) -> None:
-    take = _Replay._entry
+    take = _Replay._apply_entry
 
     def first_wins(self: _Replay, position: int, entry: Any) -> str:
-        return "" if entry.index <= self.last else take(self, position, entry)
+        return "" if entry.index <= self.last_index else take(self, position, entry)
 
-    patches.attribute(_Replay, "_entry", first_wins)
+    patches.attribute(_Replay, "_apply_entry", first_wins)
 
 
 # Exactly once.
@@ -90,7 +90,9 @@ def replays_the_entry_that_was_replaced(patches: Patches) -> None:
 @mutant("a proposal sent again is one proposal", ("weather", "flap"))
 def takes_a_proposal_twice(patches: Patches) -> None:
     patches.attribute(
-        proposals.TakenSequences, "new", lambda self, propose: list(range(len(propose.sequences)))
+        proposals.ProposalDeduplicator,
+        "new_positions",
+        lambda self, propose: list(range(len(propose.sequences))),
     )
 
 
@@ -99,10 +101,10 @@ def proposes_anew_without_knowing(patches: Patches) -> None:
     update = RoleTracker.update
 
     def impatient(self: RoleTracker) -> bool:
-        before = self._seen
+        before = self._last_state
         changed = update(self)
         if before is not None and before[0] != self._core.term:
-            self._requests.proposals.term_applied(self._core.term)
+            self._requests.proposals.on_term_applied(self._core.term)
         return changed
 
     patches.attribute(RoleTracker, "update", impatient)
@@ -116,14 +118,14 @@ def proposes_anew_without_knowing(patches: Patches) -> None:
 )
 def keeps_leases_alive_after_its_time(patches: Patches) -> None:
     async def unaware(self: LeaderService, lease: int) -> int:
-        return await self._leading().lessor.keep_alive(lease)
+        return await self._require_housekeeping().lessor.keep_alive(lease)
 
     patches.attribute(LeaderService, "keep_alive", unaware)
 
 
 @mutant("a follower's clock says that leases are over, which it never hears to be kept alive")
 def a_followers_clock_ends_leases(patches: Patches) -> None:
-    applied = RoleTracker.applied
+    applied = RoleTracker.start_housekeeping_if_due
 
     async def propose(self: Any, command: bytes) -> Any:
         answer = self._proposals.add(command)
@@ -151,7 +153,7 @@ def a_followers_clock_ends_leases(patches: Patches) -> None:
         return began
 
     patches.attribute(Housekeeping, "_propose", propose)
-    patches.attribute(RoleTracker, "applied", eager)
+    patches.attribute(RoleTracker, "start_housekeeping_if_due", eager)
 
 
 @mutant("etcd's lessor: a new leader gives every lease its whole time")

@@ -38,7 +38,7 @@ def member_of(node: Node) -> Member:
 
 
 def reason_of(node: Node) -> str:
-    condition = member_of(node).condition()
+    condition = member_of(node).disk_condition()
     return condition.reason if condition else ""
 
 
@@ -99,7 +99,7 @@ def test_slow_disks_make_writes_slow_and_nothing_else(seed: int, share: float) -
         all_served(others, PROMPT_SECONDS)
         assert all(writer.answers for writer in writers)
         assert [reason_of(node) for node in nodes] == [SLOW_DISK] * 3
-        assert [each.reason for each in member_of(leader).lagging().values()] == [SLOW_DISK] * 2
+        assert [each.reason for each in member_of(leader).lagging_followers().values()] == [SLOW_DISK] * 2
 
     play(scene, seed)
 
@@ -147,7 +147,7 @@ def test_a_member_whose_disk_takes_nothing_does_not_lead_and_still_serves(
         assert now is not None
         assert now is not broken
         assert member_of(broken).leader == now.id
-        assert broken.id not in (member_of(now).active() or [broken.id])
+        assert broken.id not in (member_of(now).active_member_ids() or [broken.id])
         assert reason_of(broken) == reason
 
         broken.disk.mend()

@@ -1,5 +1,6 @@
-"""Backup files of the store: `backup.py` writes, checks and restores them.
+"""Backup files of the replicated store.
 
-`offline.py` makes one from the data directory of a stopped member. The command line and `master/backups` call
-both. A master loads them with its first backup.
+`backup.py` writes, checks and restores them. `offline.py` makes a backup from the data directory of a stopped
+member. The callers are the command line (`orchestra snapshot`) and the scheduled backups in `master/backups`.
+A master imports this package only when it makes its first backup.
 """

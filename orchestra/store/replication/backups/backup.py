@@ -1,14 +1,16 @@
-"""Backups: writes and checks the file of `orchestra snapshot save`, and restores members from it.
+"""Backups: writes and checks the file of `orchestra snapshot save`, and restores Raft members from it.
 
-The format is that of snapshots in a data directory: a header, the SnapshotMark, the chunks of the machine,
-and a digest. Restored members form a new cluster with a new membership, and keep keys, revisions, history and
-leases. All of them are restored from the same file, so that their logs begin after the same entry.
+The format is that of the snapshots in a data directory: a file header, the "mark" (the last included log
+index and term, and the members), the chunks of the "machine" (the key-value state machine), and a digest. An
+"annex", a ZIP archive with images and volumes, may follow; see `orchestra.store.persistence.backup_archive`.
 
-Images and volumes may follow the store, as orchestra.store.persistence.backup_archive describes.
+Restored members form a new cluster with a new membership, and keep the keys, revisions, history and leases.
+All of them are restored from the same file, so that their logs begin after the same entry.
 
-Files of `etcdctl snapshot save` are accepted too: the same bytes, padded to whole pages, and their SHA-256.
+A file that `etcdctl snapshot save` fetched from Orchestra is accepted too. It has the same bytes, padded to
+whole pages, and their SHA-256.
 
-All functions but `backup_parts` block.
+The command line and `master/backups` call this module. All functions but `backup_parts` block.
 """
 
 from collections.abc import Iterable, Iterator
@@ -41,8 +43,9 @@ from orchestra.store.persistence.snapshots import (
 from orchestra.store.raft.model import SnapshotMark
 from orchestra.store.replication.storage.bootstrap import Bootstrap, single_member
 from orchestra.store.replication.storage.datadir import RESTORING, SNAPSHOTS, WAL, identity_of, read_machine
-from orchestra.store.replication.storage.journal import Journal, encode_header
+from orchestra.store.replication.storage.journal import Journal, encode_snapshot_header
 
+# The advice at the end of an error message about a damaged backup.
 _REMEDY = "Save another one, or use an older one."
 # `etcdctl snapshot save` pads a backup with zeros to whole pages, and appends the SHA-256.
 _PAGE_BYTES = 512
@@ -54,25 +57,27 @@ log = get_logger("cluster.backup")
 
 @dataclass(frozen=True, slots=True)
 class BackupInfo:
-    """The content of a backup. bytes: the file's size. hash: equal for equal content of the store.
+    """A summary of a backup."""
 
-    cluster_id, member_id: of the member that saved it.
-    """
-
+    # The store's revision, and its number of keys.
     revision: int
     keys: int
+    # The size of the file.
     bytes: int
+    # The index and term of the last log entry that the backup includes.
     index: int
     term: int
+    # A digest of the store's contents, without the membership. Backups of equal stores have equal hashes.
     hash: str
+    # The ids of the member that saved the backup. `restore_backup` returns those of the new member.
     cluster_id: str
     member_id: str
 
 
 def backup_parts(identity: Identity, mark: SnapshotMark, chunks: Iterable[bytes]) -> Iterator[bytes]:
-    """The bytes of a backup. chunks: of the machine at `mark`, see orchestra.store.mvcc.snapshot."""
+    """Yields the bytes of a backup. `chunks` is the machine at `mark`, encoded by `mvcc.snapshot`."""
     encoder = SnapshotEncoder(identity, mark.index)
-    yield encoder.begin() + encoder.chunk(encode_header(mark))
+    yield encoder.begin() + encoder.chunk(encode_snapshot_header(mark))
     for chunk in chunks:
         yield encoder.chunk(chunk)
     yield encoder.end()
@@ -86,7 +91,7 @@ class BackupWriter:
         self._path = path
         self._partial = path.with_name(path.name + ".part")
         self._closed = False
-        # Takes images and volumes, once the whole store is written.
+        # The caller may write images and volumes to this, after the whole store is written.
         self.annex = AnnexWriter(self._partial)
         try:
             self._file = self._disk.create(self._partial)
@@ -103,7 +108,7 @@ class BackupWriter:
             raise disk_failure(self._path, error) from error
 
     def commit(self) -> BackupInfo:
-        """Checks the file and gives it its name.
+        """Checks the file, renames it to its final name, and returns its summary.
 
         Raises: Damaged, WrongIdentity if it is not a backup; DiskFull, DiskFailed.
         """
@@ -124,10 +129,10 @@ class BackupWriter:
             self._file.close()
 
     def abort(self) -> None:
-        """Removes the file."""
+        """Removes the temporary file."""
         try:
             self._close()
-            # Windows removes no open file. Closing fails on a full disk, where removing matters most.
+            # Windows cannot remove an open file. Closing fails on a full disk, but the file must still go.
             with suppress(StorageError):
                 self.annex.close()
             self._disk.remove(self._partial)
@@ -138,7 +143,10 @@ class BackupWriter:
 def write_backup(
     parts: Iterable[bytes], path: Path, disk: Disk | None = None, items: Iterable[tuple[str, bytes, str]] = ()
 ) -> BackupInfo:
-    """Writes a backup to a file atomically. `items` has the arguments of each write to its annex.
+    """Writes a backup to a file atomically.
+
+    `parts` is the result of `backup_parts`. Each of the `items` is appended to the annex: it has a name,
+    data, and the reason why the data could not be read, or "".
 
     Raises: Damaged, DiskFull, DiskFailed.
     """
@@ -155,7 +163,7 @@ def write_backup(
 
 
 def check_backup(path: Path, disk: Disk | None = None) -> BackupInfo:
-    """Reads and checks a whole backup. Raises: StorageError."""
+    """Reads a whole backup, checks it, and returns its summary. Raises: StorageError."""
     disk = disk or SystemDisk()
     info = _check_store(disk, path)
     with closing(Annex(disk, path)) as annex:
@@ -164,7 +172,7 @@ def check_backup(path: Path, disk: Disk | None = None) -> BackupInfo:
 
 
 def _check_store(disk: Disk, path: Path) -> BackupInfo:
-    header = _header(disk, path)
+    header = _read_file_header(disk, path)
     mark, machine, hash_ = _read(disk, path)
     return BackupInfo(
         revision=machine.revision,
@@ -179,20 +187,22 @@ def _check_store(disk: Disk, path: Path) -> BackupInfo:
 
 
 def store_of(file: Path) -> Machine:
-    """The keys and values of a backup that has been checked. Raises: StorageError."""
-    return _read(SystemDisk(), file)[1]
+    """Returns the key-value state machine in a backup, without checking the annex. Raises: StorageError."""
+    _, machine, _ = _read(SystemDisk(), file)
+    return machine
 
 
 def copy_without(file: Path, prefixes: Iterable[bytes], copy: Path) -> None:
-    """Writes a backup in which the keys with these prefixes are deleted. Raises: StorageError."""
+    """Writes a `copy` of a backup's store, without the keys under these prefixes. Raises: StorageError."""
     mark, machine, _ = _read(SystemDisk(), file)
+    # The deletion is applied as one more log entry.
     mark = replace(mark, index=mark.index + 1)
     machine.apply(mark.index, encode(Txn((), [DeleteRange(each, prefix_end(each)) for each in prefixes])))
     write_backup(backup_parts(identity_of(single_member("copy"), mark), mark, snapshot(machine)), copy)
 
 
 def restore_backup(disk: Disk, file: Path, data_dir: Path, bootstrap: Bootstrap) -> BackupInfo:
-    """Makes the data directory of a new member from a backup. Its identity is written last.
+    """Creates the data directory of a new member from a backup. `bootstrap` has its ids and the new members.
 
     Raises: StorageError if the file is damaged, or the directory is not empty or not writable.
     """
@@ -206,12 +216,15 @@ def restore_backup(disk: Disk, file: Path, data_dir: Path, bootstrap: Bootstrap)
         disk.make_directory(data_dir)
         if disk.names(data_dir):
             raise StorageError(f"{data_dir}: not empty; restore into a new directory, or move this one away")
-        return _restored(disk, file, data_dir, bootstrap, info)
+        return _write_data_directory(disk, file, data_dir, bootstrap, info)
     except OSError as error:
         raise disk_failure(data_dir, error) from error
 
 
-def _restored(disk: Disk, file: Path, data_dir: Path, bootstrap: Bootstrap, info: BackupInfo) -> BackupInfo:
+def _write_data_directory(
+    disk: Disk, file: Path, data_dir: Path, bootstrap: Bootstrap, info: BackupInfo
+) -> BackupInfo:
+    """Writes the snapshot and an empty log, and then the identity file, which makes the directory valid."""
     replace_file(disk, data_dir / RESTORING, b"")
     mark = SnapshotMark(info.index, info.term, bootstrap.configuration)
     identity = identity_of(bootstrap, mark)
@@ -219,8 +232,8 @@ def _restored(disk: Disk, file: Path, data_dir: Path, bootstrap: Bootstrap, info
     snapshots.open()
     writer = snapshots.begin(mark.index)
     try:
-        writer.write(encode_header(mark))
-        chunks = read_chunks(disk, file, None, _REMEDY, _end(disk, file))
+        writer.write(encode_snapshot_header(mark))
+        chunks = read_chunks(disk, file, None, _REMEDY, _store_end(disk, file))
         # Skips the mark, which has the membership of the old cluster.
         next(chunks)
         for chunk in chunks:
@@ -237,7 +250,7 @@ def _restored(disk: Disk, file: Path, data_dir: Path, bootstrap: Bootstrap, info
     return replace(info, cluster_id=identity.cluster_id, member_id=identity.member_id)
 
 
-def _header(disk: Disk, path: Path) -> FileHeader:
+def _read_file_header(disk: Disk, path: Path) -> FileHeader:
     try:
         is_backup = disk.read(path, 0, len(MAGIC)) == MAGIC
     except OSError as error:
@@ -249,16 +262,20 @@ def _header(disk: Disk, path: Path) -> FileHeader:
     return header
 
 
-def _end(disk: Disk, path: Path) -> int | None:
-    """Where the store ends: at the annex, or at the SHA-256 that etcdctl appends. None if nothing follows."""
+def _store_end(disk: Disk, path: Path) -> int | None:
+    """Returns the offset at which the store ends, or None if that is the end of the file.
+
+    The annex may follow the store, or the SHA-256 that etcdctl appends.
+    """
     if (length := store_bytes(disk, path)) is not None:
         return length
     size = disk.size(path)
-    if size % _PAGE_BYTES != _SHA256_BYTES or _sha256(disk, path, size - _SHA256_BYTES) != disk.read(
-        path, size - _SHA256_BYTES
-    ):
+    if size % _PAGE_BYTES != _SHA256_BYTES:
         return None
-    return size - _SHA256_BYTES
+    digest_offset = size - _SHA256_BYTES
+    if _sha256(disk, path, digest_offset) != disk.read(path, digest_offset):
+        return None
+    return digest_offset
 
 
 def _sha256(disk: Disk, path: Path, length: int) -> bytes:
@@ -269,15 +286,16 @@ def _sha256(disk: Disk, path: Path, length: int) -> bytes:
 
 
 def _read(disk: Disk, path: Path) -> tuple[SnapshotMark, Machine, str]:
+    """Returns a backup's mark, its machine, and the hash of the machine's chunks."""
     digest = blake2b(digest_size=16)
 
-    def digested() -> Iterator[bytes]:
-        chunks = read_chunks(disk, path, None, _REMEDY, _end(disk, path))
-        # Without the mark: a restored cluster has the same state and another membership.
+    def hashed_chunks() -> Iterator[bytes]:
+        chunks = read_chunks(disk, path, None, _REMEDY, _store_end(disk, path))
+        # The first chunk, the mark, is not hashed: a restored cluster has the same state but other members.
         yield from islice(chunks, 1)
         for chunk in chunks:
             digest.update(chunk)
             yield chunk
 
-    mark, machine = read_machine(digested(), path, _REMEDY)
+    mark, machine = read_machine(hashed_chunks(), path, _REMEDY)
     return mark, machine, digest.hexdigest()

@@ -1,13 +1,16 @@
-"""Makes a backup from the data directory of a stopped member, for when a majority of members is lost.
+"""Makes a backup from the data directory of a stopped Raft member, for when a majority of members is lost.
 
-Reads the newest good snapshot and applies all later entries of the log, those not known to be committed too:
-a majority may have had them, so their writes may have been acknowledged. The backup may therefore have writes
-that were never acknowledged. The directory is not changed.
+This is `orchestra snapshot save --data-dir`. It restores the "machine", the key-value state machine, from the
+newest usable snapshot, and applies all later entries of the log. That includes the entries that are not known
+to be committed: a majority may have had them, so their writes may have been acknowledged. The backup may
+therefore contain writes that were never acknowledged. The directory is not changed.
 
-Of several surviving members choose the one that would win an election: the highest term of the last entry,
-then the highest index. It has every committed entry that any of them has (paper §5.4).
+If several members survive, the operator should choose the one that would win an election: by the highest term
+of the last entry, then the highest index. It has every committed entry that any of them has (Raft paper
+§5.4).
 
-All functions block.
+A "mark" names the last log entry that a snapshot or backup includes, and the members there. The "annex" is
+the part of a backup file that has images and volumes. All functions block.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -25,56 +28,58 @@ from orchestra.store.persistence.wal import SEGMENT_BYTES
 from orchestra.store.raft.encoding import decode_configuration
 from orchestra.store.raft.model import Entry, EntryKind, SnapshotMark
 from orchestra.store.replication.backups.backup import BackupInfo, backup_parts, write_backup
-from orchestra.store.replication.raft_loop.applier import command_of
-from orchestra.store.replication.storage.datadir import BEGINNING, RESTORING, SNAPSHOTS, WAL, DataDirectory
+from orchestra.store.replication.raft_loop.applier import decode_command
+from orchestra.store.replication.storage.datadir import CREATING, RESTORING, SNAPSHOTS, WAL, DataDirectory
 
-# Given the store, yields the arguments of each write to a backup's annex.
-Items = Callable[[Machine], Iterable[tuple[str, bytes, str]]]
+# Takes the restored machine, and yields the items for the annex. Each has a name, data, and the reason why
+# the data could not be read, or "".
+AnnexItems = Callable[[Machine], Iterable[tuple[str, bytes, str]]]
 
 
 @dataclass(frozen=True, slots=True)
-class Salvaged:
-    """A backup that was made. name: of the member. uncommitted: the number of entries not known to be
-    committed.
-    """
+class OfflineBackup:
+    """The result of `save_offline`."""
 
     info: BackupInfo
+    # The name of the member whose data directory was read.
     name: str
+    # How many of the included log entries were not known to be committed.
     uncommitted: int
 
 
 def save_offline(
-    data_dir: Path, file: Path, disk: Disk | None = None, items: Items | None = None
-) -> Salvaged:
-    """Writes a backup of a data directory. `disk` has the file, and `items` makes its annex.
+    data_dir: Path, file: Path, disk: Disk | None = None, items: AnnexItems | None = None
+) -> OfflineBackup:
+    """Writes a backup of `data_dir` to `file`, on `disk` or else the real file system.
 
-    Raises: StorageError if the directory is in use, damaged, of another format or none of a member, or if the
+    Raises: StorageError if the directory is in use, damaged, of another format or not a member's, or if the
     file cannot be written.
     """
-    reading = OverlayDisk()
-    identity = _identity(reading, data_dir)
+    # Opening a data directory may write to it. The overlay keeps those writes in memory.
+    overlay = OverlayDisk()
+    identity = _read_identity(overlay, data_dir)
     if file.resolve().is_relative_to(data_dir.resolve()):
         raise StorageError(f"{file}: is in the data directory, which must not change; choose another place")
-    directory = DataDirectory.open(reading, data_dir, identity.name, SEGMENT_BYTES)
+    directory = DataDirectory.open(overlay, data_dir, identity.name, SEGMENT_BYTES)
     try:
-        mark, machine = _applied(directory.mark, directory.machine, directory.entries)
+        mark, machine = _apply_all(directory.mark, directory.machine, directory.entries)
         if not mark.index:
             raise StorageError(
                 f"{data_dir}: the log of {identity.name} is empty; save from another master's data directory"
             )
         annex = items(machine) if items else ()
         info = write_backup(backup_parts(identity, mark, snapshot(machine)), file, disk, annex)
-        return Salvaged(info, identity.name, mark.index - directory.hard_state.commit)
+        return OfflineBackup(info, identity.name, mark.index - directory.hard_state.commit)
     finally:
         directory.close()
 
 
-def _identity(disk: Disk, path: Path) -> Identity:
-    """The identity in a directory; never makes a new one."""
+def _read_identity(disk: Disk, path: Path) -> Identity:
+    """Reads the member's identity file. It raises a StorageError where a starting member would create one."""
     try:
         identity = load_identity(disk, path)
         names = disk.names(path)
-        holds = [part for part in (WAL, SNAPSHOTS) if part in names and disk.names(path / part)]
+        non_empty = [part for part in (WAL, SNAPSHOTS) if part in names and disk.names(path / part)]
     except OSError as error:
         raise DiskFailed(
             f"{error.filename or path}: cannot be used as data directory ({error.strerror or error})"
@@ -83,11 +88,11 @@ def _identity(disk: Disk, path: Path) -> Identity:
         return identity
     if RESTORING in names:
         raise StorageError(f"{path}: an unfinished restore of a backup; use that backup instead")
-    if holds and BEGINNING not in names:
+    if non_empty and CREATING not in names:
         raise Damaged(
             path / NAME,
             0,
-            f"the file is missing, but there is a {holds[0]} directory with files in it",
+            f"the file is missing, but there is a {non_empty[0]} directory with files in it",
             "Put it back from a copy of the directory, or save from another master's data directory.",
         )
     raise StorageError(
@@ -95,8 +100,13 @@ def _identity(disk: Disk, path: Path) -> Identity:
     )
 
 
-def _applied(mark: SnapshotMark, machine: Machine, entries: Sequence[Entry]) -> tuple[SnapshotMark, Machine]:
-    """Applies all entries; returns the machine and its mark. Raises: WrongIdentity."""
+def _apply_all(
+    mark: SnapshotMark, machine: Machine, entries: Sequence[Entry]
+) -> tuple[SnapshotMark, Machine]:
+    """Applies all entries to the machine, and returns its new mark and the machine.
+
+    Raises: WrongIdentity for a command that only a newer version of Orchestra knows.
+    """
     term = mark.term
     configuration = mark.configuration
     for entry in entries:
@@ -107,7 +117,7 @@ def _applied(mark: SnapshotMark, machine: Machine, entries: Sequence[Entry]) -> 
             machine.skip(entry.index)
             continue
         try:
-            machine.apply(entry.index, command_of(entry))
+            machine.apply(entry.index, decode_command(entry))
         except Refused:
             # A refused command changes nothing.
             continue

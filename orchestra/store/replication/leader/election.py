@@ -1,7 +1,9 @@
-"""Leader election among masters that share a Raft group: the member that leads the group is elected.
+"""Elects the master that runs the scheduler and the controllers: the one whose member leads the Raft group.
 
-It writes its name to LEADER_KEY when a caller waits in `won`. The revision of that write guards the
-writes of its term, so the store refuses them as soon as the next leader has written its name.
+This implements `LeaderElection` for the embedded store, and `Member` creates it. Once its master has called
+`won`, a member writes its name to LEADER_KEY whenever it becomes the Raft leader. All writes of that master's
+controllers have the precondition ("guard") that the key still has the revision of that write. So the store
+refuses them as soon as the next leader has written its own name.
 """
 
 import asyncio
@@ -24,11 +26,13 @@ _RETRY_MS_MAX = 1000
 log = get_logger("cluster.election")
 
 
-class Position(Protocol):
-    """The part of a member that the election needs."""
+class ElectionMember(Protocol):
+    """The part of a `Member` that the election needs."""
 
     @property
-    def machine(self) -> Machine: ...
+    def machine(self) -> Machine:
+        """The key-value state machine, with the entries that this member has applied."""
+        ...
 
     @property
     def leading_term(self) -> int:
@@ -52,20 +56,22 @@ class Position(Protocol):
 
 
 class MemberTerm:
-    """A LeaderTerm. raft_term: the term of the Raft group in which it was won."""
+    """Implements LeaderTerm: the period in which this master is the elected one."""
 
     def __init__(self, raft_term: int, revision: int) -> None:
+        # The Raft term in which this master was elected.
         self.raft_term = raft_term
+        # The store's revision at which it wrote LEADER_KEY.
         self.revision = revision
         self._over = asyncio.Event()
 
     @property
     def guards(self) -> Sequence[Compare]:
-        """Hold while the leader's key is the one of this term."""
+        """Preconditions for a transaction. They hold until LEADER_KEY is changed."""
         return (Compare(LEADER_KEY, Target.MOD, Result.EQUAL, self.revision),)
 
     async def over(self) -> None:
-        """Returns when the member has stopped leading, or another one has written the key."""
+        """Returns when this member has stopped leading, or LEADER_KEY has changed."""
         await self._over.wait()
 
     def end(self) -> None:
@@ -74,26 +80,31 @@ class MemberTerm:
 
 
 class MemberElection:
-    """A LeaderElection. `update` is called whenever something may have changed."""
+    """Implements LeaderElection. The member calls `update` after each change of its role or its store."""
 
     def __init__(
         self,
-        position: Position,
+        member: ElectionMember,
         watch: Callable[[asyncio.Task[None]], None],
         rng: random.Random | None = None,
     ) -> None:
-        """Creates the election. `watch` is given its background task, to notice if that fails."""
+        """Creates the election. It passes its background task to `watch`, which handles a failure."""
         self._rng = rng
-        self._position = position
+        self._member = member
         self._watch = watch
+        # This master's term while it is elected, and otherwise None.
         self._term: MemberTerm | None = None
-        self._leader: Leader | None = None
+        # LEADER_KEY as it was at the last `update`, and the master that it names.
         self._key: KeyValue | None = None
-        # The master that the key names.
-        self._named: Leader | None = None
+        self._master_in_key: Leader | None = None
+        # That master if it is also the current Raft leader, and otherwise None.
+        self._leader: Leader | None = None
+        # `notify` completes this future and replaces it.
         self._changes: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        # Runs `_campaign`, from the first call of `won` on.
         self._task: asyncio.Task[None] | None = None
-        self._closed: str | None = None
+        # Why the election has ended; None while it runs.
+        self._closed_reason: str | None = None
 
     @property
     def leader(self) -> Leader | None:
@@ -101,78 +112,80 @@ class MemberElection:
         return self._leader
 
     async def won(self) -> LeaderTerm:
-        """Waits until this member leads and has written the leader's key.
+        """Waits until this member leads and has written LEADER_KEY.
 
-        Set `Member.api_address` before: the key has it. Raises: StoreUnavailable when the store has closed.
+        Set `Member.api_address` first, because it is stored in the key. Raises: StoreUnavailable when the
+        store has closed.
         """
-        if self._task is None and self._closed is None:
+        if self._task is None and self._closed_reason is None:
             self._task = asyncio.create_task(self._campaign(), name="election")
             self._watch(self._task)
         while self._term is None:
-            await self._changed()
+            await self._wait_for_change()
         return self._term
 
     async def changed(self) -> None:
         """Waits until `leader` changes. Raises: StoreUnavailable."""
         before = self._leader
         while self._leader == before:
-            await self._changed()
+            await self._wait_for_change()
 
-    async def _changed(self) -> None:
-        if self._closed is not None:
-            raise StoreUnavailable(self._closed)
+    async def _wait_for_change(self) -> None:
+        if self._closed_reason is not None:
+            raise StoreUnavailable(self._closed_reason)
         await asyncio.shield(self._changes)
 
     def update(self) -> None:
-        """Finds the leader, and ends the own term if it is over."""
-        position = self._position
-        kvs = position.machine.range(Range(LEADER_KEY)).kvs
+        """Recomputes `leader`, and ends this master's term if it has lost the Raft leadership or the key."""
+        member = self._member
+        kvs = member.machine.range(Range(LEADER_KEY)).kvs
         key = kvs[0] if kvs else None
         term = self._term
         if term is not None and (
-            term.raft_term != position.leading_term or key is None or key.mod_revision != term.revision
+            term.raft_term != member.leading_term or key is None or key.mod_revision != term.revision
         ):
             term.end()
             self._term = None
             self.notify()
         if key is not self._key:
-            self._named = decode_leader(key.value) if key is not None else None
-        named = self._named
-        leader = named if named is not None and named.name == position.leader_name else None
+            self._master_in_key = decode_leader(key.value) if key is not None else None
+        named = self._master_in_key
+        leader = named if named is not None and named.name == member.leader_name else None
         if leader != self._leader or key is not self._key:
             self._leader = leader
             self._key = key
             self.notify()
 
     def notify(self) -> None:
-        """Called when this member begins to lead, or knows its address: wakes all waiters."""
+        """Wakes all waiters, so that they check their conditions again."""
         changes, self._changes = self._changes, asyncio.get_running_loop().create_future()
         changes.set_result(None)
 
     async def _campaign(self) -> None:
-        """Writes the key whenever this member leads and another term is in it."""
+        """Writes LEADER_KEY whenever this member is the Raft leader but its master is not elected yet."""
         backoff = Backoff(_RETRY_MS, _RETRY_MS_MAX, rng=self._rng)
-        while self._closed is None:
-            raft_term = self._position.leading_term
+        while self._closed_reason is None:
+            raft_term = self._member.leading_term
             if not raft_term or self._term is not None:
                 await asyncio.shield(self._changes)
                 continue
             try:
-                await self._claim(raft_term)
+                await self._write_leader_key(raft_term)
                 backoff.reset()
             except StoreUnavailable as error:
                 log.debug("could not write the leader's key", why=error)
                 await asyncio.sleep(backoff.next_ms() / 1000)
 
-    async def _claim(self, raft_term: int) -> None:
-        position = self._position
-        before = position.machine.range(Range(LEADER_KEY)).kvs
+    async def _write_leader_key(self, raft_term: int) -> None:
+        """Writes LEADER_KEY, and begins this master's term if that succeeds. Raises: StoreUnavailable."""
+        member = self._member
+        before = member.machine.range(Range(LEADER_KEY)).kvs
         unchanged = Compare(LEADER_KEY, Target.MOD, Result.EQUAL, before[0].mod_revision if before else 0)
-        value = {"name": position.name, "address": position.api_address, "term": raft_term}
+        value = {"name": member.name, "address": member.api_address, "term": raft_term}
         put = Put(LEADER_KEY, json.dumps(value, sort_keys=True).encode())
-        result = await position.propose_once(encode(Txn((unchanged,), (put,))))
+        result = await member.propose_once(encode(Txn((unchanged,), (put,))))
         assert isinstance(result, TxnResult)
-        if result.succeeded and position.leading_term == raft_term:
+        if result.succeeded and member.leading_term == raft_term:
             self._term = MemberTerm(raft_term, result.revision)
             log.info("elected leader", term=raft_term)
             self.notify()
@@ -181,9 +194,9 @@ class MemberElection:
 
     def fail(self, reason: str) -> None:
         """Ends the term, and fails all waiters."""
-        if self._closed is not None:
+        if self._closed_reason is not None:
             return
-        self._closed = reason
+        self._closed_reason = reason
         if self._term is not None:
             self._term.end()
             self._term = None
@@ -191,7 +204,7 @@ class MemberElection:
         self.notify()
 
     async def close(self, reason: str) -> None:
-        """As `fail`, and stops its task."""
+        """Does the same as `fail`, and also stops the background task."""
         self.fail(reason)
         if self._task is not None:
             self._task.cancel()

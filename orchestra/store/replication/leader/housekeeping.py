@@ -1,7 +1,8 @@
-"""Lease expiry and history compaction, which only the leader proposes.
+"""The writes that only the Raft leader proposes: the expiry of leases, and the compaction of old revisions.
 
-The member calls `RoleTracker`, which starts a `Housekeeping` when this member begins to lead, and stops it
-when the term ends.
+`Member` calls `RoleTracker`, which starts a `Housekeeping` when this member begins to lead, and stops it when
+it no longer leads. As in etcd, the "lessor" tracks the deadlines of leases. The "machine" is the key-value
+state machine, and the "core" is the Raft algorithm.
 """
 
 import asyncio
@@ -18,44 +19,55 @@ from orchestra.store.mvcc.machine import CommandResult, Machine
 from orchestra.store.mvcc.retention import Retention, plan_compaction
 from orchestra.store.raft.core import RaftCore
 from orchestra.store.raft.model import RaftRole
-from orchestra.store.replication.raft_loop.applier import Applier
-from orchestra.store.replication.requests.proposals import Proposals
+from orchestra.store.replication.raft_loop.applier import EntryApplier
+from orchestra.store.replication.requests.proposals import ProposalQueue
 from orchestra.store.replication.requests.replicated_log import ReplicatedLog
 from orchestra.store.replication.tasks import MemberTasks
 
-SHARED_NS: Final = 50_000_000
+# For this long, lease renewals can share one confirmation of the leadership; see LeadershipConfirmation.
+CONFIRMATION_VALID_NS: Final = 50_000_000
 
 log = get_logger("cluster.housekeeping")
 
 
-class Confirmation:
+class LeadershipConfirmation:
     """Lets lease renewals that follow each other closely share one confirmation of the leadership.
 
-    A deposed leader must not renew a lease that its successor lets expire. If a majority confirms the
-    leadership after a moment, any successor starts its leases after that moment, and gives each SHARED_NS
-    more than its time to live. So a renewal within SHARED_NS of that moment holds under any successor.
+    A deposed leader must not renew a lease that its successor lets expire, so a renewal normally waits until
+    a majority confirms the leadership. If a majority confirms it after some time T, any successor starts the
+    timers of its leases after T. It also gives each lease CONFIRMATION_VALID_NS more than its time to live.
+    So a renewal within CONFIRMATION_VALID_NS after T holds under any successor.
     """
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        # The value of `now()` from just before the newest round of heartbeats that a majority has answered.
+        # The time T: the value of `now()` from before the newest round of heartbeats that a majority has
+        # answered. It is None until the first renewal was confirmed.
         self.asked_at: tuple[int, int] | None = None
 
     def now(self) -> tuple[int, int]:
-        """Both clocks: the monotonic one stands still while a machine is suspended."""
+        """Returns the monotonic and the wall-clock time in nanoseconds.
+
+        Both are needed, because the monotonic clock stands still while the host is suspended.
+        """
         return self._clock.monotonic_ns(), self._clock.wall_ns()
 
     def covers(self, now: tuple[int, int]) -> bool:
-        """Whether a renewal at this time needs no confirmation of its own."""
-        asked = self.asked_at
-        return asked is not None and 0 < now[0] - asked[0] < SHARED_NS and 0 < now[1] - asked[1] < SHARED_NS
+        """Returns whether a renewal at this time needs no confirmation of its own."""
+        if self.asked_at is None:
+            return False
+        monotonic_ns, wall_ns = now
+        asked_monotonic_ns, asked_wall_ns = self.asked_at
+        return (
+            0 < monotonic_ns - asked_monotonic_ns < CONFIRMATION_VALID_NS
+            and 0 < wall_ns - asked_wall_ns < CONFIRMATION_VALID_NS
+        )
 
 
 class Housekeeping:
-    """Runs for one term: from when its first entry is applied until this member stops leading.
+    """Expires leases and compacts revisions, from the first applied entry of this leader's term to its end.
 
-    Its proposals are dropped when the term ends: the next leader may have renewed a lease that this one found
-    expired.
+    Its proposals are never forwarded to a later leader, which may have renewed a lease that had expired here.
     """
 
     def __init__(
@@ -63,7 +75,7 @@ class Housekeeping:
         term: int,
         machine: Machine,
         clock: Clock,
-        proposals: Proposals,
+        proposals: ProposalQueue,
         wake: Callable[[], None],
         watch: Callable[[asyncio.Task[None]], None],
         retention: Retention,
@@ -71,17 +83,18 @@ class Housekeeping:
     ) -> None:
         """Starts the lessor.
 
-        `wake` makes the driver take new proposals. `watch` is given the lessor's task, to notice if that
-        fails.
+        `wake` makes the Raft loop pick up new proposals. The lessor's task is passed to `watch`, which
+        handles a failure.
         """
         self.term = term
         self._machine = machine
         self._proposals = proposals
         self._wake = wake
         self._retention = retention
+        # Whether a compaction has been proposed and is not finished yet.
         self._compacting = False
-        self.lessor = Lessor(machine, clock, self._propose, rng, SHARED_NS)
-        self.confirmation = Confirmation(clock)
+        self.lessor = Lessor(machine, clock, self._propose, rng, CONFIRMATION_VALID_NS)
+        self.confirmation = LeadershipConfirmation(clock)
         self._task = asyncio.get_running_loop().create_task(self.lessor.run())
         watch(self._task)
 
@@ -100,15 +113,18 @@ class Housekeeping:
         except StoreUnavailable:
             return
         self._compacting = True
-        answer.add_done_callback(self._compacted)
+        answer.add_done_callback(self._on_compaction_done)
 
-    def _compacted(self, answer: asyncio.Future[CommandResult]) -> None:
+    def _on_compaction_done(self, answer: asyncio.Future[CommandResult]) -> None:
         self._compacting = False
-        if not answer.cancelled() and (error := answer.exception()) is not None:
+        if answer.cancelled():
+            return
+        error = answer.exception()
+        if error is not None:
             log.debug("a compaction failed", cause=error)
 
     def stop(self) -> None:
-        """Cancels its task."""
+        """Stops the lessor."""
         self._task.cancel()
 
 
@@ -118,7 +134,7 @@ class RoleTracker:
     def __init__(
         self,
         core: RaftCore,
-        applier: Applier,
+        applier: EntryApplier,
         requests: ReplicatedLog,
         tasks: MemberTasks,
         clock: Clock,
@@ -134,39 +150,45 @@ class RoleTracker:
         self._clock = clock
         self._retention = retention
         self._rng = rng
-        # Term, role and leader.
-        self._seen: tuple[int, RaftRole, int] | None = None
+        # The term, the role and the leader's id at the last `update`; None before the first.
+        self._last_state: tuple[int, RaftRole, int] | None = None
 
     def lessor(self) -> Lessor | None:
         """Returns the lessor of this member's term as the leader, or None if it does not lead."""
         return None if self.housekeeping is None else self.housekeeping.lessor
 
     def update(self) -> bool:
-        """Returns whether the role, term or leader has changed.
+        """Handles a change of the term, the role or the leader, and returns whether there was one.
 
-        It is called whenever one of them may have changed.
+        It informs the queues of requests, and stops the Housekeeping of a leadership that has ended.
         """
         core = self._core
-        seen = core.term, core.role, core.leader
-        if seen == self._seen:
+        current = core.term, core.role, core.leader
+        if current == self._last_state:
             return False
-        before, self._seen = self._seen, seen
+        old_term, old_role, old_leader = self._last_state or (None, None, None)
+        self._last_state = current
         leads = core.role is RaftRole.LEADER
+        was_leading = old_role is RaftRole.LEADER
         if self.housekeeping is not None and not (leads and core.term == self.housekeeping.term):
             self.stop()
-        if before is None or (before[0], before[1] is RaftRole.LEADER) != (core.term, leads):
-            self._requests.proposals.leading(leads)
-        if before is None or before[2] != core.leader:
-            self._requests.leader.leader_is(core.leader)
+        if old_term != core.term or was_leading != leads:
+            self._requests.proposals.set_leading(leads)
+        if old_leader != core.leader:
+            self._requests.leader.set_leader(core.leader)
         return True
 
-    def applied(self) -> bool:
-        """Called when entries were applied; whether Housekeeping has started.
+    def start_housekeeping_if_due(self) -> bool:
+        """Starts Housekeeping once this leader has applied an entry of its term. Returns whether it just did.
 
-        It starts with the first applied entry of this leader's term, as all earlier entries are applied then.
+        All entries of earlier terms are applied by then, so the machine has every lease.
         """
         core = self._core
-        if self.housekeeping is None and core.role is RaftRole.LEADER and self._applier.term == core.term:
+        if (
+            self.housekeeping is None
+            and core.role is RaftRole.LEADER
+            and self._applier.applied_term == core.term
+        ):
             self.housekeeping = Housekeeping(
                 core.term,
                 self._applier.machine,

@@ -1,4 +1,9 @@
-"""Membership changes and leadership transfer, which the leader does on request."""
+"""Carries out membership changes and leadership transfers on the Raft leader, and waits until they are done.
+
+`LeaderService` calls it for each such request. A "plan" is a function of `membership.py` that checks a change
+and computes the new configuration (set of members). The "core" is the Raft algorithm, and the "driver" is the
+loop that runs it.
+"""
 
 import asyncio
 from collections.abc import Callable
@@ -14,20 +19,22 @@ from orchestra.store.replication.membership import (
     LearnerNotReady,
     MembershipChange,
     UnhealthyCluster,
-    changes,
     decode_member,
+    has_effect,
     plan_add,
     plan_promote,
     plan_remove,
     plan_update,
 )
-from orchestra.store.replication.raft_loop.driver import Driver
+from orchestra.store.replication.raft_loop.driver import RaftDriver
 from orchestra.store.replication.settings import MemberSettings
 
-# The leader may not have heard from a new member yet, and a busy one may take over slowly.
+# How often a change or a transfer is tried. The leader may not have heard from a new member yet, and an
+# overloaded successor may be slow to take over.
 _TRIES = 3
 
-Plan = Callable[[Configuration, frozenset[int]], MembershipChange]
+# Takes the current configuration and the ids of the healthy members, including the leader.
+MembershipPlanner = Callable[[Configuration, frozenset[int]], MembershipChange]
 
 
 class Reconfiguration:
@@ -37,13 +44,16 @@ class Reconfiguration:
     committed.
     """
 
-    def __init__(self, driver: Driver, settings: MemberSettings) -> None:
+    def __init__(self, driver: RaftDriver, settings: MemberSettings) -> None:
         self._driver = driver
         self._core = driver.core
+        # Two heartbeat intervals.
         self._retry_seconds = 2 * settings.heartbeat_ticks * settings.tick_ms / 1000
+        # The longest election timeout.
         self._election_seconds = 2 * settings.election_ticks * settings.tick_ms / 1000
         self._lock = asyncio.Lock()
         self._loop = asyncio.get_running_loop()
+        # `notify` completes this future and replaces it, but only if the count of `_waiters` is not 0.
         self._changed: asyncio.Future[None] = self._loop.create_future()
         self._waiters = 0
 
@@ -51,38 +61,41 @@ class Reconfiguration:
         """Adds a member, as a voter or as a learner. Raises: MembershipRefused."""
         member = decode_member(request.member)
         return await self._change(
-            lambda now, active: plan_add(now, member, learner=request.learner, active=active)
+            lambda current, active: plan_add(current, member, learner=request.learner, active=active)
         )
 
     async def remove(self, member: int) -> pb.Answer:
-        """A leader that is to remove itself first transfers its leadership, if another member can lead.
+        """Removes a member.
+
+        A leader that is asked to remove itself first transfers its leadership, if another member can lead. It
+        then raises NotLeader, so that the client sends the request to the new leader.
 
         Raises: MembershipRefused.
         """
         if member == self._core.node and await self.step_down():
             raise NotLeader(self._core.leader)
-        return await self._change(lambda now, active: plan_remove(now, member, active=active))
+        return await self._change(lambda current, active: plan_remove(current, member, active=active))
 
     async def update(self, request: pb.MemberInfo) -> pb.Answer:
         """Replaces a member's name and addresses. Raises: MembershipRefused."""
         member = decode_member(request)
-        return await self._change(lambda now, active: plan_update(now, member))
+        return await self._change(lambda current, active: plan_update(current, member))
 
     async def promote(self, member: int) -> pb.Answer:
         """Makes a learner a voter. Raises: MembershipRefused."""
         return await self._change(
-            lambda now, active: plan_promote(now, member, caught_up=member in active, active=active)
+            lambda current, active: plan_promote(current, member, caught_up=member in active, active=active)
         )
 
     async def transfer_leadership(self, to: int) -> pb.Answer:
-        """Transfers the leadership to the member `to`, or with 0 to the one that has the newest log.
+        """Transfers the leadership to member `to`, or with 0 to the best available follower.
 
         Raises: CannotLead; StoreUnavailable on timeout.
         """
         tries = 1
         while to != self._core.node:
             try:
-                await self._driver.request(lambda core: core.transfer_leadership(to))
+                await self._driver.call_core(lambda core: core.transfer_leadership(to))
                 await self._wait_for_new_leader()
                 break
             except NotCaughtUp as error:
@@ -96,9 +109,9 @@ class Reconfiguration:
         return self._answer()
 
     async def step_down(self) -> bool:
-        """Tries once to transfer leadership to any member. Whether this one does not lead afterwards."""
+        """Tries once to transfer the leadership to any member. Returns whether this one no longer leads."""
         try:
-            await self._driver.request(lambda core: core.transfer_leadership())
+            await self._driver.call_core(lambda core: core.transfer_leadership())
             await self._wait_for_new_leader()
         except (NotCaughtUp, NotLeader, StoreUnavailable):
             pass
@@ -112,18 +125,18 @@ class Reconfiguration:
         except TimeoutError:
             raise StoreUnavailable("no other member took over in time: this one still leads") from None
 
-    async def _change(self, plan: Plan) -> pb.Answer:
+    async def _change(self, plan: MembershipPlanner) -> pb.Answer:
         async with self._lock:
             tries = 1
             while True:
                 try:
-                    term, index = await self._driver.request(lambda core: _begin(core, plan))
+                    term, index = await self._driver.call_core(lambda core: _propose_change(core, plan))
                     break
                 except (UnhealthyCluster, LearnerNotReady, NotCaughtUp) as error:
                     if tries == _TRIES:
-                        raise (
-                            LearnerNotReady(str(error)) if isinstance(error, NotCaughtUp) else error
-                        ) from None
+                        if isinstance(error, NotCaughtUp):
+                            raise LearnerNotReady(str(error)) from None
+                        raise
                     tries += 1
                 except ChangePending:
                     # An earlier leader's change, or the first entry of this term, is not committed yet.
@@ -133,15 +146,18 @@ class Reconfiguration:
             return self._answer()
 
     async def _wait_applied(self, term: int, index: int) -> None:
-        """Waits until the entry is applied, and the configuration is no longer joint."""
+        """Waits until the entry at `index` is applied, and so is the final configuration of the change.
+
+        A change of the voters first goes through a joint configuration, which has both old and new voters.
+        """
         core = self._core
         driver = self._driver
         while True:
-            mark, _ = driver.state()
+            applied, _ = driver.applied_state()
             if (
-                mark.index >= index
-                and mark.configuration == core.configuration
-                and not mark.configuration.is_joint
+                applied.index >= index
+                and applied.configuration == core.configuration
+                and not applied.configuration.is_joint
             ):
                 return
             if core.term != term or core.role is not RaftRole.LEADER:
@@ -159,18 +175,18 @@ class Reconfiguration:
             self._waiters -= 1
 
     def notify(self) -> None:
-        """Called after a change of role, term or leader, and when entries were applied."""
+        """Wakes the waiting requests, after a change of role, term or leader, or newly applied entries."""
         if self._waiters:
             changed, self._changed = self._changed, self._loop.create_future()
             changed.set_result(None)
 
 
-def _begin(core: RaftCore, plan: Plan) -> tuple[int, int]:
-    """Proposes the planned change; its term and the index of its entry."""
+def _propose_change(core: RaftCore, plan: MembershipPlanner) -> tuple[int, int]:
+    """Proposes the planned change, and returns the term and the index of the entry to wait for."""
     if core.role is not RaftRole.LEADER:
         raise NotLeader(core.leader)
     active = frozenset((core.node, *(each.node for each in core.progress() if each.is_healthy)))
     change = plan(core.configuration, active)
-    if not changes(core.configuration, change):
+    if not has_effect(core.configuration, change):
         return core.term, core.last_index
     return core.term, core.change_membership(change.voters, change.learners, change.context)

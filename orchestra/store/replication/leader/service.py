@@ -1,4 +1,11 @@
-"""What the leader does for the requests of `LeaderClient`, its own and those of other members."""
+"""Answers the requests that only the Raft leader can answer: about leases, members and the leadership.
+
+They come from the `LeaderClient` of another member or of this one. A request is a `pb.LeaderRequest`, whose
+oneof
+"question" holds the operation. `Housekeeping` exists only while this member leads. It has the "lessor", which
+tracks the deadlines of leases, as in etcd. A "read barrier" waits until a majority has confirmed the
+leadership, and this member has applied all committed writes.
+"""
 
 import asyncio
 from collections import OrderedDict
@@ -11,16 +18,14 @@ from orchestra.store.raft.core import RaftCore
 from orchestra.store.raft.errors import NotLeader
 from orchestra.store.replication.leader.housekeeping import Housekeeping
 from orchestra.store.replication.leader.reconfiguration import Reconfiguration
-from orchestra.store.replication.network.messages import Answer, Ask, PeerMessage
+from orchestra.store.replication.network.messages import LeaderRequest, LeaderResponse, PeerMessage
 
+# Limits both the number of remembered answers, and the number of requests from other members in progress.
 ANSWERS_MAX = 1024
 
 
 class LeaderService:
-    """Answers each request once, and repeats that answer when the request comes again.
-
-    Bound: the last ANSWERS_MAX answers, and ANSWERS_MAX requests at a time.
-    """
+    """Executes each request once, and repeats the remembered answer when the request is resent."""
 
     def __init__(
         self,
@@ -33,45 +38,47 @@ class LeaderService:
     ) -> None:
         """Creates the service. `housekeeping` returns None while this member does not lead."""
         self._core = core
-        self._own = core.node
+        self._own_id = core.node
         self._reconfiguration = reconfiguration
         self._housekeeping = housekeeping
         self._read_barrier = read_barrier
         self._send = send
         self._timeout_seconds = timeout_seconds
-        # By member and request id.
-        self._working: dict[tuple[int, int], asyncio.Task[None]] = {}
-        self._answered: OrderedDict[tuple[int, int], pb.Answer] = OrderedDict()
+        # The requests in progress, and the most recent answers. The key is the sender's id and the request
+        # id.
+        self._in_progress: dict[tuple[int, int], asyncio.Task[None]] = {}
+        self._answers: OrderedDict[tuple[int, int], pb.Answer] = OrderedDict()
         self._closed = False
 
-    def asked(self, ask: Ask) -> None:
-        """Takes a request from another member, and sends the answer when it is done."""
+    def handle_request(self, ask: LeaderRequest) -> None:
+        """Starts to execute a request from another member. The answer is sent when it is done."""
         key = ask.frm, ask.question.id
-        answer = self._answered.get(key)
+        answer = self._answers.get(key)
         if answer is not None:
-            self._send((Answer(self._own, ask.frm, answer),))
-        elif key not in self._working and not self._closed and len(self._working) < ANSWERS_MAX:
-            task = asyncio.get_running_loop().create_task(self._work(ask))
-            self._working[key] = task
-            task.add_done_callback(lambda _: self._working.pop(key, None))
+            self._send((LeaderResponse(self._own_id, ask.frm, answer),))
+        elif key not in self._in_progress and not self._closed and len(self._in_progress) < ANSWERS_MAX:
+            task = asyncio.get_running_loop().create_task(self._answer_remote(ask))
+            self._in_progress[key] = task
+            task.add_done_callback(lambda _: self._in_progress.pop(key, None))
 
-    async def _work(self, ask: Ask) -> None:
+    async def _answer_remote(self, ask: LeaderRequest) -> None:
         try:
             async with asyncio.timeout(self._timeout_seconds):
                 answer = await self.answer(ask.question)
         except TimeoutError:
             # The client has timed out as well.
             return
+        # These two refusals are temporary, so a resent request is executed again.
         if answer.refusal not in (NotLeader.__name__, StoreUnavailable.__name__):
-            self._answered[ask.frm, ask.question.id] = answer
-            if len(self._answered) > ANSWERS_MAX:
-                self._answered.popitem(last=False)
-        self._send((Answer(self._own, ask.frm, answer),))
+            self._answers[ask.frm, ask.question.id] = answer
+            if len(self._answers) > ANSWERS_MAX:
+                self._answers.popitem(last=False)
+        self._send((LeaderResponse(self._own_id, ask.frm, answer),))
 
     async def answer(self, request: pb.Ask) -> pb.Answer:
-        """Does a request. An error becomes the answer's refusal, by the name of its class."""
+        """Executes a request. An error is returned in the answer, with its class name as the `refusal`."""
         try:
-            answer = await self.respond(request)
+            answer = await self._execute(request)
         except NotProposed as error:
             answer = pb.Answer(refusal=NotLeader.__name__, message=str(error))
         except StoreUnavailable as error:
@@ -82,14 +89,14 @@ class LeaderService:
         answer.id = request.id
         return answer
 
-    async def respond(self, request: pb.Ask) -> pb.Answer:
-        """Does a request. Raises: NotLeader, LeaseNotFound, MembershipRefused, StoreUnavailable."""
-        housekeeping = self._leading()
+    async def _execute(self, request: pb.Ask) -> pb.Answer:
+        """Executes a request. Raises: NotLeader, LeaseNotFound, MembershipRefused, StoreUnavailable."""
+        housekeeping = self._require_housekeeping()
         match request.WhichOneof("question"):
             case "keep_alive":
                 return pb.Answer(number=await self.keep_alive(request.keep_alive))
             case "remaining":
-                await self._apply_grant(housekeeping, request.remaining)
+                await self._wait_for_grant(housekeeping, request.remaining)
                 return pb.Answer(number=housekeeping.lessor.remaining_seconds(request.remaining))
             case "member_add":
                 return await self._reconfiguration.add(request.member_add)
@@ -104,25 +111,30 @@ class LeaderService:
             case _:
                 raise StoreUnavailable("the leader runs an older version that does not know this request")
 
-    def _leading(self) -> Housekeeping:
+    def _require_housekeeping(self) -> Housekeeping:
+        """Returns the Housekeeping of this leader's term. Raises: NotLeader."""
         housekeeping = self._housekeeping()
         if housekeeping is None:
             raise NotLeader(self._core.leader)
         return housekeeping
 
     async def keep_alive(self, lease: int) -> int:
-        """Renews a lease; its time to live in seconds. Raises: NotLeader, LeaseNotFound, StoreUnavailable."""
-        housekeeping = self._leading()
+        """Renews a lease, and returns its time to live in seconds.
+
+        Raises: NotLeader, LeaseNotFound, StoreUnavailable.
+        """
+        housekeeping = self._require_housekeeping()
         confirmation = housekeeping.confirmation
         now = confirmation.now()
-        # A committed entry that is not applied yet may revoke the lease.
+        # The renewal needs no read barrier if the leadership was confirmed a moment ago. But all committed
+        # entries have to be applied, because one of them might revoke the lease.
         if (
             confirmation.covers(now)
             and self._core.applied == self._core.commit
             and housekeeping.lessor.knows(lease)
         ):
             return await housekeeping.lessor.keep_alive(lease)
-        await self._apply_grant(housekeeping, lease)
+        await self._wait_for_grant(housekeeping, lease)
         seconds = await housekeeping.lessor.keep_alive(lease)
         # Confirms that this member still leads: a new leader may have expired the lease.
         await self._read_barrier()
@@ -131,19 +143,22 @@ class LeaderService:
         confirmation.asked_at = now
         return seconds
 
-    async def _apply_grant(self, housekeeping: Housekeeping, lease: int) -> None:
-        """Another member may have applied and answered the grant of the lease before this one."""
+    async def _wait_for_grant(self, housekeeping: Housekeeping, lease: int) -> None:
+        """Catches up with the log if the lease is unknown.
+
+        A follower may have applied the lease's grant, and answered its client, before this leader applied it.
+        """
         if not housekeeping.lessor.knows(lease):
             await self._read_barrier()
 
     def stop(self) -> None:
-        """Takes no more requests."""
+        """Stops accepting requests from other members."""
         self._closed = True
 
     async def close(self) -> None:
-        """Takes no more requests, and cancels those under way."""
+        """Stops accepting requests from other members, and cancels those in progress."""
         self.stop()
-        working = list(self._working.values())
+        working = list(self._in_progress.values())
         for task in working:
             task.cancel()
         if working:

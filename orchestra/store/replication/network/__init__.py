@@ -1,6 +1,7 @@
-"""Messages between members and their transport, like `rafthttp` in etcd.
+"""The messages between the members of the store's Raft group, and their transport, like etcd's `rafthttp`.
 
-`transport.py` is the contract, which the simulation implements too. `grpc_transport.py` implements it with a
-`peer_link.py` to each peer and one `server.py` for all incoming streams. `hello.py` asks a peer what it knows
-of the cluster, and `busy_notifier.py` shows a peer that this member lives while its event loop is late.
+Start at `transport.py`, the interface, which the simulation tests implement too. `grpc_transport.py`
+implements it with an outgoing stream to each peer (`peer_link.py`) and one server for all incoming streams
+(`server.py`). `hello.py` asks a peer for its view of the cluster. `busy_notifier.py` shows the peers that
+this member is alive while its event loop is too overloaded to send heartbeats.
 """

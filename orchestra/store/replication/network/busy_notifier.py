@@ -1,8 +1,11 @@
-"""Tells a peer from a thread that this member lives, while its event loop is too late to send heartbeats.
+"""Prevents needless Raft elections while this master's event loop is too overloaded to send heartbeats.
 
-The peer then neither replaces this member as its leader nor gives up leading it. The sign only restarts the
-peer's timers: it confirms no read, renews no lease and commits nothing. A process that is dead, frozen or cut
-off sends none, and one whose loop hangs sends them for STAND_IN_SECONDS only.
+A thread notices that the loop is late, and calls the RPC `Busy` on the peer. A follower that gets this call
+starts no election, and a leader counts the caller as active. The call only restarts the peer's timers: it
+confirms no read, renews no lease and commits nothing. A process that is dead, frozen or partitioned makes no
+such calls, and one whose loop hangs stops after NOTIFY_SECONDS_MAX.
+
+Each `PeerLink`, the connection to one peer, has its own BusyNotifier.
 """
 
 import threading
@@ -18,33 +21,46 @@ from orchestra.pb import raft_v1_pb2 as pb
 log = get_logger("peers")
 
 BUSY: Final = f"/{pb.DESCRIPTOR.services_by_name['Peers'].full_name}/Busy"
-# Heartbeats are due every 0.1 s, and an election may begin after 0.5 s without one.
+# The loop counts as late after this long without a call of `report_on_time`. That call is due with each
+# heartbeat, every 0.1 s, and an election may begin after 0.5 s without a heartbeat.
 LATE_SECONDS: Final = 0.18
-STAND_IN_SECONDS: Final = 3.0
+# The thread gives up this long after the loop was last on time. It is also the timeout of one call.
+NOTIFY_SECONDS_MAX: Final = 3.0
+# The interval between calls while the loop is late.
 _REPEAT_SECONDS: Final = 0.1
-# An unused connection is closed before the peer's keep-alive would end it.
-_UNUSED_SECONDS: Final = 1.0
+# An idle connection is closed after this long, before the peer's keepalive check would end it.
+_IDLE_SECONDS: Final = 1.0
 
 
-class StandIn:
-    """The thread for one peer. It has a connection of its own, and only while it needs one."""
+class BusyNotifier:
+    """The thread for one peer. It opens a connection of its own, and only while it needs one."""
 
     def __init__(
-        self, way: Callable[[], tuple[str, Tls | None] | None], metadata: tuple[tuple[str, str], ...]
+        self, endpoint: Callable[[], tuple[str, Tls | None] | None], metadata: tuple[tuple[str, str], ...]
     ) -> None:
-        """`way` is called by the thread, and returns how the open link reaches the peer, or None."""
-        self._way = way
+        """Starts the thread.
+
+        `endpoint` is called on that thread. It returns the peer's address and the TLS settings, or None while
+        the link to the peer is not open. `metadata` is the gRPC metadata that identifies this member.
+        """
+        self._endpoint = endpoint
         self._metadata = metadata
-        # When the loop last did Raft's periodic work, and the term in which the peer waits for it (0: none).
-        self._pulse = (0.0, 0)
+        # The time and the term of the last call of `report_on_time`. They are one tuple, so that the thread
+        # reads both atomically.
+        self._last_report = (0.0, 0)
         self._closed = threading.Event()
+        # Only the thread uses these two: its connection, and the time of its last successful call.
         self._channel: BlockingChannel | None = None
         self._used_at = 0.0
-        threading.Thread(target=self._run, name="stand-in", daemon=True).start()
+        threading.Thread(target=self._run, name="busy-notifier", daemon=True).start()
 
-    def pulse(self, term: int) -> None:
-        """Notes that the loop is on time. `term` is 0 if the peer expects nothing of this member."""
-        self._pulse = (time.monotonic(), term)
+    def report_on_time(self, term: int) -> None:
+        """Records that the event loop is on time.
+
+        `term` is the Raft term in which the peer expects heartbeats or responses to heartbeats from this
+        member, or 0 if it expects none.
+        """
+        self._last_report = (time.monotonic(), term)
 
     def close(self) -> None:
         """Ends the thread soon."""
@@ -54,26 +70,29 @@ class StandIn:
         wait = LATE_SECONDS
         while not self._closed.wait(wait):
             now = time.monotonic()
-            (at, term) = self._pulse
-            if now - self._used_at > _UNUSED_SECONDS:
+            reported_at, term = self._last_report
+            if now - self._used_at > _IDLE_SECONDS:
                 self._disconnect()
-            wait = at + LATE_SECONDS - now
+            wait = reported_at + LATE_SECONDS - now
             if wait <= 0:
-                if term and now - at < STAND_IN_SECONDS:
+                if term and now - reported_at < NOTIFY_SECONDS_MAX:
                     self._send(term)
                 wait = max(now + _REPEAT_SECONDS - time.monotonic(), 0)
         self._disconnect()
 
     def _send(self, term: int) -> None:
-        if (way := self._way()) is None:
+        endpoint = self._endpoint()
+        if endpoint is None:
             return
+        address, tls = endpoint
         try:
-            self._channel = self._channel or BlockingChannel(*way, (STAND_IN_SECONDS, STAND_IN_SECONDS))
+            if self._channel is None:
+                self._channel = BlockingChannel(address, tls, (NOTIFY_SECONDS_MAX, NOTIFY_SECONDS_MAX))
             self._channel.unary(BUSY, pb.BusyRequest(term=term).SerializeToString(), self._metadata)
             self._used_at = time.monotonic()
         except (BlockingCallError, OSError) as error:
-            # The peer is busy itself, gone, or of a version without this call. Raft's timeouts decide then.
-            log.debug("could not tell a peer that this master is busy", address=way[0], why=error)
+            # The peer is busy too, is down, or runs a version without this RPC. Raft's timeouts then apply.
+            log.debug("could not tell a peer that this master is busy", address=address, why=error)
             self._disconnect()
 
     def _disconnect(self) -> None:

@@ -1,4 +1,10 @@
-"""Encodes the messages between members."""
+"""Converts the messages between the members of the store's Raft group to and from protobuf.
+
+`peer_link.py` encodes and `server.py` decodes. This module converts the types of `messages.py`, and leaves
+Raft's own messages to `orchestra.store.raft.encoding`. The member ids of the sender (`frm`) and the receiver
+(`to`) are not encoded, because the gRPC stream identifies them. Some fields have another name in
+`raft_v1.proto`, which cannot change.
+"""
 
 from collections.abc import Sequence
 
@@ -6,27 +12,30 @@ from orchestra.base.errors import BadRequest
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.raft.encoding import message_from_wire, message_to_wire
 from orchestra.store.replication.network.messages import (
-    Answer,
-    Ask,
     Busy,
-    Echo,
+    LatencyEcho,
+    LatencyProbe,
+    LeaderRequest,
+    LeaderResponse,
     PeerMessage,
-    Probe,
     Propose,
     ProposeRefused,
 )
 
 
 def encode(messages: Sequence[PeerMessage]) -> bytes:
-    """Encodes a pb.PeerMessages."""
+    """Encodes a batch of messages as a serialized pb.PeerMessages."""
     return pb.PeerMessages(messages=[_to_wire(message) for message in messages]).SerializeToString()
 
 
 def decode(messages: pb.PeerMessages, frm: int, to: int) -> list[PeerMessage]:
-    """The messages of one peer, without those of unknown types. Raises: BadRequest."""
-    found = (_from_wire(message, frm, to) for message in messages.messages)
+    """Decodes a batch from one peer. It skips message types that this version does not know.
+
+    Raises: BadRequest for a log entry of an unknown kind.
+    """
+    decoded = (_from_wire(message, frm, to) for message in messages.messages)
     try:
-        return [message for message in found if message is not None]
+        return [message for message in decoded if message is not None]
     except KeyError as unknown:
         raise BadRequest(f"this master knows no log entries of kind {unknown}: upgrade it") from None
 
@@ -40,7 +49,10 @@ def _to_wire(message: PeerMessage) -> pb.PeerMessage:
             ]
             return pb.PeerMessage(
                 propose=pb.Propose(
-                    term=message.term, settled=message.settled, proposals=proposals, life=message.life
+                    term=message.term,
+                    settled=message.lowest_pending_sequence,
+                    proposals=proposals,
+                    life=message.incarnation,
                 )
             )
         case ProposeRefused():
@@ -49,13 +61,13 @@ def _to_wire(message: PeerMessage) -> pb.PeerMessage:
                     term=message.term, sequences=message.sequences, busy=message.busy
                 )
             )
-        case Ask():
+        case LeaderRequest():
             return pb.PeerMessage(ask=message.question)
-        case Answer():
+        case LeaderResponse():
             return pb.PeerMessage(answer=message.answer)
-        case Probe():
+        case LatencyProbe():
             return pb.PeerMessage(probe=pb.Probe(sent_us=message.sent_us, distance_us=message.latency_us))
-        case Echo():
+        case LatencyEcho():
             return pb.PeerMessage(
                 echo=pb.Probe(
                     sent_us=message.sent_us,
@@ -64,7 +76,7 @@ def _to_wire(message: PeerMessage) -> pb.PeerMessage:
                 )
             )
         case Busy():
-            raise AssertionError("Busy is a call of its own")
+            raise AssertionError("Busy is sent as a separate RPC, never on the stream")
         case _:
             return message_to_wire(message)
 
@@ -77,10 +89,10 @@ def _from_wire(message: pb.PeerMessage, frm: int, to: int) -> PeerMessage | None
                 frm=frm,
                 to=to,
                 term=propose.term,
-                settled=propose.settled,
+                lowest_pending_sequence=propose.settled,
                 sequences=[proposal.sequence for proposal in propose.proposals],
                 commands=[proposal.command for proposal in propose.proposals],
-                life=propose.life,
+                incarnation=propose.life,
             )
         case "propose_refused":
             refused = message.propose_refused
@@ -88,13 +100,15 @@ def _from_wire(message: pb.PeerMessage, frm: int, to: int) -> PeerMessage | None
                 frm=frm, to=to, term=refused.term, sequences=list(refused.sequences), busy=refused.busy
             )
         case "ask":
-            return Ask(frm=frm, to=to, question=message.ask)
+            return LeaderRequest(frm=frm, to=to, question=message.ask)
         case "answer":
-            return Answer(frm=frm, to=to, answer=message.answer)
+            return LeaderResponse(frm=frm, to=to, answer=message.answer)
         case "probe":
-            return Probe(frm, to, message.probe.sent_us, message.probe.distance_us)
+            return LatencyProbe(frm, to, message.probe.sent_us, message.probe.distance_us)
         case "echo":
-            return Echo(frm, to, message.echo.sent_us, message.echo.distance_us, message.echo.slow_write_ms)
+            return LatencyEcho(
+                frm, to, message.echo.sent_us, message.echo.distance_us, message.echo.slow_write_ms
+            )
         case None:
             return None
         case _:

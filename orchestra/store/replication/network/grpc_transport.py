@@ -1,5 +1,8 @@
-"""The links of a member to its peers, over gRPC: each member dials all others, and sends on the streams it
-opened.
+"""The transport between the members of the store's Raft group, over the gRPC service Peers.
+
+Each member opens a stream to every other member (a "link"), and sends only on the streams that it opened. It
+receives on the streams that its peers open to its server. The master creates the transport, and passes it to
+its `Member`. An "incarnation" is a random id for one run of a member's process.
 """
 
 import asyncio
@@ -12,12 +15,12 @@ from orchestra.aio.rpc.contract import AccessGuard
 from orchestra.base.log import get_logger
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.replication.network.messages import PeerMessage
-from orchestra.store.replication.network.peer_link import Identity, PeerLink
-from orchestra.store.replication.network.server import Listener, PeersServer
-from orchestra.store.replication.network.transport import Lost, Receive
+from orchestra.store.replication.network.peer_link import LinkIdentity, PeerLink
+from orchestra.store.replication.network.server import PeerCallbacks, PeersServer
+from orchestra.store.replication.network.transport import LinkCallback, ReceiveCallback
 
-# The most callers that are not members of the configuration here.
-CALLERS_MAX = 16
+# Limits the links to peers that have connected to this member but are not in its configuration.
+UNLISTED_PEERS_MAX = 16
 
 log = get_logger("peers")
 
@@ -26,11 +29,11 @@ def _empty_hello() -> pb.HelloResponse:
     return pb.HelloResponse()
 
 
-class PeerLinks:
-    """A Transport over gRPC's Peers service.
+class GrpcTransport:
+    """Implements PeerTransport. Peers are identified by their member ids.
 
-    Call `listen` first, then `identify` once the data directory is open, and give it to the member, which
-    calls `start`. The last two may come in any order.
+    Call `listen` first. Messages flow once the master has called `identify`, after opening the data
+    directory, and the member has called `start`. These two may come in either order.
     """
 
     def __init__(
@@ -43,26 +46,32 @@ class PeerLinks:
     ) -> None:
         """Creates the transport.
 
-        `hello` answers Hello requests. Without a `guard`, every caller is let in. `tls` secures the calls to
-        peers.
+        `hello` answers the RPC Hello, with which peers ask for this member's view of the cluster. `guard`
+        authorizes incoming calls; without it, every caller is accepted. `tls` returns the TLS settings for
+        calling an address.
         """
         self._tls = tls
         self._server = PeersServer(hello, guard)
         self._rng = rng or random.Random()
-        self._identity: Identity | None = None
-        self._hooks: tuple[Receive, Lost, Lost] | None = None
+        self._identity: LinkIdentity | None = None
+        # The arguments of `start`: the callbacks for received messages, a lost link, and a restored link.
+        self._callbacks: tuple[ReceiveCallback, LinkCallback, LinkCallback] | None = None
+        # The addresses of the other members, according to the membership in this member's log.
         self._peers: dict[int, tuple[str, ...]] = {}
-        self._callers: dict[int, tuple[str, ...]] = {}
-        # Unreachable peers that have called from new addresses: their addresses in the membership at that
-        # time, and the new ones, which count until the membership changes.
+        # The addresses of peers that are not in that membership but have an open stream to this member.
+        self._unlisted_peers: dict[int, tuple[str, ...]] = {}
+        # For each unreachable member that has connected and announced new addresses: its addresses in the
+        # membership at that time, and the new ones. The new ones are used until the former change.
         self._moved: dict[int, tuple[tuple[str, ...], tuple[str, ...]]] = {}
+        # Fallback addresses; see `identify`.
         self._hints: Mapping[int, Sequence[str]] = {}
         self._links: dict[int, PeerLink] = {}
+        # The tasks that are closing removed links.
         self._closing: set[asyncio.Task[None]] = set()
         self._closed = False
 
     async def listen(self, address: str) -> int:
-        """Starts the server, and returns its port. It answers Hello only, until `start`.
+        """Starts the server, and returns its port. Until `identify` and `start`, it answers only Hello.
 
         Raises: ListenError, UsageError.
         """
@@ -75,23 +84,23 @@ class PeerLinks:
         addresses: Sequence[str] = (),
         hints: Mapping[int, Sequence[str]] | None = None,
     ) -> None:
-        """Sets the identity of this member. Links are opened after that.
+        """Sets this member's cluster id, member id and peer addresses. No link is opened before that.
 
-        hints: more addresses of peers, for those that the membership has wrong.
+        `hints` has further addresses of peers, in case those in the membership are out of date.
         """
-        self._identity = Identity(cluster, member, tuple(addresses), secrets.token_hex(8))
+        self._identity = LinkIdentity(cluster, member, tuple(addresses), secrets.token_hex(8))
         self._hints = hints or {}
-        self._begin()
+        self._start_if_ready()
 
-    def start(self, receive: Receive, lost: Lost, restored: Lost) -> None:
-        """Starts the links. `Transport.start` describes the three callbacks."""
-        self._hooks = receive, lost, restored
-        self._begin()
+    def start(self, receive: ReceiveCallback, lost: LinkCallback, restored: LinkCallback) -> None:
+        """Starts the links. `PeerTransport.start` describes the three callbacks."""
+        self._callbacks = receive, lost, restored
+        self._start_if_ready()
 
     def connect(self, peers: Mapping[int, Sequence[str]]) -> None:
         """Sets the other members and their addresses, and closes the links to any others."""
         self._peers = {peer: tuple(addresses) for peer, addresses in peers.items()}
-        self._link()
+        self._sync_links()
 
     def send(self, messages: Sequence[PeerMessage]) -> None:
         """Queues each message on the link to its recipient, or drops it if there is none. Never blocks."""
@@ -101,49 +110,53 @@ class PeerLinks:
             if link is not None:
                 link.send(message)
 
-    def pulse(self, term: int, leader: int) -> None:
-        """Notes that the member is on time. If the next pulse is late, threads say that it is only busy.
+    def report_on_time(self, term: int, leader: int) -> None:
+        """Records that the event loop is on time. If the next call is late, threads report to peers as busy.
 
-        A leader says that to all peers, and a follower to its leader. `leader` is 0 if there is none.
+        A leader reports to all peers, and a follower to its leader; see `busy_notifier.py`. `leader` is 0 if
+        there is none.
         """
         leads = self._identity is not None and leader == self._identity.member
         for peer, link in self._links.items():
-            link.pulse(term if leads or peer == leader else 0)
+            link.report_on_time(term if leads or peer == leader else 0)
 
     def tls_changed(self) -> None:
-        """Has links without TLS look whether they can have it."""
+        """Makes the links that have no TLS switch to it, if the TLS settings now allow that."""
         for link in self._links.values():
             link.tls_changed()
 
     def connected(self) -> frozenset[int]:
-        """The peers with an open link."""
+        """Returns the ids of the peers with an open link."""
         return frozenset(peer for peer, link in self._links.items() if link.is_open)
 
     async def close(self) -> None:
         """Closes all links and stops the server. It is safe to call twice."""
         self._closed = True
         self._peers = {}
-        self._link()
+        self._sync_links()
         await self._server.stop()
         if self._closing:
             await asyncio.wait(tuple(self._closing))
 
-    def _begin(self) -> None:
-        if self._identity is None or self._hooks is None:
+    def _start_if_ready(self) -> None:
+        if self._identity is None or self._callbacks is None:
             return
-        receive, _, _ = self._hooks
-        self._server.serve(self._identity, Listener(receive, self._doubt, self._arrived, self._ended))
-        self._link()
+        receive, _, _ = self._callbacks
+        self._server.serve(
+            self._identity,
+            PeerCallbacks(receive, self._duplicate_reason, self._on_stream_opened, self._on_stream_closed),
+        )
+        self._sync_links()
 
-    def _link(self) -> None:
-        """Opens, moves and closes links to match the peers."""
+    def _sync_links(self) -> None:
+        """Opens, redirects and closes links, so that each peer has one link with its current addresses."""
         identity = self._identity
-        hooks = self._hooks
-        if identity is None or hooks is None:
+        callbacks = self._callbacks
+        if identity is None or callbacks is None:
             return
-        _, lost, restored = hooks
-        peers = {peer: self._ways(peer, addresses) for peer, addresses in self._peers.items()}
-        wanted = {} if self._closed else {**self._callers, **peers}
+        _, lost, restored = callbacks
+        peers = {peer: self._addresses_to_try(peer, addresses) for peer, addresses in self._peers.items()}
+        wanted = {} if self._closed else {**self._unlisted_peers, **peers}
         for peer in [peer for peer in self._links if peer not in wanted]:
             closing = asyncio.ensure_future(self._links.pop(peer).close())
             self._closing.add(closing)
@@ -162,50 +175,52 @@ class PeerLinks:
                         tls=self._tls,
                     )
             elif link.addresses != addresses:
-                link.move(addresses)
+                link.set_addresses(addresses)
 
-    def _ways(self, peer: int, named: tuple[str, ...]) -> tuple[str, ...]:
-        """Where a peer is dialled, one address after the other; named: by the membership."""
-        before, moved = self._moved.get(peer, ((), ()))
-        if before != named:
+    def _addresses_to_try(self, peer: int, listed: tuple[str, ...]) -> tuple[str, ...]:
+        """Returns the addresses to try for a peer, in order. `listed` are its addresses in the membership."""
+        listed_before, announced = self._moved.get(peer, ((), ()))
+        if listed_before != listed:
             self._moved.pop(peer, None)
-            moved = ()
-        return tuple(dict.fromkeys((*moved, *named, *self._hints.get(peer, ()))))
+            announced = ()
+        return tuple(dict.fromkeys((*announced, *listed, *self._hints.get(peer, ()))))
 
-    def _doubt(self, peer: int, addresses: Sequence[str], life: str) -> str:
-        """A reason to refuse a caller that is not the peer with an open link: two processes with copies of
-        one data directory could both vote. "" to accept it.
+    def _duplicate_reason(self, peer: int, addresses: Sequence[str], incarnation: str) -> str:
+        """Returns the reason to refuse a caller that duplicates a connected peer, or "" to accept it.
+
+        Two processes that run on copies of one data directory have the same member id, and could both vote.
         """
         link = self._links.get(peer)
         if link is None or not link.is_open or not addresses or link.address in addresses:
             return ""
-        if not life or not link.life or life == link.life:
+        if not incarnation or not link.incarnation or incarnation == link.incarnation:
             return ""
         return (
             f"member {peer:x} runs at {link.address}, and another process at {','.join(addresses)} claims to "
             "be the same member: two masters seem to run on copies of one data directory. Stop one of them"
         )
 
-    def _arrived(self, peer: int, addresses: Sequence[str]) -> None:
-        """A peer has connected: uses the addresses that it sent if the known ones do not work.
+    def _on_stream_opened(self, peer: int, addresses: Sequence[str]) -> None:
+        """Handles a new stream from a peer. Its announced `addresses` are tried if the known ones fail.
 
-        Also answers a caller that is not a member yet by the log here: it may be a new leader, the only one
-        to send this member the entry that added it.
+        It also opens a link to a caller that this member's log does not list yet. That caller may be a new
+        leader, and then only it can send this member the entry that added it.
         """
         link = self._links.get(peer)
         if link is not None:
             if peer in self._peers and not link.is_open and not set(addresses) <= set(link.addresses):
                 log.info("a peer has a new address", peer=f"{peer:x}", address=",".join(addresses))
                 self._moved[peer] = self._peers[peer], tuple(addresses)
-                self._link()
-            link.wake()
-        elif addresses and len(self._callers) < CALLERS_MAX:
-            self._callers[peer] = tuple(addresses)
-            self._link()
+                self._sync_links()
+            link.reconnect_now()
+        elif addresses and len(self._unlisted_peers) < UNLISTED_PEERS_MAX:
+            self._unlisted_peers[peer] = tuple(addresses)
+            self._sync_links()
 
-    def _ended(self, peer: int) -> None:
-        """The stream from a peer has closed."""
-        if self._callers.pop(peer, None) is not None:
-            self._link()
-        if self._hooks is not None:
-            self._hooks[1](peer)
+    def _on_stream_closed(self, peer: int) -> None:
+        """Handles the end of the stream from a peer."""
+        if self._unlisted_peers.pop(peer, None) is not None:
+            self._sync_links()
+        if self._callbacks is not None:
+            _, lost, _ = self._callbacks
+            lost(peer)

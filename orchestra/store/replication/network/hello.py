@@ -1,4 +1,9 @@
-"""Asks other members what they know of the cluster, also while this one has no store."""
+"""The client of the RPC Hello, which asks a member of the store's Raft group for its view of the cluster.
+
+The response has the member's cluster id and member id, its leader, the membership and any problem of its
+disk. A master calls it before its first start, when it has no store yet, and to find out whether it was
+removed. The leader calls it to diagnose a silent follower.
+"""
 
 import asyncio
 from collections.abc import Mapping, Sequence
@@ -15,11 +20,12 @@ from orchestra.pb import raft_v1_pb2 as pb
 if TYPE_CHECKING:
     from orchestra.pb.raft_v1_pb2_grpc import PeersAsyncStub
 
+# The default timeout of a call.
 HELLO_SECONDS = 2.0
 
 
 class AskHello(Protocol):
-    """`ask_hello`, or what a simulated network has in its place."""
+    """The signature of `ask_hello`, which the simulation tests replace."""
 
     async def __call__(
         self,
@@ -39,9 +45,10 @@ async def ask_hello(
     timeout_seconds: float = HELLO_SECONDS,
     tls: TlsFor = no_tls,
 ) -> Mapping[str, pb.HelloResponse | ApiError]:
-    """The answer, or the error, of each address. All are asked at once.
+    """Calls Hello at all addresses concurrently, and returns the response or the error of each.
 
-    cluster: "" for any. A member of another cluster answers with PreconditionFailed.
+    A member of a cluster other than `cluster` answers with PreconditionFailed; "" accepts any cluster.
+    `member` is a member id that is passed along in the request, or 0.
     """
     request = pb.HelloRequest(cluster=cluster, member=member)
     answers = await asyncio.gather(*(_ask(address, request, timeout_seconds, tls) for address in addresses))

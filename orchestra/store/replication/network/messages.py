@@ -1,4 +1,9 @@
-"""Messages between members, beside Raft's own: proposals and requests for the leader, and latency probes."""
+"""The messages between the members of the store's Raft group, other than those of Raft itself.
+
+They forward writes and other requests to the leader, and measure latency. `encoding.py` converts them to
+protobuf, and `raft_loop/driver.py` dispatches them. In each, `frm` ("from") and `to` are the member ids of
+the sender and the receiver.
+"""
 
 from collections.abc import Sequence
 
@@ -9,41 +14,42 @@ from orchestra.store.raft.model import Message
 
 @dataclass(frozen=True, slots=True)
 class Propose:
-    """Commands for the leader of `term`; no other leader takes them, so none is applied twice.
-
-    sequences: one for each command, ascending. A member never uses one again, not even after a restart.
-    settled: the sender does not send lower sequences of this life again. life: identifies a start of the
-    sender.
-    """
+    """Commands that a follower forwards to the leader, to be appended to the log."""
 
     frm: int
     to: int
+    # Only the leader of this term accepts the commands, so that two leaders cannot both append one.
     term: int
-    settled: int
+    # The sender will never resend a lower sequence number, so the leader can forget those.
+    lowest_pending_sequence: int
+    # One number for each command, by which the leader detects duplicates. A member never reuses a number,
+    # not even after a restart.
     sequences: Sequence[int]
     commands: Sequence[bytes]
-    life: int
+    # A random number that identifies this run of the sender's process.
+    incarnation: int
 
 
 @dataclass(frozen=True, slots=True)
 class ProposeRefused:
-    """The leader did not take these commands. busy: too many entries are pending; send them again in a
-    moment.
+    """The leader has not appended these commands, and the sender should resend them shortly.
 
-    A member that does not lead that term does not answer, because the leader may have taken an earlier copy.
-    The sender knows when it applies an entry of a later term.
+    A member that does not lead the term of a Propose does not answer, because an earlier copy may have been
+    appended. The sender learns the outcome when it applies an entry of a later term.
     """
 
     frm: int
     to: int
     term: int
     sequences: Sequence[int]
+    # The reason is that the leader has too many uncommitted entries, or is transferring its leadership. There
+    # is no other reason at present, so this is always True.
     busy: bool
 
 
 @dataclass(frozen=True, slots=True)
-class Ask:
-    """A request to the leader, see `LeaderClient`."""
+class LeaderRequest:
+    """A request that only the leader can answer, such as a lease renewal. `LeaderClient` sends it."""
 
     frm: int
     to: int
@@ -51,8 +57,8 @@ class Ask:
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
-    """The leader's answer to an Ask."""
+class LeaderResponse:
+    """The leader's answer to a LeaderRequest."""
 
     frm: int
     to: int
@@ -60,39 +66,43 @@ class Answer:
 
 
 @dataclass(frozen=True, slots=True)
-class Probe:
-    """Measures the round trip to a peer.
-
-    sent_us: by the sender's clock. latency_us: the sender's quorum latency, see `LeaderPlacement`; 0 if
-    unknown.
-    """
+class LatencyProbe:
+    """Measures the round-trip time to a peer, to find the member that is best placed to lead."""
 
     frm: int
     to: int
+    # When it was sent, in microseconds of the sender's monotonic clock.
     sent_us: int
+    # The sender's quorum latency: its round-trip time to the nearest majority. It is 0 if unknown.
     latency_us: int
 
 
 @dataclass(frozen=True, slots=True)
-class Echo:
-    """The answer to a Probe. sent_us: of the probe. latency_us: the quorum latency of the member that
-    answers. slow_write_ms: its longest recent write of the log, if its disk is slow; else 0.
-    """
+class LatencyEcho:
+    """The answer to a LatencyProbe."""
 
     frm: int
     to: int
+    # Copied from the probe.
     sent_us: int
+    # The quorum latency of the member that answers, or 0 if unknown.
     latency_us: int
+    # The duration of that member's slowest recent write of its log if its disk is slow, and otherwise 0.
     slow_write_ms: int = 0
 
 
 @dataclass(frozen=True, slots=True)
 class Busy:
-    """The sender lives, but its loop is late. It is sent by a `StandIn`, never over a link."""
+    """The sender is alive in `term`, but its event loop is too overloaded for heartbeats.
+
+    It arrives as a separate RPC from a thread of the sender (`busy_notifier.py`), not on the message stream.
+    """
 
     frm: int
     to: int
     term: int
 
 
-PeerMessage = Message | Propose | ProposeRefused | Ask | Answer | Probe | Echo | Busy
+PeerMessage = (
+    Message | Propose | ProposeRefused | LeaderRequest | LeaderResponse | LatencyProbe | LatencyEcho | Busy
+)

@@ -1,4 +1,9 @@
-"""The outgoing link to one peer: a gRPC stream that reconnects, and a bounded queue."""
+"""The outgoing connection from a member of the store's Raft group to one peer.
+
+It is a gRPC stream of the method Talk that reconnects by itself, and a bounded queue of messages.
+`grpc_transport.py` has one PeerLink for each peer, and `server.py` is the receiving side. An "incarnation" is
+a random id for one run of a member's process.
+"""
 
 import asyncio
 import random
@@ -16,66 +21,70 @@ from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.raft.model import AppendRequest, SnapshotChunk
-from orchestra.store.replication.network.busy_notifier import StandIn
+from orchestra.store.replication.network.busy_notifier import BusyNotifier
 from orchestra.store.replication.network.encoding import encode
 from orchestra.store.replication.network.messages import PeerMessage, Propose
 
 log = get_logger("peers")
 
 TALK: Final = f"/{pb.DESCRIPTOR.services_by_name['Peers'].full_name}/Talk"
+# The keys of the gRPC metadata. The first three have the cluster id and the member ids of caller and peer.
 CLUSTER_KEY: Final = "orchestra-cluster"
 FROM_KEY: Final = "orchestra-from"
 TO_KEY: Final = "orchestra-to"
 # The caller's peer addresses, separated by commas.
 ADDRESSES_KEY: Final = "orchestra-addresses"
-# Identifies the process of a member; sent by both ends.
-LIFE_KEY: Final = "orchestra-life"
-# In the initial metadata of the answer: the peer has accepted the stream.
+# The incarnation. Both the caller and the server send theirs.
+INCARNATION_KEY: Final = "orchestra-life"
+# Present in the server's initial metadata if it has accepted the stream.
 ACCEPTED_KEY: Final = "orchestra-taken"
 
+# These limit the queue for one peer.
 QUEUED_MAX: Final = 8192
 QUEUED_BYTES_MAX: Final = 32 * 1024 * 1024
-# The size of one batch on the stream. A larger message is sent alone.
+# Limits the size of one batch on the stream. A larger message is sent alone.
 BATCH_BYTES: Final = 1024 * 1024
+# The range of the back-off between attempts to connect.
 REDIAL_MS_MIN: Final = 20
 REDIAL_MS_MAX: Final = 1000
-# The timeout until the peer accepts the stream.
+# How long to wait for the peer to accept the stream.
 OPEN_SECONDS: Final = 2.0
+# Estimates of the encoded size, without the data, of a message, a log entry and a forwarded command.
 _OVERHEAD_BYTES: Final = 64
+_ENTRY_OVERHEAD_BYTES: Final = 32
+_COMMAND_OVERHEAD_BYTES: Final = 16
 
 
 def size_of(message: PeerMessage) -> int:
-    """The approximate encoded size of a message."""
+    """Returns the approximate encoded size of a message."""
     if isinstance(message, AppendRequest):
-        return _OVERHEAD_BYTES + sum(len(entry.data) + 32 for entry in message.entries)
+        return _OVERHEAD_BYTES + sum(len(entry.data) + _ENTRY_OVERHEAD_BYTES for entry in message.entries)
     if isinstance(message, SnapshotChunk):
+        # Each chunk also carries the snapshot's metadata, which lists the members.
         return _OVERHEAD_BYTES * 4 + len(message.data)
     if isinstance(message, Propose):
-        return _OVERHEAD_BYTES + sum(len(command) + 16 for command in message.commands)
+        return _OVERHEAD_BYTES + sum(len(command) + _COMMAND_OVERHEAD_BYTES for command in message.commands)
     return _OVERHEAD_BYTES
 
 
 @dataclass(frozen=True, slots=True)
-class Identity:
-    """Of this member. addresses: its peer addresses. life: identifies this process."""
+class LinkIdentity:
+    """How this member identifies itself to its peers."""
 
+    # The cluster's id and this member's id.
     cluster: str
     member: int
+    # The addresses at which peers can reach this member.
     addresses: Sequence[str] = ()
-    life: str = ""
+    incarnation: str = ""
 
 
 class PeerLink:
-    """Sends messages to one peer.
-
-    opened, lost: called when the stream is open, and when an open one has broken.
-    Bound: QUEUED_MAX messages and QUEUED_BYTES_MAX. Messages beyond it, and those to an unreachable peer, are
-    dropped.
-    """
+    """Sends messages to one peer. It drops them while the queue is full or the peer is unreachable."""
 
     def __init__(
         self,
-        own: Identity,
+        own: LinkIdentity,
         peer: int,
         addresses: Sequence[str],
         *,
@@ -84,34 +93,49 @@ class PeerLink:
         rng: random.Random,
         tls: TlsFor = no_tls,
     ) -> None:
+        """Starts connecting.
+
+        `opened` is called with the peer's id when a stream has opened, and `lost` when an open one has
+        broken.
+        """
         self._tls = tls
         self.peer = peer
         self.addresses = tuple(addresses)
+        # How many messages `send` has rejected.
         self.dropped = 0
-        # The life of the peer's process at the last connection, "" if unknown.
-        self.life = ""
+        # The peer's incarnation at the last connection, or "" if it is unknown.
+        self.incarnation = ""
         self._metadata = (
             (CLUSTER_KEY, own.cluster),
             (FROM_KEY, f"{own.member:x}"),
             (TO_KEY, f"{peer:x}"),
             (ADDRESSES_KEY, ",".join(own.addresses)),
-            (LIFE_KEY, own.life),
+            (INCARNATION_KEY, own.incarnation),
         )
         self._opened = opened
         self._lost = lost
         self._backoff = Backoff(REDIAL_MS_MIN, REDIAL_MS_MAX, rng=rng)
+        # The unsent messages, each after its estimated size. `_queued_bytes` is the sum of these sizes.
         self._queue: deque[tuple[int, PeerMessage]] = deque()
         self._queued_bytes = 0
-        self._filled = asyncio.Event()
+        # Wakes the sending task: there is a new message, the stream has ended, or TLS may be available.
+        self._wake_sender = asyncio.Event()
+        # Ends the back-off before the next attempt to connect.
         self._redial = asyncio.Event()
+        # Whether `send` queues messages: while connecting or connected, but not during the back-off.
         self._accepting = True
         self._open = False
-        self._at = 0
+        # The position in `addresses` of the address to try, modulo their number.
+        self._address_index = 0
         self._address = ""
+        # The stream that is open or being opened.
         self._call: Call | None = None
-        self._logged = ""
-        self._dialled: tuple[str, Tls | None] | None = None
-        self._stand_in: StandIn | None = None
+        # The last reason for a failure that was logged, so that it is not logged at every attempt.
+        self._last_logged_reason = ""
+        # The address and the TLS settings of the last stream that the peer accepted.
+        self._endpoint: tuple[str, Tls | None] | None = None
+        # Created when it is first needed, because it starts a thread.
+        self._busy_notifier: BusyNotifier | None = None
         self._task = asyncio.get_running_loop().create_task(self._run(), name=f"peer/{peer:x}")
 
     @property
@@ -133,36 +157,36 @@ class PeerLink:
             return
         self._queue.append((size, message))
         self._queued_bytes += size
-        self._filled.set()
+        self._wake_sender.set()
 
-    def pulse(self, term: int) -> None:
-        """Notes that the loop is on time; see `StandIn.pulse`. The thread starts when it is first needed."""
-        if self._stand_in is None and term:
-            self._stand_in = StandIn(lambda: self._dialled if self._open else None, self._metadata)
-        if self._stand_in is not None:
-            self._stand_in.pulse(term)
+    def report_on_time(self, term: int) -> None:
+        """Records that the event loop is on time, for the thread that reports to the peer when it is late."""
+        if self._busy_notifier is None and term:
+            self._busy_notifier = BusyNotifier(lambda: self._endpoint if self._open else None, self._metadata)
+        if self._busy_notifier is not None:
+            self._busy_notifier.report_on_time(term)
 
-    def move(self, addresses: Sequence[str]) -> None:
-        """Sets the peer's addresses. Reconnects if the current one is not among them."""
+    def set_addresses(self, addresses: Sequence[str]) -> None:
+        """Sets the peer's addresses. It reconnects if the current address is not among them."""
         self.addresses = tuple(addresses)
-        self._at = 0
+        self._address_index = 0
         if self._address not in self.addresses and self._call is not None:
             self._call.cancel()
-        self.wake()
+        self.reconnect_now()
 
-    def wake(self) -> None:
-        """Ends the back-off: the peer is known to run."""
+    def reconnect_now(self) -> None:
+        """Ends the back-off, because the peer is known to be running."""
         self._redial.set()
 
     def tls_changed(self) -> None:
-        """Moves an open stream to TLS, if it has none and can have it."""
-        self._filled.set()
+        """Replaces an open stream without TLS by one with TLS, if the TLS settings now allow that."""
+        self._wake_sender.set()
 
     async def close(self) -> None:
         """Closes the stream without calling `lost`."""
         self._accepting = self._open = False
-        if self._stand_in is not None:
-            self._stand_in.close()
+        if self._busy_notifier is not None:
+            self._busy_notifier.close()
         self._task.cancel()
         await asyncio.wait((self._task,))
 
@@ -172,47 +196,51 @@ class PeerLink:
             self._accepting = True
             try:
                 if self.addresses:
-                    self._address = self.addresses[self._at % len(self.addresses)]
-                    await self._talk(self._address)
+                    self._address = self.addresses[self._address_index % len(self.addresses)]
+                    await self._run_stream(self._address)
             except (CallError, OSError, EOFError) as error:
-                self._log(error)
+                self._log_failure(error)
             except Exception as error:  # noqa: BLE001 - the link survives any error of one stream
                 log.error("unexpected error on the stream to a peer", error, peer=f"{self.peer:x}")
-            self._disconnected()
-            self._at += 1
+            self._handle_disconnect()
+            self._address_index += 1
             try:
                 async with asyncio.timeout(self._backoff.next_ms() / 1000):
                     await self._redial.wait()
             except TimeoutError:
                 continue
 
-    async def _talk(self, address: str) -> None:
-        """Runs one stream. Raises: the error that ends it."""
+    async def _run_stream(self, address: str) -> None:
+        """Opens a stream and sends queued messages on it. It always ends by raising the stream's error."""
         channels = AsyncExitStack()
         try:
             tls = self._tls(address)
             call = await self._dial(address, tls, channels)
             self._open = True
-            self._logged = ""
+            self._last_logged_reason = ""
             self._backoff.reset()
             log.info("connected to a peer", peer=f"{self.peer:x}", address=address)
             self._opened(self.peer)
             while not call.done():
-                if tls is None and (tls := self._tls(address)) is not None:
-                    # The new stream replaces the old one, so the peer never takes this member for lost.
-                    async with channels.pop_all():
-                        call = await self._dial(address, tls, channels)
-                batch = self._take()
+                if tls is None:
+                    tls = self._tls(address)
+                    if tls is not None:
+                        # The old stream is closed only after the new one has replaced it at the peer, so that
+                        # the peer does not conclude that this member is down.
+                        async with channels.pop_all():
+                            call = await self._dial(address, tls, channels)
+                batch = self._take_batch()
                 if batch:
                     await call.write(encode(batch))
                     continue
-                self._filled.clear()
+                self._wake_sender.clear()
                 if not call.done():
-                    await self._filled.wait()
+                    await self._wake_sender.wait()
             await call
             raise EOFError("the peer closed the stream")
         except CallError as error:
             if error.code is Code.CANCELLED:
+                # `set_addresses` has cancelled the call.
                 raise EOFError("the peer has another address") from None
             raise
         finally:
@@ -220,7 +248,7 @@ class PeerLink:
             await channels.aclose()
 
     async def _dial(self, address: str, tls: Tls | None, channels: AsyncExitStack) -> Call:
-        """A stream that the peer has accepted. `channels` closes it."""
+        """Opens a stream and waits until the peer accepts it. Closing `channels` closes the stream."""
         # A new channel each time: gRPC's own back-off would delay the next attempt.
         channel = open_channel(address, keepalive=PEER_KEEPALIVE, request_bytes_max=PEER_BYTES_MAX, tls=tls)
         channels.push_async_callback(channel.close)
@@ -229,26 +257,27 @@ class PeerLink:
             metadata = {str(key): str(value) for key, value in await call.initial_metadata()}
             if ACCEPTED_KEY not in metadata:
                 await call
+                # Awaiting the call has raised the peer's reason if it refused the stream.
                 raise EOFError("the server at this address is not a master")
-        self.life = metadata.get(LIFE_KEY, "")
-        self._dialled = address, tls
+        self.incarnation = metadata.get(INCARNATION_KEY, "")
+        self._endpoint = address, tls
         # Wakes the sender when the stream ends.
-        call.add_done_callback(lambda _: self._filled.set())
+        call.add_done_callback(lambda _: self._wake_sender.set())
         return call
 
-    def _take(self) -> list[PeerMessage]:
-        """The next batch of queued messages."""
+    def _take_batch(self) -> list[PeerMessage]:
+        """Removes and returns the next batch of queued messages."""
         batch: list[PeerMessage] = []
-        left = BATCH_BYTES
-        while self._queue and (not batch or self._queue[0][0] <= left):
+        bytes_left = BATCH_BYTES
+        while self._queue and (not batch or self._queue[0][0] <= bytes_left):
             size, message = self._queue.popleft()
-            left -= size
+            bytes_left -= size
             self._queued_bytes -= size
             batch.append(message)
         return batch
 
-    def _disconnected(self) -> None:
-        """Drops queued messages: they would be outdated when the peer is back."""
+    def _handle_disconnect(self) -> None:
+        """Reports a lost stream, and drops queued messages, which would be outdated after reconnecting."""
         self._accepting = False
         self._queue.clear()
         self._queued_bytes = 0
@@ -256,19 +285,21 @@ class PeerLink:
             self._open = False
             self._lost(self.peer)
 
-    def _log(self, error: BaseException) -> None:
+    def _log_failure(self, error: BaseException) -> None:
         """Logs each reason once, until the peer is connected again."""
         reason = cause_of(error)
-        if reason != self._logged:
-            self._logged = reason
-            # A lost stream is usually opened again at once: only if that fails is there a problem.
-            write = log.info if self._open else log.warning
-            text = "lost the stream to a peer" if self._open else "cannot connect to a peer"
-            write(text, peer=f"{self.peer:x}", address=self._address, why=reason)
+        if reason != self._last_logged_reason:
+            self._last_logged_reason = reason
+            peer = f"{self.peer:x}"
+            if self._open:
+                # A lost stream is usually reopened at once, so this is no warning yet.
+                log.info("lost the stream to a peer", peer=peer, address=self._address, why=reason)
+            else:
+                log.warning("cannot connect to a peer", peer=peer, address=self._address, why=reason)
 
 
 def cause_of(error: BaseException) -> str:
-    """The reason why a peer cannot be reached, for the operator."""
+    """Returns the reason why a peer cannot be reached, worded for the operator."""
     if isinstance(error, CallError):
         return from_call_error(error).message if is_from_orchestra(error) else error.cause
     if isinstance(error, TimeoutError):

@@ -1,8 +1,12 @@
-"""The Peers service, which receives the messages of other members."""
+"""The gRPC service Peers, with which a member of the store's Raft group receives messages from the others.
+
+`grpc_transport.py` runs it. Talk is the stream of messages from one peer (see `peer_link.py`). Busy reports
+that the caller is alive but overloaded. Hello asks for this member's view of the cluster. `frm` ("from") is
+the caller's member id, and an "incarnation" is a random id for one run of a member's process.
+"""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from typing import Any, cast
 
 from orchestra.aio.rpc.contract import AccessGuard, Context
 from orchestra.aio.rpc.limits import PEER_BYTES_MAX, PEER_KEEPALIVE
@@ -18,42 +22,43 @@ from orchestra.store.replication.network.peer_link import (
     ADDRESSES_KEY,
     CLUSTER_KEY,
     FROM_KEY,
-    LIFE_KEY,
+    INCARNATION_KEY,
     TO_KEY,
-    Identity,
+    LinkIdentity,
 )
-from orchestra.store.replication.network.transport import Lost, Receive
+from orchestra.store.replication.network.transport import LinkCallback, ReceiveCallback
 
 log = get_logger("peers")
 
 
 @dataclass(frozen=True, slots=True)
-class Listener:
-    """Callbacks. receive: with messages. arrived: a peer has connected; with its addresses. lost: its stream
-    closed.
+class PeerCallbacks:
+    """The callbacks through which the server reports to the transport."""
 
-    doubted: returns a reason to refuse a caller, given its id, addresses and life; "" to accept it.
-    """
-
-    receive: Receive
-    doubted: Callable[[int, Sequence[str], str], str]
-    arrived: Callable[[int, Sequence[str]], None]
-    lost: Lost
+    # Called with each batch of received messages.
+    receive: ReceiveCallback
+    # Called with a caller's member id, addresses and incarnation. Returns a reason to refuse it, or "".
+    refusal_reason: Callable[[int, Sequence[str], str], str]
+    # Called with a peer's id and its announced addresses when it has opened a stream.
+    opened: Callable[[int, Sequence[str]], None]
+    # Called with a peer's id when its stream has closed and was not replaced.
+    lost: LinkCallback
 
 
 class PeersServer:
-    """Accepts one stream from each peer; a new one replaces the old. Refuses streams until `serve`.
+    """Accepts one stream from each peer; a new stream replaces the old one.
 
-    hello: answers Hello requests.
+    Until `serve` is called it answers only Hello, with the result of the `hello` function.
     """
 
     def __init__(self, hello: Callable[[], pb.HelloResponse], guard: AccessGuard | None = None) -> None:
         self._hello = hello
-        self._identity: Identity | None = None
-        self._listener: Listener | None = None
-        # The last logged refusal: a refused peer calls again and again.
-        self._logged = ""
-        self._streams: dict[int, asyncio.Task[Any]] = {}
+        self._identity: LinkIdentity | None = None
+        self._callbacks: PeerCallbacks | None = None
+        # The last refusal that was logged. A refused peer keeps calling, and each reason is logged only once.
+        self._last_logged_reason = ""
+        # For each peer, the task that handles its current stream.
+        self._streams: dict[int, asyncio.Task[object]] = {}
         self._server = RpcServer(keepalive=PEER_KEEPALIVE, request_bytes_max=PEER_BYTES_MAX, guard=guard)
         self._server.add(pb.DESCRIPTOR.services_by_name["Peers"], self)
 
@@ -64,51 +69,55 @@ class PeersServer:
         """
         return await self._server.start(listen)
 
-    def serve(self, identity: Identity, listener: Listener) -> None:
+    def serve(self, identity: LinkIdentity, callbacks: PeerCallbacks) -> None:
         """Accepts streams from now on."""
         self._identity = identity
-        self._listener = listener
+        self._callbacks = callbacks
 
     async def stop(self) -> None:
         """Closes all streams. Safe to call twice."""
-        self._listener = None
+        self._callbacks = None
         await self._server.stop(0)
 
     async def Talk(self, requests: AsyncIterator[pb.PeerMessages], context: Context) -> pb.TalkEnd:
-        own, listener, frm, addresses = self._admitted(context)
-        task = cast("asyncio.Task[Any]", asyncio.current_task())
-        before = self._streams.get(frm)
+        own, callbacks, frm, addresses = self._admit(context)
+        task = asyncio.current_task()
+        assert task is not None
+        replaced = self._streams.get(frm)
         self._streams[frm] = task
-        if before is not None:
-            end_call(before)
-        await context.send_initial_metadata(((ACCEPTED_KEY, "yes"), (LIFE_KEY, own.life)))
-        listener.arrived(frm, addresses)
+        if replaced is not None:
+            end_call(replaced)
+        await context.send_initial_metadata(((ACCEPTED_KEY, "yes"), (INCARNATION_KEY, own.incarnation)))
+        callbacks.opened(frm, addresses)
         try:
             async for messages in requests:
-                listener.receive(decode(messages, frm, own.member))
+                callbacks.receive(decode(messages, frm, own.member))
         finally:
             if self._streams.get(frm) is task:
                 del self._streams[frm]
-                if self._listener is not None:
-                    listener.lost(frm)
+                if self._callbacks is not None:
+                    callbacks.lost(frm)
         return pb.TalkEnd()
 
     async def Busy(self, request: pb.BusyRequest, context: Context) -> pb.BusyResponse:
-        own, listener, frm, _ = self._admitted(context)
-        listener.receive((Busy(frm, own.member, request.term),))
+        own, callbacks, frm, _ = self._admit(context)
+        callbacks.receive((Busy(frm, own.member, request.term),))
         return pb.BusyResponse()
 
-    def _admitted(self, context: Context) -> tuple[Identity, Listener, int, list[str]]:
-        """Returns this member's identity and listener, and the calling peer's id and addresses."""
+    def _admit(self, context: Context) -> tuple[LinkIdentity, PeerCallbacks, int, list[str]]:
+        """Checks the caller. Returns this member's identity and callbacks, and the caller's id and addresses.
+
+        Raises: Unavailable, BadRequest, PreconditionFailed.
+        """
         own = self._identity
-        listener = self._listener
-        if own is None or listener is None:
+        callbacks = self._callbacks
+        if own is None or callbacks is None:
             raise Unavailable("this master is starting or stopping: call again", retry_after_ms=100)
         metadata = {str(key): str(value) for key, value in context.invocation_metadata()}
-        frm = self._identified(own, metadata)
+        frm = self._caller_id(own, metadata)
         addresses = [each for each in metadata.get(ADDRESSES_KEY, "").split(",") if each]
-        self._refuse(frm, listener.doubted(frm, addresses, metadata.get(LIFE_KEY, "")))
-        return own, listener, frm, addresses
+        self._refuse(frm, callbacks.refusal_reason(frm, addresses, metadata.get(INCARNATION_KEY, "")))
+        return own, callbacks, frm, addresses
 
     async def Hello(self, request: pb.HelloRequest, context: Context) -> pb.HelloResponse:
         answer = self._hello()
@@ -116,31 +125,33 @@ class PeersServer:
             raise PreconditionFailed(_other_cluster(request.cluster, answer.cluster))
         return answer
 
-    def _identified(self, own: Identity, metadata: Mapping[str, str]) -> int:
-        """The id of the caller. Raises: PreconditionFailed if it calls another cluster or member."""
+    def _caller_id(self, own: LinkIdentity, metadata: Mapping[str, str]) -> int:
+        """Returns the caller's id. Raises: PreconditionFailed if it wants another cluster or member."""
         try:
-            cluster, frm, to = metadata[CLUSTER_KEY], int(metadata[FROM_KEY], 16), int(metadata[TO_KEY], 16)
+            cluster = metadata[CLUSTER_KEY]
+            frm = int(metadata[FROM_KEY], 16)
+            to = int(metadata[TO_KEY], 16)
         except (KeyError, ValueError):
             raise BadRequest("the metadata of the call lacks cluster, sender or receiver") from None
-        wrong = ""
+        problem = ""
         if cluster != own.cluster:
-            wrong = _other_cluster(cluster, own.cluster)
+            problem = _other_cluster(cluster, own.cluster)
         elif to != own.member:
-            wrong = (
+            problem = (
                 f"this is member {own.member:x}, not {to:x}: the membership has a wrong address (see "
                 "orchestra member list)"
             )
         elif frm == own.member:
-            wrong = f"member {frm:x} calls itself: two masters run on the same data, or share an address"
-        self._refuse(frm, wrong)
+            problem = f"member {frm:x} calls itself: two masters run on the same data, or share an address"
+        self._refuse(frm, problem)
         return frm
 
     def _refuse(self, frm: int, why: str) -> None:
-        """Refuses a peer with PreconditionFailed and logs a new reason. Does nothing if `why` is empty."""
+        """Raises PreconditionFailed with `why`, and logs it unless it is a repeat. Does nothing for ""."""
         if not why:
             return
-        if why != self._logged:
-            self._logged = why
+        if why != self._last_logged_reason:
+            self._last_logged_reason = why
             log.warning("refused a peer", peer=f"{frm:x}", why=why)
         raise PreconditionFailed(why)
 

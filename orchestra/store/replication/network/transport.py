@@ -1,7 +1,8 @@
-"""The transport of messages between members: unreliable, and never blocks.
+"""The interface for sending messages between the members of the store's Raft group.
 
-`grpc_transport.py` implements `Transport`. The member uses it through `Links`, which keeps it connected to
-the members of Raft's current configuration.
+Delivery is unreliable, and sending never blocks. `grpc_transport.py` implements `PeerTransport`. A member
+uses it through `MemberLinks`, which keeps a link (a connection) to each member of Raft's current
+configuration. Peers are identified by their member ids.
 """
 
 import asyncio
@@ -9,23 +10,26 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
 
 from orchestra.store.raft.model import Configuration
-from orchestra.store.replication.membership import addresses
+from orchestra.store.replication.membership import addresses_of_peers
 from orchestra.store.replication.network.messages import PeerMessage
 
-Receive = Callable[[Sequence[PeerMessage]], None]
-Lost = Callable[[int], None]
+ReceiveCallback = Callable[[Sequence[PeerMessage]], None]
+# Called with the id of the peer whose link has closed or opened.
+LinkCallback = Callable[[int], None]
 
 
-class Transport(Protocol):
-    """The links of one member. Messages may be lost, repeated and reordered, but not changed.
+class PeerTransport(Protocol):
+    """One member's links to its peers. Messages may be lost, duplicated and reordered, but not corrupted.
 
-    Bound: the queue for each peer, in number and bytes. Messages beyond it are dropped, and Raft sends them
-    again.
+    The queue for each peer is limited in number and size. Further messages are dropped, and their senders
+    retry.
     """
 
-    def start(self, receive: Receive, lost: Lost, restored: Lost) -> None:
-        """Starts. receive: called with messages; must not block. lost: called when the link to or from a peer
-        closes, perhaps because its process ended. restored: called when it is open again.
+    def start(self, receive: ReceiveCallback, lost: LinkCallback, restored: LinkCallback) -> None:
+        """Starts delivering events to the callbacks, which must not block.
+
+        `receive` is called with incoming messages. `lost` is called when the link to or from a peer closes,
+        perhaps because the peer's process has ended. `restored` is called when the link to a peer opens.
         """
         ...
 
@@ -34,7 +38,7 @@ class Transport(Protocol):
         ...
 
     def send(self, messages: Sequence[PeerMessage]) -> None:
-        """Sends each message to its `to`, in order. Never blocks."""
+        """Sends each message to the member in its field `to`, in order. Never blocks."""
         ...
 
     async def close(self) -> None:
@@ -43,9 +47,9 @@ class Transport(Protocol):
 
 
 class NoTransport:
-    """For the only member of a cluster."""
+    """The transport for the only member of a cluster, which has no peers."""
 
-    def start(self, receive: Receive, lost: Lost, restored: Lost) -> None:
+    def start(self, receive: ReceiveCallback, lost: LinkCallback, restored: LinkCallback) -> None:
         """Does nothing."""
 
     def connect(self, peers: Mapping[int, Sequence[str]]) -> None:
@@ -58,50 +62,53 @@ class NoTransport:
         """Does nothing."""
 
 
-class Links:
-    """Connects to all members of the configuration. A removed one stays connected for a while, so that it
-    receives the entry that removes it.
+class MemberLinks:
+    """Keeps a transport connected to all members of the configuration.
+
+    A removed member stays connected for `linger_seconds`, so that it receives the entry that removes it.
     """
 
-    def __init__(self, own: int, transport: Transport, linger_seconds: float) -> None:
-        self._own = own
+    def __init__(self, own_id: int, transport: PeerTransport, linger_seconds: float) -> None:
+        self._own_id = own_id
         self._transport = transport
         self._linger_seconds = linger_seconds
         self._loop = asyncio.get_running_loop()
         self._configuration: Configuration | None = None
+        # The addresses of the other members of that configuration.
         self._peers: dict[int, Sequence[str]] = {}
-        self._leaving: dict[int, tuple[float, Sequence[str]]] = {}
+        # For each removed member that is still connected: when to disconnect it, and its addresses.
+        self._removed_peers: dict[int, tuple[float, Sequence[str]]] = {}
 
     def send(self, messages: Sequence[PeerMessage]) -> None:
-        """Sends each message to its `to`."""
+        """Sends each message to the member in its field `to`."""
         if messages:
             self._transport.send(messages)
 
-    def follow(self, configuration: Configuration) -> None:
-        """Takes the newest configuration."""
+    def set_configuration(self, configuration: Configuration) -> None:
+        """Connects to the members of the newest configuration. It is cheap if that has not changed."""
         if configuration is self._configuration:
             return
         self._configuration = configuration
-        peers = addresses(configuration, self._own)
+        peers = addresses_of_peers(configuration, self._own_id)
         until = self._loop.time() + self._linger_seconds
-        for peer, at in self._peers.items():
-            if peer not in peers and peer not in self._leaving:
-                self._leaving[peer] = until, at
+        for peer, peer_addresses in self._peers.items():
+            if peer not in peers and peer not in self._removed_peers:
+                self._removed_peers[peer] = until, peer_addresses
         for peer in peers:
-            self._leaving.pop(peer, None)
+            self._removed_peers.pop(peer, None)
         self._peers = peers
         self._connect()
 
     def tick(self) -> None:
-        """Disconnects members that were removed some time ago."""
-        if self._leaving:
+        """Disconnects the members that were removed at least `linger_seconds` ago."""
+        if self._removed_peers:
             now = self._loop.time()
-            gone = [peer for peer, (until, _) in self._leaving.items() if until <= now]
-            for peer in gone:
-                del self._leaving[peer]
-            if gone:
+            expired = [peer for peer, (until, _) in self._removed_peers.items() if until <= now]
+            for peer in expired:
+                del self._removed_peers[peer]
+            if expired:
                 self._connect()
 
     def _connect(self) -> None:
-        leaving = {peer: at for peer, (_, at) in self._leaving.items()}
-        self._transport.connect({**leaving, **self._peers})
+        removed = {peer: peer_addresses for peer, (_, peer_addresses) in self._removed_peers.items()}
+        self._transport.connect({**removed, **self._peers})

@@ -1,6 +1,7 @@
-"""The loop around the Raft core, like `raftNode` in etcd's server.
+"""The loop that does the I/O for the Raft algorithm (`RaftCore`), like `raftNode` in etcd's server.
 
-`driver.py` feeds the core with messages, ticks and proposals. For each `Ready` it has `log_writer.py` persist
-the entries, sends the messages, and has `applier.py` apply what is committed. `snapshots.py` bounds the log,
-and `leader_transfer.py` hands the leadership to a member that would lead better.
+Start at `driver.py`. It feeds the core with messages, ticks and proposals, and processes each `Ready`, the
+core's batch of work: it persists entries with `log_writer.py`, sends messages, and applies committed entries
+with `applier.py`. `snapshots.py` limits the size of the log. `leader_transfer.py` transfers the leadership
+when the leader's disk stalls or another member has a much lower latency.
 """

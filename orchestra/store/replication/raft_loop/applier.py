@@ -1,4 +1,9 @@
-"""Applies committed entries to the machine, and answers the proposals of this member."""
+"""Applies committed Raft entries to the key-value state machine, and completes the writes that wait for them.
+
+The Raft loop (`driver.py`) calls it with one "slice" of entries at a time, and yields to the event loop
+between slices. The data of an entry is a header followed by an encoded command. The header names the member
+that proposed the command, and its sequence number there.
+"""
 
 from collections.abc import Callable, Sequence
 
@@ -10,88 +15,100 @@ from orchestra.store.mvcc.leases import Lease
 from orchestra.store.mvcc.machine import Machine
 from orchestra.store.persistence.errors import WrongIdentity
 from orchestra.store.raft.model import Entry, EntryKind, SnapshotMark
-from orchestra.store.replication.requests.proposals import STAMP_BYTES, Proposals, stamp_of
+from orchestra.store.replication.requests.proposals import (
+    ENTRY_HEADER_BYTES,
+    ProposalQueue,
+    unpack_entry_header,
+)
 
-# Entries applied without a pause, which takes a few milliseconds.
+# The most entries in one slice. Applying them takes a few milliseconds.
 SLICE_ENTRIES = 128
-# A slice also ends when it has made or dropped so many events, as the ends of leases and compactions do.
+# A slice also ends when it has added this many events to the watch history, or removed as many. A single
+# expired lease or compaction can do that.
 _SLICE_EVENTS = 1000
 
 
-class Applier:
-    """The only writer of the machine. term: of the last applied entry."""
+class EntryApplier:
+    """Applies entries in log order. Nothing else changes the state machine."""
 
     def __init__(
         self,
-        own: int,
+        own_id: int,
         machine: Machine,
         mark: SnapshotMark,
         store: LocalStore,
-        proposals: Proposals,
+        proposals: ProposalQueue,
         lessor: Callable[[], Lessor | None],
     ) -> None:
-        """Creates the applier. `lessor` returns None while this member does not lead."""
+        """Starts from `machine`, which was restored from the snapshot that `mark` describes.
+
+        `lessor` returns the object that expires leases, or None while this member does not lead.
+        """
         self.machine = machine
-        self.term = mark.term
-        self._own = own
+        # The term of the last applied entry.
+        self.applied_term = mark.term
+        self._own_id = own_id
         self._store = store
         self._proposals = proposals
         self._lessor = lessor
 
-    def apply(self, entries: Sequence[Entry]) -> None:
-        """Applies the first of the entries, as many as make one slice, and notifies watches.
+    def apply_slice(self, entries: Sequence[Entry]) -> None:
+        """Applies entries until they end or the slice is full, and notifies watches.
 
-        Raises: WrongIdentity for a command of a newer version.
+        `machine.applied_index` shows how far it got. Raises: WrongIdentity for a command that only a newer
+        version of Orchestra knows.
         """
         machine = self.machine
         proposals = self._proposals
         history = self.machine.history
-        events = len(history)
+        events_before = len(history)
         for entry in entries:
-            if abs(len(history) - events) >= _SLICE_EVENTS:
+            if abs(len(history) - events_before) >= _SLICE_EVENTS:
                 break
-            if entry.term != self.term:
-                self.term = entry.term
-                proposals.term_applied(entry.term)
+            if entry.term != self.applied_term:
+                self.applied_term = entry.term
+                proposals.on_term_applied(entry.term)
             if entry.kind is not EntryKind.NORMAL or not entry.data:
                 machine.skip(entry.index)
                 continue
-            origin, sequence = stamp_of(entry.data)
-            proposal = proposals.applied(sequence) if origin == self._own else None
+            proposer, sequence = unpack_entry_header(entry.data)
+            proposal = proposals.pop(sequence) if proposer == self._own_id else None
             if proposal is not None and proposal.decoded is not None:
                 command = proposal.decoded
             else:
-                command = command_of(entry)
+                command = decode_command(entry)
             if type(command) is Compact:
-                # Watches get all events before they are compacted.
+                # Notifies watches now, so that they get the events that the compaction is about to remove.
                 self._store.applied()
             try:
                 result = machine.apply(entry.index, command)
             except Refused as refusal:
                 if proposal is not None:
-                    proposal.failed(refusal)
+                    proposal.fail(refusal)
                 continue
             if type(result) is Lease:
                 if (lessor := self._lessor()) is not None:
                     lessor.granted(result)
-            elif type(command) is LeaseRevoke and (lessor := self._lessor()) is not None:
-                lessor.revoked(command.lease)
+            elif type(command) is LeaseRevoke:
+                lessor = self._lessor()
+                if lessor is not None:
+                    lessor.revoked(command.lease)
             if proposal is not None:
-                proposal.done(result)
+                proposal.succeed(result)
         self._store.applied()
 
-    def replace(self, machine: Machine, mark: SnapshotMark) -> None:
-        """Replaces the machine with that of a snapshot."""
+    def replace_machine(self, machine: Machine, mark: SnapshotMark) -> None:
+        """Switches to the machine that was restored from the leader's snapshot."""
         self.machine = machine
-        self.term = mark.term
-        self._proposals.jumped()
+        self.applied_term = mark.term
+        self._proposals.on_snapshot_installed()
         self._store.replace(machine)
 
 
-def command_of(entry: Entry) -> Command:
-    """The command of an entry. Raises: WrongIdentity for one of a newer version."""
+def decode_command(entry: Entry) -> Command:
+    """Decodes the command in an entry. Raises: WrongIdentity if only a newer version knows it."""
     try:
-        return decode(entry.data[STAMP_BYTES:])
+        return decode(entry.data[ENTRY_HEADER_BYTES:])
     except ValueError as error:
         raise WrongIdentity(
             f"entry {entry.index} of the log is {error}; start the version that wrote it"

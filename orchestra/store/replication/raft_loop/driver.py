@@ -1,7 +1,12 @@
-"""The loop that moves entries through a member: persist, sync, send, apply, advance.
+"""The Raft loop of a member: it does all I/O for the Raft algorithm. `Member` creates and runs it.
 
-While a write takes long, a second task does all that needs no disk: heartbeats, reads, replication, and
-applying what the others have committed. So a slow disk delays only the writes that it is needed for.
+The "core" (`RaftCore`) is that algorithm. The driver passes it messages, ticks and proposals, and gets back a
+`Ready`: a batch of entries to persist, messages to send, and committed entries to apply to the "machine", the
+key-value state machine. A "mark" is a snapshot's metadata: its last index and term, and the members there.
+
+While a write to disk takes long, a second "interim" task does all the work that needs no disk: heartbeats,
+reads, replication, and applying what the other members have committed. So a slow disk delays only the writes
+whose majority depends on it.
 """
 
 import asyncio
@@ -18,83 +23,87 @@ from orchestra.store.persistence.errors import DiskFull
 from orchestra.store.raft.core import RaftCore
 from orchestra.store.raft.model import Configuration, Entry, EntryKind, RaftRole, Ready, SnapshotMark
 from orchestra.store.replication.network.messages import (
-    Answer,
-    Ask,
     Busy,
-    Echo,
+    LatencyEcho,
+    LatencyProbe,
+    LeaderRequest,
+    LeaderResponse,
     PeerMessage,
-    Probe,
     Propose,
     ProposeRefused,
 )
-from orchestra.store.replication.network.transport import Links
-from orchestra.store.replication.raft_loop.applier import SLICE_ENTRIES, Applier
-from orchestra.store.replication.raft_loop.leader_transfer import Leadership
+from orchestra.store.replication.network.transport import MemberLinks
+from orchestra.store.replication.raft_loop.applier import SLICE_ENTRIES, EntryApplier
+from orchestra.store.replication.raft_loop.leader_transfer import LeaderTransferrer
 from orchestra.store.replication.raft_loop.log_writer import LogWriter
-from orchestra.store.replication.raft_loop.snapshots import IncomingSnapshot, Trimming
-from orchestra.store.replication.requests.proposals import Forwarding
+from orchestra.store.replication.raft_loop.snapshots import LogTrimmer, SnapshotReceiver
+from orchestra.store.replication.requests.proposals import ProposalForwarder
 from orchestra.store.replication.requests.replicated_log import ReplicatedLog
 from orchestra.store.replication.settings import MemberSettings
 from orchestra.store.replication.storage.datadir import DataDirectory
 from orchestra.store.replication.storage.io_thread import IoThread
 
+# The most received messages that wait for the loop.
 INBOX_MAX = 16384
-# The loop just waits for a write that ends sooner: what arrives meanwhile then shares the next one.
+# The interim task starts when a write to disk has taken this long. During a shorter write the input just
+# waits, so that all of it shares the next write.
 INTERIM_SECONDS = 0.01
 
 T = TypeVar("T")
 log = get_logger("cluster.driver")
 
 
-class Ticking:
-    """Raft's clock: sets `due` at each tick, by the event loop's time.
+class Ticker:
+    """Raft's clock: at each tick it sets `due` and calls `wake`.
 
-    After a pause of the process there is one tick, not several, and it comes late: the messages that have
-    arrived are read first.
+    A pause of the process causes one tick, not several. That tick is postponed by one interval, so that the
+    messages that arrived during the pause are read before an election timeout can expire.
     """
 
-    def __init__(self, seconds: float, wake: Callable[[], None]) -> None:
+    def __init__(self, interval_seconds: float, wake: Callable[[], None]) -> None:
+        # Whether a tick waits to be processed. The driver resets it.
         self.due = False
-        # How long after its time the last tick came.
+        # How long after its scheduled time the timer last fired.
         self.late_seconds = 0.0
-        self._seconds = seconds
+        self._interval_seconds = interval_seconds
         self._wake = wake
         self._loop = asyncio.get_running_loop()
+        # None while the ticks are disabled.
         self._timer: asyncio.TimerHandle | None = None
+        # Whether the last tick was skipped for being late. Two in a row are never skipped.
         self._skipped = False
         self._stopped = False
 
-    def run(self, wanted: bool) -> None:
-        """Starts or stops the ticks: the only member of a cluster needs none."""
-        if self._stopped or wanted == (self._timer is not None):
+    def set_enabled(self, enabled: bool) -> None:
+        """Starts or suspends the ticks."""
+        if self._stopped or enabled == (self._timer is not None):
             return
-        if wanted:
+        if enabled:
             self._arm()
         else:
-            self.stop_timer()
+            self._cancel_timer()
 
     def _arm(self) -> None:
-        self._timer = self._loop.call_at(self._loop.time() + self._seconds, self._fire)
+        self._timer = self._loop.call_at(self._loop.time() + self._interval_seconds, self._fire)
 
     def _fire(self) -> None:
         assert self._timer is not None
         self.late_seconds = self._loop.time() - self._timer.when()
-        self._skipped = self.late_seconds > self._seconds and not self._skipped
+        self._skipped = self.late_seconds > self._interval_seconds and not self._skipped
         if not self._skipped:
             self.due = True
             self._wake()
         self._arm()
 
-    def stop_timer(self) -> None:
-        """Stops the ticks until `run`."""
+    def _cancel_timer(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
     def stop(self) -> None:
-        """Stops the ticks for good."""
+        """Stops the ticks permanently."""
         self._stopped = True
-        self.stop_timer()
+        self._cancel_timer()
 
 
 class MemberRemoved(OrchestraError):
@@ -102,51 +111,52 @@ class MemberRemoved(OrchestraError):
 
 
 class DriverEvents(Protocol):
-    """What the driver calls, synchronously."""
+    """The callbacks through which the driver notifies its Member. They must not block."""
 
-    def updated(self) -> None:
-        """Role, term, leader or configuration may have changed, or whether the log can be written."""
+    def on_state_changed(self) -> None:
+        """The role, term, leader or configuration may have changed, or whether the disk is full."""
         ...
 
-    def applied(self, entries: Sequence[Entry]) -> None:
+    def on_applied(self, entries: Sequence[Entry]) -> None:
         """The machine has applied these entries."""
         ...
 
-    def written(self) -> None:
+    def on_log_persisted(self) -> None:
         """More of the log may be durable."""
         ...
 
-    def ticked(self) -> None:
+    def on_tick(self) -> None:
         """A tick has passed. The only member of a cluster has no ticks."""
         ...
 
-    def installed(self, mark: SnapshotMark) -> None:
+    def on_snapshot_installed(self, mark: SnapshotMark) -> None:
         """A snapshot from the leader has replaced the machine."""
         ...
 
-    def asked(self, ask: Ask) -> None:
-        """Another member sends a request to the leader."""
+    def on_leader_request(self, ask: LeaderRequest) -> None:
+        """Another member has sent a request that only the leader can answer."""
         ...
 
 
-class Driver:
-    """Runs `run` in one task. All other methods may be called at any time."""
+class RaftDriver:
+    """The loop around a RaftCore. One task runs `run`; the other methods may be called at any time."""
 
     def __init__(
         self,
         directory: DataDirectory,
         core: RaftCore,
-        applier: Applier,
+        applier: EntryApplier,
         requests: ReplicatedLog,
-        links: Links,
+        links: MemberLinks,
         settings: MemberSettings,
         log_io: IoThread,
         events: DriverEvents,
         watch: Callable[[asyncio.Task[None]], None],
     ) -> None:
-        """Creates the driver. `watch` is given its further tasks, to notice if one fails."""
+        """Creates the driver. It passes each task that it starts to `watch`, which handles failures."""
         self._watch = watch
-        self._interim: asyncio.Task[None] | None = None
+        # The interim task, while a slow write is in progress. Setting this to None makes the task end.
+        self._interim_task: asyncio.Task[None] | None = None
         self.core = core
         self._directory = directory
         self._applier = applier
@@ -159,33 +169,35 @@ class Driver:
         self._events = events
         self._loop = asyncio.get_running_loop()
         self.writer = LogWriter(
-            core, directory.journal, log_io, self._proposals, settings.retry_full_ms, events.updated
+            core, directory.journal, log_io, self._proposals, settings.retry_full_ms, events.on_state_changed
         )
-        self._forwarding = Forwarding(core, self._proposals, links.send, lambda: applier.term)
-        self._incoming = IncomingSnapshot(directory, log_io)
-        self.leadership = Leadership(core, links, self.writer)
-        self._trimming = Trimming(applier.machine.applied_index, settings)
-        self._ticking = Ticking(settings.tick_ms / 1000, self._wakeup.wake)
+        self._forwarder = ProposalForwarder(core, self._proposals, links.send, lambda: applier.applied_term)
+        self._snapshot_receiver = SnapshotReceiver(directory, log_io)
+        self.leader_transferrer = LeaderTransferrer(core, links, self.writer)
+        self._trimmer = LogTrimmer(applier.machine.applied_index, settings)
+        self._ticker = Ticker(settings.tick_ms / 1000, self._wakeup.wake)
+        # The received messages, and the calls on the core, that wait for the next step of the loop.
         self._inbox: list[PeerMessage] = []
         self._calls: list[Callable[[], None]] = []
-        # All other messages are Raft's own.
+        # The handler for each type of message that is not Raft's own. All others go to `core.step`.
         self._handlers: Mapping[type, Callable[[Any], None]] = {
-            Propose: self._forwarding.take,
-            ProposeRefused: lambda refused: self._proposals.busy(refused.sequences, self._loop.time()),
-            Ask: events.asked,
+            Propose: self._forwarder.handle_propose,
+            ProposeRefused: lambda refused: self._proposals.resend_soon(refused.sequences, self._loop.time()),
+            LeaderRequest: events.on_leader_request,
             Busy: lambda busy: core.report_busy(busy.frm, busy.term),
-            Answer: lambda message: requests.leader.answered(message.answer),
+            LeaderResponse: lambda message: requests.leader.handle_response(message.answer),
         }
         self._stopping = False
-        # Whether the log has had a configuration with this member: a new one may not have received it yet.
-        self._belonged = directory.mark.index > 0 and core.node in directory.mark.configuration.all_members
+        # Whether this member has applied a configuration that includes it. Only after that does one without
+        # it mean a removal: a new member first applies the configurations from before it was added.
+        self._has_joined = directory.mark.index > 0 and core.node in directory.mark.configuration.all_members
 
     async def run(self) -> None:
-        """Until `stop`. Raises: StorageError, MemberRemoved."""
+        """Runs the loop until `stop`. Raises: StorageError, MemberRemoved."""
         core = self.core
         links = self._links
-        restored = False
-        self._take_in()
+        has_replayed_log = False
+        self._process_input()
         while not self._stopping:
             while (ready := core.ready()) is not None:
                 links.send(ready.send_now)
@@ -193,77 +205,79 @@ class Driver:
                     await self._finish(ready)
                 elif await self._persist(ready):
                     await self._finish(core.current_ready)
-                    self._events.written()
+                    self._events.on_log_persisted()
                 if self._stopping:
                     break
-                self._take_in()
+                self._process_input()
             else:
-                if not restored:
-                    # All committed entries are applied, which works on a full disk too.
-                    restored = True
+                if not has_replayed_log:
+                    # The committed entries from before the start are applied now. A sole voter campaigns only
+                    # after that, so that it can serve reads even if its disk is too full to write its vote.
+                    has_replayed_log = True
                     if core.configuration.all_voters == {core.node}:
                         core.campaign()
                         continue
                 await self._wakeup.wait()
-                self._take_in()
+                self._process_input()
 
     def stop(self) -> None:
         """Ends `run` soon."""
         self._stopping = True
         self.writer.stop()
-        self._requests.batching.end()
-        self._ticking.stop()
+        self._requests.batcher.end_wait()
+        self._ticker.stop()
         self._wakeup.wake()
 
-    def abort(self) -> None:
-        """Removes a half received snapshot. Blocks; call it after `run` has returned."""
-        self._incoming.abort()
+    def abort_snapshot(self) -> None:
+        """Removes a partly received snapshot. It blocks; call it after `run` has returned."""
+        self._snapshot_receiver.abort()
 
     # Messages, ticks and calls.
 
     def receive(self, messages: Sequence[PeerMessage]) -> None:
-        """Takes messages from the transport. Bound: INBOX_MAX; more are dropped, and Raft sends
-        them again.
-        """
+        """Queues messages from the transport. Those beyond INBOX_MAX are dropped; their senders retry."""
         for message in messages:
-            # Probes measure the network. In the inbox they would wait for the disk.
-            if type(message) is Probe:
-                self.leadership.probed(message)
-            elif type(message) is Echo:
-                self.leadership.echoed(message)
+            # Latency probes bypass the inbox, where they would also measure the wait for the disk.
+            if type(message) is LatencyProbe:
+                self.leader_transferrer.handle_probe(message)
+            elif type(message) is LatencyEcho:
+                self.leader_transferrer.handle_echo(message)
             elif len(self._inbox) < INBOX_MAX:
                 self._inbox.append(message)
         self._wakeup.wake()
 
-    def lost(self, peer: int) -> None:
-        """The link to or from a peer has closed."""
-        self._calls.append(partial(self._lost, peer))
+    def on_link_lost(self, peer: int) -> None:
+        """Handles the closing of the connection to or from a peer, at the next step of the loop."""
+        self._calls.append(partial(self._handle_link_lost, peer))
         self._wakeup.wake()
 
-    def _lost(self, peer: int) -> None:
+    def _handle_link_lost(self, peer: int) -> None:
         self.core.report_disconnected(peer)
         self.core.report_unreachable(peer)
 
-    def restored(self, peer: int) -> None:
-        """The link is open again: sends again what may have been lost with it."""
-        self._calls.append(partial(self._restored, peer))
+    def on_link_restored(self, peer: int) -> None:
+        """Resends the messages that may have been lost, once the connection to a peer is open again."""
+        self._calls.append(partial(self._handle_link_restored, peer))
         self._wakeup.wake()
 
-    def _restored(self, peer: int) -> None:
+    def _handle_link_restored(self, peer: int) -> None:
         self.core.report_reachable(peer)
         if peer == self.core.leader:
-            self._forwarding.resend(self._loop.time())
-            self._requests.leader.leader_is(peer)
+            self._forwarder.resend(self._loop.time())
+            self._requests.leader.set_leader(peer)
 
-    async def request(self, do: Callable[[RaftCore], T]) -> T:
-        """Calls a function with the core, between two steps of the loop. Raises: whatever it raises."""
+    async def call_core(self, function: Callable[[RaftCore], T]) -> T:
+        """Calls `function` with the core between two steps of the loop, and returns its result.
+
+        An OrchestraError is raised to the caller. Any other exception ends the loop, and so fails the member.
+        """
         done: asyncio.Future[T] = self._loop.create_future()
 
         def call() -> None:
             if done.done():
                 return
             try:
-                done.set_result(do(self.core))
+                done.set_result(function(self.core))
             except OrchestraError as error:
                 done.set_exception(error)
 
@@ -271,77 +285,82 @@ class Driver:
         self._wakeup.wake()
         return await done
 
-    def _take_in(self) -> None:
-        # Messages before the tick: after a pause, the leader's heartbeat may be among them.
+    def _process_input(self) -> None:
+        """Passes the queued messages, tick, calls, proposals and reads to the core."""
+        # Messages come before the tick: after a pause, the leader's heartbeat may be among them.
         inbox, self._inbox = self._inbox, []
         handlers = self._handlers
         step = self.core.step
         for message in inbox:
             handlers.get(type(message), step)(message)
-        if self._ticking.due:
-            self._ticking.due = False
+        if self._ticker.due:
+            self._ticker.due = False
             self._tick()
         if self._calls:
             calls, self._calls = self._calls, []
             for call in calls:
                 call()
         core = self.core
-        self._links.follow(core.configuration)
-        self._events.updated()
-        self._ticking.run(
-            not (core.role is RaftRole.LEADER and core.configuration.all_members == {core.node})
-        )
-        if self._proposals.unsent:
+        self._links.set_configuration(core.configuration)
+        self._events.on_state_changed()
+        is_alone = core.role is RaftRole.LEADER and core.configuration.all_members == {core.node}
+        # The only member of a cluster needs neither heartbeats nor elections.
+        self._ticker.set_enabled(not is_alone)
+        if self._proposals.unsent_count:
             self._send_proposals()
-        if self._reads.to_ask:
-            self._reads.ask(core)
+        if self._reads.needs_request:
+            self._reads.send_request(core)
 
     def _tick(self) -> None:
         self.core.set_stalled(self.writer.is_stalled)
         self.core.tick()
         self._links.tick()
-        self._reads.ask_again(self.core)
-        self._forwarding.resend(self._loop.time() - self._resend_seconds)
-        self.leadership.tick(self._ticking.late_seconds)
-        self._events.ticked()
+        self._reads.resend_if_due(self.core)
+        self._forwarder.resend(self._loop.time() - self._resend_seconds)
+        self.leader_transferrer.tick(self._ticker.late_seconds)
+        self._events.on_tick()
 
     def _send_proposals(self) -> None:
         proposals = self._proposals
-        batching = self._requests.batching
+        batcher = self._requests.batcher
         if self.core.role is not RaftRole.LEADER:
-            # The leader batches them.
-            batching.end()
-        elif batching.should_wait(proposals.unsent, len(proposals), proposals.waiting_bytes):
+            # A follower forwards at once, because the leader does the batching.
+            batcher.end_wait()
+        elif batcher.should_wait(proposals.unsent_count, len(proposals), proposals.waiting_bytes):
             return
-        self._forwarding.send()
+        self._forwarder.send_unsent()
 
-    # The steps.
+    # Processing a Ready.
 
     async def _persist(self, ready: Ready) -> bool:
-        """Makes a Ready durable. False: its entries were refused because the disk is full, or this stops."""
+        """Makes a Ready durable.
+
+        Returns False if its entries were discarded because the disk is full, or if the member is stopping.
+        """
         timer = self._loop.call_later(INTERIM_SECONDS, self._begin_interim)
         try:
             if ready.chunks:
-                ready = await self._take_snapshot(ready)
+                ready = await self._receive_snapshot(ready)
+            # Installing a snapshot has already written the hard state.
             if ready.entries or (ready.install is None and ready.hard_state is not None):
                 return await self.writer.write(ready)
             return True
         finally:
             timer.cancel()
-            interim, self._interim = self._interim, None
+            interim, self._interim_task = self._interim_task, None
             if interim is not None:
                 self._wakeup.wake()
                 await interim
 
     def _begin_interim(self) -> None:
         if self.core.allows_interim_ready:
-            self._interim = self._loop.create_task(self._run_interim())
-            self._watch(self._interim)
+            self._interim_task = self._loop.create_task(self._run_interim())
+            self._watch(self._interim_task)
 
     async def _run_interim(self) -> None:
-        """Does what needs no disk, until the write has ended."""
-        while self._interim is not None and not self._stopping:
-            self._take_in()
+        """Does the work that needs no disk, until the write in progress has ended."""
+        while self._interim_task is not None and not self._stopping:
+            self._process_input()
             if (ready := self.core.interim_ready()) is None:
                 await self._wakeup.wait()
             else:
@@ -349,32 +368,36 @@ class Driver:
                 await self._finish(ready)
 
     async def _finish(self, ready: Ready) -> None:
-        """Does the rest of a Ready that is durable."""
+        """Does the part of a Ready that follows its write to disk."""
         self._links.send(ready.send_after_sync)
-        self._requests.batching.seen(len(self._proposals))
+        self._requests.batcher.record_callers(len(self._proposals))
         await self._apply(ready)
         self.core.advance(ready)
-        self._follow_up(ready)
+        self._after_advance(ready)
 
-    async def _take_snapshot(self, ready: Ready) -> Ready:
-        """Writes chunks of the leader's snapshot, and installs it once complete. Returns the Ready to go on
-        with.
+    async def _receive_snapshot(self, ready: Ready) -> Ready:
+        """Writes chunks of the leader's snapshot, and installs the snapshot once it is complete.
+
+        Returns the Ready to continue with, which is a different one if the disk was too full.
         """
         try:
-            await self._incoming.take(ready.chunks)
+            await self._snapshot_receiver.write_chunks(ready.chunks)
             if ready.install is None:
                 return ready
-            machine = await self._incoming.install(ready.install, ready.hard_state, self._applier.machine)
+            machine = await self._snapshot_receiver.install(
+                ready.install, ready.hard_state, self._applier.machine
+            )
         except DiskFull as error:
             log.warning("the disk is too full for the leader's snapshot: it will be sent again", why=error)
-            await self._incoming.discard()
+            await self._snapshot_receiver.discard()
             return self.core.abandon_incoming_snapshot()
         old = self._applier.machine
-        self._applier.replace(machine, ready.install)
-        self._trimming.jumped(ready.install.index)
-        self._belonged = self._belonged or self.core.node in ready.install.configuration.all_members
-        self._reads.applied(ready.install.index)
-        self._events.installed(ready.install)
+        self._applier.replace_machine(machine, ready.install)
+        self._trimmer.reset(ready.install.index)
+        self._has_joined = self._has_joined or self.core.node in ready.install.configuration.all_members
+        self._reads.set_applied_index(ready.install.index)
+        self._events.on_snapshot_installed(ready.install)
+        # Frees the old machine in steps, because freeing it at once would block the event loop.
         for _ in old.dismantle():
             await yield_if_due()
         return ready
@@ -384,57 +407,57 @@ class Driver:
         if not entries:
             return
         machine = self._applier.machine
-        at = 0
-        while at < len(entries):
-            if at:
+        position = 0
+        while position < len(entries):
+            if position:
                 await asyncio.sleep(0)
-            self._applier.apply(entries[at : at + SLICE_ENTRIES])
-            self._reads.applied(machine.applied_index)
-            at = machine.applied_index + 1 - entries[0].index
-        self._trimming.applied(entries)
-        self._events.applied(entries)
+            self._applier.apply_slice(entries[position : position + SLICE_ENTRIES])
+            self._reads.set_applied_index(machine.applied_index)
+            position = machine.applied_index + 1 - entries[0].index
+        self._trimmer.record_applied(entries)
+        self._events.on_applied(entries)
         if entries[-1].index < self.core.commit:
-            # The next Ready follows at once, as after a start or a long absence.
+            # Another Ready follows at once, as when a member catches up. Other tasks get to run in between.
             await asyncio.sleep(0)
 
-    def _follow_up(self, ready: Ready) -> None:
-        """Answers reads, sends snapshots, and trims the log."""
+    def _after_advance(self, ready: Ready) -> None:
+        """Answers reads, provides snapshots for followers, and drops old entries from memory."""
         if ready.reads:
-            self._reads.answered(ready.reads, self._applier.machine.applied_index)
+            self._reads.handle_answers(ready.reads, self._applier.machine.applied_index)
         for node in ready.snapshots_wanted:
-            mark, machine = self.state()
+            mark, machine = self.applied_state()
             self.core.offer_snapshot(node, mark, snapshot(machine))
         if ready.committed:
             for entry in ready.committed:
                 if entry.kind is EntryKind.CONFIGURATION:
-                    self._check_membership(self.core.configuration_at(entry.index))
-            trim_to = self._trimming.due(self._needed(), self._catching_up)
+                    self._raise_if_removed(self.core.configuration_at(entry.index))
+            trim_to = self._trimmer.next_trim_index(self._lowest_match(), self._catch_up_state)
             if trim_to:
                 self.core.compact(trim_to)
 
-    def _needed(self) -> int | None:
-        """The last entry that all followers have; None without followers."""
+    def _lowest_match(self) -> int | None:
+        """Returns the index of the last entry that all followers have, or None in a cluster of one."""
         core = self.core
         if core.configuration.all_members == {core.node}:
             return None
         return min((each.match for each in core.progress()), default=core.applied)
 
-    def _catching_up(self) -> tuple[int, int]:
-        """The last entry that all working followers have, and the size of a snapshot."""
+    def _catch_up_state(self) -> tuple[int, int]:
+        """Returns the index of the last entry that all healthy followers have, and a snapshot's size."""
         matches = [each.match for each in self.core.progress() if each.is_healthy]
         return min(matches, default=self.core.applied), self._directory.snapshot_bytes
 
-    def _check_membership(self, configuration: Configuration) -> None:
+    def _raise_if_removed(self, configuration: Configuration) -> None:
         if self.core.node in configuration.all_members:
-            self._belonged = True
-        elif self._belonged:
+            self._has_joined = True
+        elif self._has_joined:
             raise MemberRemoved(
                 f"member {self._directory.identity.name!r} has been removed from the cluster. To add it "
                 f"again, move {self._directory.path} away and add it as a new member"
             )
 
-    def state(self) -> tuple[SnapshotMark, Machine]:
-        """The machine, and the mark of what it has applied."""
+    def applied_state(self) -> tuple[SnapshotMark, Machine]:
+        """Returns the mark of the last applied entry, and the machine: all that a snapshot needs."""
         machine = self._applier.machine
         index = machine.applied_index
-        return SnapshotMark(index, self._applier.term, self.core.configuration_at(index)), machine
+        return SnapshotMark(index, self._applier.applied_term, self.core.configuration_at(index)), machine

@@ -1,11 +1,12 @@
-"""Transfers the leadership when the leader's disk has stalled, or another member has a much lower latency.
+"""Transfers Raft's leadership when the leader's disk has stalled, or another member has a much lower latency.
 
-A member's quorum latency is the round-trip time to the nearest peers that form a majority with it. While it
-leads, every write and every linearizable read takes at least that long. The leader measures its own. If it is
-high the other members measure theirs too, and the leader transfers its leadership to one whose latency is
-much lower.
+A member's "quorum latency" is the round-trip time to the nearest peers that form a majority with it. While
+that member leads, every write and every linearizable read takes at least that long. The leader measures its
+quorum latency with probes, which the peers answer with echoes. If it is high, the other members measure
+theirs too, and the leader transfers its leadership to a member whose quorum latency is much lower.
 
-`LeaderPlacement` decides without I/O. The driver calls `Leadership`, which carries the decisions out.
+`LeaderPlacement` decides without I/O. `LeaderTransferrer` carries out its decisions, and is called by the
+Raft loop (`driver.py`).
 """
 
 import asyncio
@@ -18,164 +19,187 @@ from orchestra.base.log import get_logger
 from orchestra.store.raft.core import RaftCore
 from orchestra.store.raft.errors import NotCaughtUp
 from orchestra.store.raft.model import NO_NODE, RaftRole
-from orchestra.store.replication.network.messages import Echo, Probe
-from orchestra.store.replication.network.transport import Links
+from orchestra.store.replication.network.messages import LatencyEcho, LatencyProbe
+from orchestra.store.replication.network.transport import MemberLinks
 from orchestra.store.replication.raft_loop.log_writer import LogWriter
 
+# The interval between latency probes.
 PROBE_SECONDS: Final = 1.0
-# The shortest of the last samples counts: a busy machine delays single ones.
+# How many round trips are kept for each peer. The shortest counts, because load can delay any single probe.
 SAMPLES: Final = 5
-# With a lower latency a leader keeps its leadership: a sync of the disk takes as long.
-HIGH_SECONDS: Final = 0.05
-# A member whose tick comes this late is busy. For PROBE_SECONDS its round trips say nothing of the network.
-LATE_SECONDS: Final = HIGH_SECONDS / 10
-# The successor's latency is lower by this factor at least.
-FACTOR: Final = 2
-# How long a member leads at least before it transfers; doubled with each transfer.
-REST_SECONDS: Final = 10.0
-REST_SECONDS_MAX: Final = 3600.0
+# A leader with a quorum latency below this keeps its leadership, since a disk sync can take just as long.
+HIGH_LATENCY_SECONDS: Final = 0.05
+# A member whose tick is this late is overloaded. For the next PROBE_SECONDS, it ignores long round trips,
+# which may be caused by that load and not by the network.
+LATE_TICK_SECONDS: Final = HIGH_LATENCY_SECONDS / 10
+# A successor's quorum latency has to be lower than the leader's by at least this factor.
+IMPROVEMENT_FACTOR: Final = 2
+# How long a member has to lead before it transfers for a lower latency. This doubles with each transfer.
+COOLDOWN_SECONDS: Final = 10.0
+COOLDOWN_SECONDS_MAX: Final = 3600.0
+# How long a peer's report of its quorum latency stays valid.
+_REPORT_VALID_SECONDS: Final = 3 * PROBE_SECONDS
 
-# Between two attempts to leave a stalled disk: writes wait during each.
+# The pause between two attempts to transfer away from a stalled disk. Writes wait during each attempt.
 _RETRY_SECONDS: Final = 2.0
 
 log = get_logger("cluster.leadership")
 
 
 class LeaderPlacement:
-    """One member's measurements, and its decisions while it leads. Pure: time and messages are passed in.
+    """One member's latency measurements, and its choice of a successor while it leads.
 
-    Times are in seconds of one monotonic clock. Bound: SAMPLES samples of each peer.
+    It does no I/O. All times are passed in, in seconds of one monotonic clock. Peers are member ids.
     """
 
-    def __init__(self, own: int) -> None:
-        self._own = own
+    def __init__(self, own_id: int) -> None:
+        self._own_id = own_id
+        # The last SAMPLES round-trip times to each peer.
         self._round_trips: dict[int, deque[float]] = {}
-        # Each peer's own quorum latency, and when it was received.
-        self._peers: dict[int, tuple[float, float]] = {}
-        self._probe_at = self._busy_until = 0.0
-        self._wanted_until = 0.0
+        # For each peer: the quorum latency that it has reported, and when the report arrived.
+        self._peer_latencies: dict[int, tuple[float, float]] = {}
+        self._next_probe_at = 0.0
+        # Until this time, this member counts as overloaded; see LATE_TICK_SECONDS.
+        self._overloaded_until = 0.0
+        # Until this time, this member sends probes even as a follower, because a peer has a high latency.
+        self._measure_until = 0.0
+        # When this member became the leader or last tried a transfer; None while it does not lead.
         self._leads_since: float | None = None
-        self._rest = REST_SECONDS
+        # How long after `_leads_since` the next transfer may start.
+        self._cooldown_seconds = COOLDOWN_SECONDS
 
     def quorum_latency(self, voters: Collection[int]) -> float:
-        """This member's. 0 if it is not known yet, or if this member is a majority by itself."""
+        """Returns this member's quorum latency, or 0 if it is not known yet or there is no other voter."""
         times = sorted(
             min(self._round_trips[peer]) for peer in voters if len(self._round_trips.get(peer, ())) == SAMPLES
         )
-        # This member is one of the majority.
+        # This many peers form a majority together with this member.
         needed = len(voters) // 2
         return times[needed - 1] if 0 < needed <= len(times) else 0.0
 
-    def probes(self, now: float, voters: Collection[int], *, leads: bool) -> Sequence[Probe]:
-        """The probes to send now. Called at every tick."""
+    def due_probes(self, now: float, voters: Collection[int], *, leads: bool) -> Sequence[LatencyProbe]:
+        """Returns the probes to send now. Call it at every tick, with `leads` True on the leader."""
         if not leads:
             self._leads_since = None
         elif self._leads_since is None:
             self._leads_since = now
-        if now < self._probe_at or not (leads or now < self._wanted_until) or self._own not in voters:
+        should_measure = leads or now < self._measure_until
+        if now < self._next_probe_at or not should_measure or self._own_id not in voters:
             return ()
-        self._probe_at = now + PROBE_SECONDS
-        peers = sorted(set(voters) - {self._own})
+        self._next_probe_at = now + PROBE_SECONDS
+        peers = sorted(set(voters) - {self._own_id})
         self._round_trips = {peer: times for peer, times in self._round_trips.items() if peer in peers}
-        self._peers = {peer: latency for peer, latency in self._peers.items() if peer in peers}
-        latency = _us(self.quorum_latency(voters))
-        return [Probe(self._own, peer, _us(now), latency) for peer in peers]
+        self._peer_latencies = {
+            peer: report for peer, report in self._peer_latencies.items() if peer in peers
+        }
+        latency_us = _microseconds(self.quorum_latency(voters))
+        return [LatencyProbe(self._own_id, peer, _microseconds(now), latency_us) for peer in peers]
 
-    def probed(self, probe: Probe, now: float, voters: Collection[int]) -> Echo:
+    def handle_probe(self, probe: LatencyProbe, now: float, voters: Collection[int]) -> LatencyEcho:
         """Answers a peer's probe. If that peer's latency is high, this member starts to measure its own."""
-        if probe.latency_us >= _us(HIGH_SECONDS):
-            self._wanted_until = now + 3 * PROBE_SECONDS
-        return Echo(self._own, probe.frm, probe.sent_us, _us(self.quorum_latency(voters)))
+        if probe.latency_us >= _microseconds(HIGH_LATENCY_SECONDS):
+            self._measure_until = now + _REPORT_VALID_SECONDS
+        return LatencyEcho(self._own_id, probe.frm, probe.sent_us, _microseconds(self.quorum_latency(voters)))
 
-    def ticked(self, now: float, late_seconds: float) -> None:
-        """Notes how late a tick was. The work that delays a leader would delay its successor too."""
-        if late_seconds > LATE_SECONDS:
-            self._busy_until = now + PROBE_SECONDS
+    def record_tick(self, now: float, late_seconds: float) -> None:
+        """Records how late a tick was.
 
-    def echoed(self, echo: Echo, now: float) -> None:
-        """Takes the answer to a probe."""
+        Overload is no reason for a transfer: the work that delays a leader would delay its successor too.
+        """
+        if late_seconds > LATE_TICK_SECONDS:
+            self._overloaded_until = now + PROBE_SECONDS
+
+    def handle_echo(self, echo: LatencyEcho, now: float) -> None:
+        """Records the round-trip time of a probe, and the quorum latency that the peer reports."""
         times = self._round_trips.setdefault(echo.frm, deque(maxlen=SAMPLES))
         seconds = max(now - echo.sent_us / 1_000_000, 0.0)
-        if now >= self._busy_until or seconds < HIGH_SECONDS:
+        if now >= self._overloaded_until or seconds < HIGH_LATENCY_SECONDS:
             times.append(seconds)
         if echo.latency_us:
-            self._peers[echo.frm] = echo.latency_us / 1_000_000, now
+            self._peer_latencies[echo.frm] = echo.latency_us / 1_000_000, now
 
     def successor(self, now: float, voters: Collection[int]) -> int:
-        """The member that this leader should transfer its leadership to, 0 for none."""
-        own = self.quorum_latency(voters)
-        if own < HIGH_SECONDS or self._leads_since is None or now - self._leads_since < self._rest:
-            return 0
-        fresh = now - 3 * PROBE_SECONDS
+        """Returns the member that this leader should transfer its leadership to, or 0 for none."""
+        own_latency = self.quorum_latency(voters)
+        if own_latency < HIGH_LATENCY_SECONDS:
+            return NO_NODE
+        if self._leads_since is None or now - self._leads_since < self._cooldown_seconds:
+            return NO_NODE
+        valid_since = now - _REPORT_VALID_SECONDS
         candidates = [
             (latency, peer)
-            for peer, (latency, received_at) in self._peers.items()
-            if peer in voters and received_at >= fresh and latency * FACTOR <= own
+            for peer, (latency, received_at) in self._peer_latencies.items()
+            if peer in voters and received_at >= valid_since and latency * IMPROVEMENT_FACTOR <= own_latency
         ]
-        return min(candidates, default=(0.0, 0))[1]
+        if not candidates:
+            return NO_NODE
+        _, nearest = min(candidates)
+        return nearest
 
-    def transferred(self, now: float) -> None:
-        """Called when a transfer was tried: the next one has to wait longer."""
+    def record_transfer(self, now: float) -> None:
+        """Records an attempt to transfer the leadership. The next attempt has to wait twice as long."""
         self._leads_since = now
-        self._rest = min(self._rest * 2, REST_SECONDS_MAX)
-
-    def round_trips(self) -> Mapping[int, float]:
-        """The shortest recent round trip to each peer."""
-        return {peer: min(times) for peer, times in self._round_trips.items() if times}
+        self._cooldown_seconds = min(self._cooldown_seconds * 2, COOLDOWN_SECONDS_MAX)
 
 
-def _us(seconds: float) -> int:
+def _microseconds(seconds: float) -> int:
     return round(seconds * 1_000_000)
 
 
-class Leadership:
-    """Exchanges probes with the other members, and starts transfers. The driver calls it."""
+class LeaderTransferrer:
+    """Exchanges latency probes with the other members, and starts leadership transfers."""
 
-    def __init__(self, core: RaftCore, links: Links, writer: LogWriter) -> None:
+    def __init__(self, core: RaftCore, links: MemberLinks, writer: LogWriter) -> None:
         self._core = core
         self._links = links
         self._writer = writer
         self._time = asyncio.get_running_loop().time
         self._placement = LeaderPlacement(core.node)
+        # The earliest time for the next attempt to transfer away from this member's stalled disk.
         self._retry_at = 0.0
-        self._slow_seconds: dict[int, float] = {}
+        self._slow_disks: dict[int, float] = {}
 
     @property
     def slow_disks(self) -> Mapping[int, float]:
-        """The longest recent write of each follower with a slow disk. Only the leader knows."""
-        return self._slow_seconds
+        """On the leader: for each follower with a slow disk, the seconds of its slowest recent write."""
+        return self._slow_disks
 
-    def probed(self, probe: Probe) -> None:
-        """Answers a peer's probe."""
+    def handle_probe(self, probe: LatencyProbe) -> None:
+        """Answers a peer's probe. The echo also reports whether this member's disk is slow."""
         now = self._time()
-        echo = self._placement.probed(probe, now, self._core.configuration.voters)
-        self._links.send((replace(echo, slow_write_ms=round(self._writer.pace.slowest(now) * 1000)),))
+        echo = self._placement.handle_probe(probe, now, self._core.configuration.voters)
+        self._links.send(
+            (replace(echo, slow_write_ms=round(self._writer.latency.slowest_recent_seconds(now) * 1000)),)
+        )
 
-    def echoed(self, echo: Echo) -> None:
-        """Takes the answer to a probe."""
-        self._placement.echoed(echo, self._time())
-        self._slow_seconds.pop(echo.frm, None)
+    def handle_echo(self, echo: LatencyEcho) -> None:
+        """Records the latency and the state of the disk that a peer's echo reports."""
+        self._placement.handle_echo(echo, self._time())
+        self._slow_disks.pop(echo.frm, None)
         if echo.slow_write_ms:
-            self._slow_seconds[echo.frm] = echo.slow_write_ms / 1000
+            self._slow_disks[echo.frm] = echo.slow_write_ms / 1000
 
     def tick(self, late_seconds: float) -> None:
-        """Sends the probes that are due, and hands the leadership over if there is a reason."""
+        """Sends the probes that are due, and starts a transfer if there is a reason for one.
+
+        `late_seconds` is how long after its scheduled time this tick happened.
+        """
         core = self._core
         placement = self._placement
         now = self._time()
         leads = core.role is RaftRole.LEADER
         voters = core.configuration.voters
-        placement.ticked(now, late_seconds)
-        self._links.send(placement.probes(now, voters, leads=leads))
+        placement.record_tick(now, late_seconds)
+        self._links.send(placement.due_probes(now, voters, leads=leads))
         if not leads:
-            self._slow_seconds.clear()
+            self._slow_disks.clear()
         elif self._writer.is_stalled:
-            # If the others are no majority, they cannot elect. Then this leader at least serves reads.
+            # Without a majority the followers cannot elect a leader. Then this one stays, to serve reads.
             if now >= self._retry_at and core.has_quorum_without_self:
                 self._retry_at = now + _RETRY_SECONDS
                 self._transfer(NO_NODE, "this member's disk is full, or hangs")
         elif successor := placement.successor(now, voters):
-            placement.transferred(now)
+            placement.record_transfer(now)
             self._transfer(successor, f"member {successor:x} has a lower latency")
 
     def _transfer(self, to: int, why: str) -> None:

@@ -1,4 +1,9 @@
-"""Writes Raft's log to disk, measures how long that takes, and waits for space when the disk is full."""
+"""Writes Raft's log to disk, measures how long that takes, and waits for space when the disk is full.
+
+The Raft loop (`driver.py`) calls `LogWriter.write` with each `Ready`, the batch of work from the Raft
+algorithm (the "core"). The write goes to the "journal", which is Raft's log on disk, on an I/O thread. The
+measurements feed the metrics, the member's health conditions, and the decision to transfer the leadership.
+"""
 
 import asyncio
 from collections import deque
@@ -10,78 +15,93 @@ from orchestra.store.kv.contract import NoSpace
 from orchestra.store.persistence.errors import DiskFull
 from orchestra.store.raft.core import RaftCore
 from orchestra.store.raft.model import Entry, EntryKind, RaftRole, Ready
-from orchestra.store.replication.health import DISK_FULL, Condition, disk_hangs, slow_disk
-from orchestra.store.replication.requests.proposals import Proposals, stamp_of
+from orchestra.store.replication.health import (
+    DISK_FULL,
+    MemberCondition,
+    disk_hangs_condition,
+    slow_disk_condition,
+)
+from orchestra.store.replication.requests.proposals import ProposalQueue, unpack_entry_header
 from orchestra.store.replication.storage.io_thread import IoThread
 from orchestra.store.replication.storage.journal import Journal
 
-# From here on a write is slow. etcd warns at the same time.
+# A write that takes this long is slow. etcd warns at the same threshold.
 SLOW_SECONDS: Final = 1.0
 # A disk counts as slow for this long after such a write.
-MEMORY_SECONDS: Final = 60.0
-# A disk hangs if one write takes this long.
+SLOW_WINDOW_SECONDS: Final = 60.0
+# A disk counts as hanging while one write has taken this long.
 HANGS_SECONDS: Final = 5.0
-# How often to call `look` during a write. If a call comes much later, the process stood still, not its disk.
-LOOK_SECONDS: Final = 0.25
+# How often `DiskLatency.poll` is called during a write.
+POLL_SECONDS: Final = 0.25
 
-# The least time between two warnings of a slow disk.
+# The minimum interval between two warnings about a slow disk.
 _WARN_SECONDS: Final = 10.0
-_REFUSING: Final = "writes are refused until there is; reads still work"
-_PASSING_ON: Final = "it counts for no majority until there is"
+# The two possible endings of the message about a full disk. The first applies if no write
+# can commit without this disk.
+_WRITES_REFUSED: Final = "writes are refused until space is freed; reads still work"
+_NOT_IN_MAJORITY: Final = "this master does not count towards a majority until space is freed"
 
 log = get_logger("cluster.log")
 
 
-class DiskPace:
-    """Measures how long the writes of the log take, and whether that makes the disk slow.
+class DiskLatency:
+    """Measures how long the writes of the log take.
 
-    Times are passed in, in seconds of one monotonic clock. Bound: the slow writes of one minute.
+    Time in which the whole process was paused is not blamed on the disk. A pause shows as a gap between calls
+    of `poll`, and each gap counts for at most two poll intervals. All times are passed in, in seconds of one
+    monotonic clock.
     """
 
     def __init__(self) -> None:
-        # These three count since the start.
+        # Counters for the metrics, since the member started.
         self.writes = 0
         self.slow_writes = 0
-        self.seconds = 0.0
-        self._began: float | None = None
-        self._looked = 0.0
+        self.total_seconds = 0.0
+        # When the write in progress began, moved forward by any pauses of the process; None without a write.
+        self._began_at: float | None = None
+        # When `begin` or `poll` was last called.
+        self._polled_at = 0.0
         # When each recent slow write ended, and how long it took.
-        self._slow: deque[tuple[float, float]] = deque(maxlen=int(MEMORY_SECONDS / SLOW_SECONDS))
+        self._recent_slow: deque[tuple[float, float]] = deque(maxlen=int(SLOW_WINDOW_SECONDS / SLOW_SECONDS))
 
     def begin(self, now: float) -> None:
-        """A write begins."""
-        self._began = self._looked = now
+        """Records that a write begins."""
+        self._began_at = self._polled_at = now
 
-    def look(self, now: float) -> None:
-        """The write is still under way."""
-        self._began = now - self.waiting(now)
-        self._looked = now
+    def poll(self, now: float) -> None:
+        """Records that the process is running, and the write is still in progress."""
+        self._began_at = now - self.current_write_seconds(now)
+        self._polled_at = now
 
     def end(self, now: float) -> float:
-        """The write has ended. Returns how long it took."""
-        took = self.waiting(now)
-        self._began = None
+        """Records that the write has ended, and returns how long it took."""
+        seconds = self.current_write_seconds(now)
+        self._began_at = None
         self.writes += 1
-        self.seconds += took
-        if took >= SLOW_SECONDS:
+        self.total_seconds += seconds
+        if seconds >= SLOW_SECONDS:
             self.slow_writes += 1
-            self._slow.append((now, took))
-        return took
+            self._recent_slow.append((now, seconds))
+        return seconds
 
-    def waiting(self, now: float) -> float:
-        """How long the write under way has taken so far; 0 if there is none."""
-        return 0.0 if self._began is None else min(now, self._looked + 2 * LOOK_SECONDS) - self._began
+    def current_write_seconds(self, now: float) -> float:
+        """Returns how long the write in progress has taken so far, or 0 if there is none."""
+        if self._began_at is None:
+            return 0.0
+        return min(now, self._polled_at + 2 * POLL_SECONDS) - self._began_at
 
-    def slowest(self, now: float) -> float:
-        """The longest recent write, the one under way included; 0 if none was slow."""
-        recent = (took for ended, took in self._slow if now - ended < MEMORY_SECONDS)
-        longest = max((self.waiting(now), *recent))
+    def slowest_recent_seconds(self, now: float) -> float:
+        """Returns the duration of the slowest recent or current write, or 0 if none was slow."""
+        recent = (seconds for ended_at, seconds in self._recent_slow if now - ended_at < SLOW_WINDOW_SECONDS)
+        longest = max((self.current_write_seconds(now), *recent))
         return longest if longest >= SLOW_SECONDS else 0.0
 
 
 class LogWriter:
-    """On a full disk, the only member of a cluster refuses new writes and goes on. Any other member tries
-    again until there is space, and follows the leader in memory meanwhile.
+    """Persists the entries and the hard state (term, vote and commit index) of each Ready.
+
+    When the disk is full, the only member of a cluster discards the entries, fails their writes, and keeps
+    running. Any other member retries until there is space, and meanwhile keeps new entries in memory only.
     """
 
     def __init__(
@@ -89,113 +109,122 @@ class LogWriter:
         core: RaftCore,
         journal: Journal,
         io: IoThread,
-        proposals: Proposals,
+        proposals: ProposalQueue,
         retry_full_ms: int,
-        changed: Callable[[], None],
+        on_blocked_change: Callable[[], None],
     ) -> None:
-        """Creates the writer. `changed` is called whenever `is_blocked` changes."""
+        """Creates the writer. `on_blocked_change` is called whenever `is_blocked` changes."""
         self._core = core
         self._journal = journal
         self._io = io
         self._proposals = proposals
         self._retry_seconds = retry_full_ms / 1000
-        self._changed = changed
+        self._on_blocked_change = on_blocked_change
         self._stopping = asyncio.Event()
+        # Whether a write is being retried because the disk is full.
         self.is_blocked = False
-        # The error of the last write if the disk was full, else "".
-        self.disk_full = ""
-        self.pace = DiskPace()
+        # The error message of the last write if the disk was full, and otherwise "". It is also set when the
+        # entries were discarded, in which case `is_blocked` stays False.
+        self.disk_full_message = ""
+        self.latency = DiskLatency()
         self._time = asyncio.get_running_loop().time
         self._call_later = asyncio.get_running_loop().call_later
+        # Calls `_poll` while a write is in progress.
         self._timer: asyncio.TimerHandle
+        # The earliest time for the next warning about a slow disk.
         self._warn_at = 0.0
 
     @property
     def is_stalled(self) -> bool:
         """Whether the disk is full, or hangs."""
-        return self.is_blocked or self.pace.waiting(self._time()) >= HANGS_SECONDS
+        return self.is_blocked or self.latency.current_write_seconds(self._time()) >= HANGS_SECONDS
 
-    def condition(self) -> Condition | None:
+    def disk_condition(self) -> MemberCondition | None:
         """The problem of the disk, None if it has none."""
         now = self._time()
-        if self.disk_full:
-            return Condition(DISK_FULL, self.disk_full)
+        if self.disk_full_message:
+            return MemberCondition(DISK_FULL, self.disk_full_message)
         if self.is_stalled:
-            return disk_hangs(self.pace.waiting(now))
-        slowest = self.pace.slowest(now)
-        return slow_disk(slowest) if slowest else None
+            return disk_hangs_condition(self.latency.current_write_seconds(now))
+        slowest = self.latency.slowest_recent_seconds(now)
+        return slow_disk_condition(slowest) if slowest else None
 
     async def write(self, ready: Ready) -> bool:
-        """Makes entries and hard state durable. False: the core took them back, or the member stops.
+        """Makes the entries and the hard state of a Ready durable.
 
+        Returns False if the entries were discarded because the disk is full, or if the member is stopping.
         Raises: StorageError.
         """
         while True:
             try:
                 await self._append(ready)
             except DiskFull as error:
-                # Writes are refused only if the others cannot commit them without this disk.
+                # New writes are refused only if the other members cannot commit them without this disk.
+                # Interim Readys are allowed on every member except the only one of a cluster.
                 core = self._core
                 is_needed = not core.allows_interim_ready or (
                     core.role is RaftRole.LEADER and not core.has_quorum_without_self
                 )
-                self.disk_full = f"{error}: {_REFUSING if is_needed else _PASSING_ON}"
+                self.disk_full_message = f"{error}: {_WRITES_REFUSED if is_needed else _NOT_IN_MAJORITY}"
                 if self._core.discard_unpersisted():
-                    self._refuse(ready.entries)
+                    self._fail_discarded(ready.entries)
                     return False
-                self._proposals.full(self.disk_full if is_needed else None)
-                self._block(error)
+                self._proposals.set_disk_full(self.disk_full_message if is_needed else None)
+                self._set_blocked(error)
                 try:
                     async with asyncio.timeout(self._retry_seconds):
                         await self._stopping.wait()
                     return False
                 except TimeoutError:
                     continue
-            self.disk_full = ""
+            self.disk_full_message = ""
             if self.is_blocked:
                 self.is_blocked = False
-                self._proposals.full(None)
+                self._proposals.set_disk_full(None)
                 log.info("the disk has space again")
-                self._changed()
+                self._on_blocked_change()
             return True
 
     async def _append(self, ready: Ready) -> None:
         journal = self._journal
-        self.pace.begin(self._time())
-        self._timer = self._call_later(LOOK_SECONDS, self._look)
+        self.latency.begin(self._time())
+        self._timer = self._call_later(POLL_SECONDS, self._poll)
         try:
             await self._io.run(lambda: journal.append(ready.hard_state, ready.entries, ready.must_sync))
         finally:
             self._timer.cancel()
-            self._measure()
+            self._end_measurement()
 
-    def _look(self) -> None:
-        self.pace.look(self._time())
-        self._timer = self._call_later(LOOK_SECONDS, self._look)
+    def _poll(self) -> None:
+        self.latency.poll(self._time())
+        self._timer = self._call_later(POLL_SECONDS, self._poll)
 
-    def _measure(self) -> None:
+    def _end_measurement(self) -> None:
         now = self._time()
-        took = self.pace.end(now)
+        took = self.latency.end(now)
         if took >= SLOW_SECONDS and now >= self._warn_at:
             self._warn_at = now + _WARN_SECONDS
             log.warning(
                 "the disk is slow: a sync of the log took long",
                 seconds=round(took, 1),
-                slow_syncs=self.pace.slow_writes,
+                slow_syncs=self.latency.slow_writes,
             )
 
-    def _refuse(self, entries: Sequence[Entry]) -> None:
-        sequences = [
-            stamp_of(entry.data)[1] for entry in entries if entry.kind is EntryKind.NORMAL and entry.data
-        ]
-        self._proposals.refused(sequences, NoSpace(self.disk_full))
+    def _fail_discarded(self, entries: Sequence[Entry]) -> None:
+        """Fails the proposals of discarded entries. All are this member's own, since it is the only one."""
+        sequences = []
+        for entry in entries:
+            if entry.kind is EntryKind.NORMAL and entry.data:
+                _, sequence = unpack_entry_header(entry.data)
+                sequences.append(sequence)
+        self._proposals.fail_discarded(sequences, NoSpace(self.disk_full_message))
 
-    def _block(self, error: DiskFull) -> None:
+    def _set_blocked(self, error: DiskFull) -> None:
         if not self.is_blocked:
             self.is_blocked = True
             log.error("cannot write the log until the disk has space", why=error)
-            self._changed()
+            self._on_blocked_change()
 
     def stop(self) -> None:
-        """Ends the wait for space."""
+        """Makes a `write` that is waiting for space return False."""
         self._stopping.set()

@@ -1,8 +1,11 @@
-"""Bounds Raft's log: takes snapshots, installs those of the leader, and trims the entries in memory.
+"""Limits the size of Raft's log: takes snapshots, installs the leader's, and trims the entries in memory.
 
-`SnapshotTaker` works in the background. It captures the state at once, by references. The event loop encodes
-it chunk by chunk between other work, and a thread writes the chunks. Old log files are removed once there are
-two snapshots. The driver calls `IncomingSnapshot` and `Trimming`.
+`SnapshotTaker` runs as a background task of the `Member`. It captures the "machine", the key-value state
+machine, in an instant by copying references. The event loop encodes that state chunk by chunk between other
+work, and a thread writes the chunks. Old log files are removed once there are two snapshots.
+
+The Raft loop (`driver.py`) calls `SnapshotReceiver` and `LogTrimmer`. A "mark" is a snapshot's metadata: the
+index and term of the last entry that it includes, and the members at that point.
 """
 
 import asyncio
@@ -22,71 +25,84 @@ from orchestra.store.replication.storage.io_thread import IoThread
 
 log = get_logger("cluster.snapshots")
 
-_LARGE_BYTES = 256 * 1024 * 1024
-# However small the entries are, each pays for at most so many bytes of a snapshot.
-_BYTES_PER_ENTRY = 1024
+# Between two snapshots, the log may grow to twice the size of a snapshot, up to this size. Beyond it, the log
+# may only grow to the size of one snapshot, because a starting member holds both in memory.
+_LARGE_LOG_BYTES = 256 * 1024 * 1024
+# The number of entries triggers a snapshot only when there is at least one new entry for this many bytes of
+# the last snapshot. That limits the cost of snapshots per entry, however small the entries are.
+_SNAPSHOT_BYTES_PER_ENTRY = 1024
 
-# The log is trimmed in steps of this fraction.
+# The log in memory is trimmed in steps. The part that is normally kept consists of this many steps.
 _STEPS = 8
-_ENTRY_BYTES = 200
-# One trim frees at most so many steps, so that it takes only a few milliseconds.
+# The memory that an entry is assumed to need besides its data.
+_ENTRY_OVERHEAD_BYTES = 200
+# One trim frees at most this many steps, so that it takes only a few milliseconds.
 _STEPS_AT_ONCE = 16
-# The most that is kept for a working follower of a large store.
+# The most log that is kept in memory for a healthy follower that is catching up, however large the store is.
 _CATCH_UP_BYTES_MAX = 256 * 1024 * 1024
 
 
 class SnapshotTaker:
-    """Takes a snapshot when the log has grown enough since the last one.
-
-    state: returns the machine, and the mark of what it has applied. durable: returns the last entry on disk.
-    """
+    """Takes a snapshot when the log has grown enough since the last one."""
 
     def __init__(
         self,
         directory: DataDirectory,
         settings: MemberSettings,
         log_io: IoThread,
-        io: IoThread,
-        state: Callable[[], tuple[SnapshotMark, Machine]],
-        durable: Callable[[], int],
+        snapshot_io: IoThread,
+        applied_state: Callable[[], tuple[SnapshotMark, Machine]],
+        durable_index: Callable[[], int],
     ) -> None:
-        self._durable = durable
-        self._written = asyncio.Event()
+        """Creates the snapshot taker.
+
+        `log_io` is the thread that owns the log's files, and `snapshot_io` the thread that writes snapshots.
+        `applied_state` returns the mark of the last applied entry and the machine. `durable_index` returns
+        the index of the last entry on disk.
+        """
+        self._durable_index = durable_index
         self._directory = directory
         self._settings = settings
         self._log_io = log_io
-        self._io = io
-        self._state = state
+        self._snapshot_io = snapshot_io
+        self._applied_state = applied_state
+        # Set when the durable index may have advanced.
+        self._log_persisted = asyncio.Event()
+        # Set to make `run` take a snapshot.
         self._due = asyncio.Event()
-        self._tried = asyncio.Event()
+        # Set when `run` has finished an attempt, successful or not, and no further snapshot is due.
+        self._attempt_finished = asyncio.Event()
         self._stopping = False
-        # The log at the last snapshot.
-        self._index = directory.mark.index
-        self._appended_bytes = -directory.log_bytes
+        # The log index of the last snapshot that was attempted or installed.
+        self._last_snapshot_index = directory.mark.index
+        # The journal's count of appended bytes at that moment. The count begins at 0 in each process, so this
+        # starts negative, by the size of the entries that were already on disk.
+        self._appended_bytes_at_snapshot = -directory.log_bytes
 
     @property
     def log_bytes(self) -> int:
         """How much the log has grown since the last snapshot."""
-        return self._directory.journal.appended_bytes - self._appended_bytes
+        return self._directory.journal.appended_bytes - self._appended_bytes_at_snapshot
 
-    def consider(self, applied: int) -> None:
-        """Called when entries have been applied: starts a snapshot if one is due."""
+    def schedule_if_due(self, applied: int) -> None:
+        """Starts a snapshot if the log has grown enough. `applied` is the index of the last applied entry."""
         settings = self._settings
         size = self._directory.snapshot_bytes
-        # A start holds the log in memory beside the state, so a large state's log grows only to its size.
-        bytes_max = max(settings.snapshot_log_bytes, min(2 * size, _LARGE_BYTES), size)
-        entries_max = max(settings.snapshot_log_entries, size // _BYTES_PER_ENTRY)
-        if applied > self._index and (applied - self._index >= entries_max or self.log_bytes >= bytes_max):
+        bytes_max = max(settings.snapshot_log_bytes, min(2 * size, _LARGE_LOG_BYTES), size)
+        entries_max = max(settings.snapshot_log_entries, size // _SNAPSHOT_BYTES_PER_ENTRY)
+        if applied > self._last_snapshot_index and (
+            applied - self._last_snapshot_index >= entries_max or self.log_bytes >= bytes_max
+        ):
             self._due.set()
 
-    def written(self) -> None:
-        """Called when more of the log may be durable."""
-        self._written.set()
+    def on_log_persisted(self) -> None:
+        """Wakes a snapshot that waits for its entries to become durable."""
+        self._log_persisted.set()
 
-    def installed(self, index: int) -> None:
-        """Called when a snapshot from the leader has replaced the state."""
-        self._index = index
-        self._appended_bytes = self._directory.journal.appended_bytes
+    def on_snapshot_installed(self, index: int) -> None:
+        """Counts the growth of the log from the leader's snapshot at `index`, which was just installed."""
+        self._last_snapshot_index = index
+        self._appended_bytes_at_snapshot = self._directory.journal.appended_bytes
 
     async def run(self) -> None:
         """Takes snapshots as they become due, until `stop`. Raises: StorageError."""
@@ -95,81 +111,83 @@ class SnapshotTaker:
             self._due.clear()
             if not self._stopping:
                 try:
-                    await self._take()
+                    await self._take_snapshot()
                 except DiskFull as error:
                     log.warning("could not take a snapshot", why=error)
             if not self._due.is_set():
-                self._tried.set()
+                self._attempt_finished.set()
 
     async def replace_files(self, write: Callable[[], Awaitable[None]]) -> None:
-        """Replaces every log file and snapshot, so that none holds what a compaction has removed.
+        """Replaces every log file and snapshot, so that none holds data that a compaction has removed.
 
-        write: commits any entry, since each snapshot needs an index of its own.
+        The master uses this to get rid of Secrets that were stored unencrypted. `write` has to commit any
+        one entry, because each new snapshot needs an index of its own.
         """
-        await self._log_io.run(self._directory.journal.end_file)
+        await self._log_io.run(self._directory.journal.end_segment)
         for _ in range(KEEP):
             await write()
-            self._tried.clear()
+            self._attempt_finished.clear()
             self._due.set()
-            await self._tried.wait()
+            await self._attempt_finished.wait()
 
     def stop(self) -> None:
         """Ends `run` soon, and discards an unfinished snapshot."""
         self._stopping = True
-        self._written.set()
+        self._log_persisted.set()
         self._due.set()
 
-    async def _take(self) -> None:
+    async def _take_snapshot(self) -> None:
         directory = self._directory
-        mark, machine = self._state()
+        mark, machine = self._applied_state()
         if mark.index <= directory.mark.index:
             return
-        # Even if this one fails, the next is due only when the log has grown as much again.
-        self._index = mark.index
-        self._appended_bytes = directory.journal.appended_bytes
+        # Even if this snapshot fails, the next is due only when the log has grown as much again.
+        self._last_snapshot_index = mark.index
+        self._appended_bytes_at_snapshot = directory.journal.appended_bytes
         chunks = snapshot(machine)
-        # Entries may be applied before they are on this disk, and no snapshot is to be ahead of the log.
-        while self._durable() < mark.index:
+        # Entries may be applied before they are on this disk, but a snapshot must not be ahead of the log.
+        while self._durable_index() < mark.index:
             if self._stopping:
                 return
-            self._written.clear()
-            await self._written.wait()
-        writer = await self._io.run(lambda: directory.begin_snapshot(mark))
+            self._log_persisted.clear()
+            await self._log_persisted.wait()
+        writer = await self._snapshot_io.run(lambda: directory.begin_snapshot(mark))
         try:
             for chunk in chunks:
-                await self._io.run(partial(writer.write, chunk))
+                await self._snapshot_io.run(partial(writer.write, chunk))
                 if self._stopping:
-                    await self._io.run(writer.abort)
+                    await self._snapshot_io.run(writer.abort)
                     return
-            await self._io.run(writer.seal)
+            await self._snapshot_io.run(writer.seal)
         except StorageError:
-            await self._io.run(writer.abort)
+            await self._snapshot_io.run(writer.abort)
             raise
-        # On the log's thread, which also installs snapshots from the leader.
-        removed = await self._log_io.run(lambda: directory.keep(writer, mark))
+        # This runs on the log's thread, so that it cannot race with installing a snapshot from the leader.
+        removed = await self._log_io.run(lambda: directory.commit_snapshot(writer, mark))
         if removed is not None:
             log.info(
                 "took a snapshot", index=mark.index, bytes=directory.snapshot_bytes, log_files_removed=removed
             )
 
 
-class IncomingSnapshot:
+class SnapshotReceiver:
     """Receives a snapshot from the leader: writes its chunks to disk, then replaces log and machine with it.
 
-    It takes one snapshot at a time. After DiskFull, call `discard` and tell the core.
+    It receives one snapshot at a time. After a DiskFull error, call `discard` and
+    `RaftCore.abandon_incoming_snapshot`.
     """
 
     def __init__(self, directory: DataDirectory, io: IoThread) -> None:
-        """Creates the receiver, which does its writing on `io`, the thread of the log."""
+        """Creates the receiver. `io` is the thread that owns the log's files."""
         self._directory = directory
         self._io = io
         self._writer: SnapshotWriter | None = None
 
-    async def take(self, chunks: Sequence[SnapshotChunk]) -> None:
-        """Writes chunks, in order. Number 0 begins a new snapshot. Raises: StorageError."""
-        await self._io.run(lambda: self._take(chunks))
+    async def write_chunks(self, chunks: Sequence[SnapshotChunk]) -> None:
+        """Writes chunks in order. Sequence number 0 begins a new snapshot. Raises: StorageError."""
+        await self._io.run(lambda: self._write_chunks(chunks))
 
-    def _take(self, chunks: Sequence[SnapshotChunk]) -> None:
+    def _write_chunks(self, chunks: Sequence[SnapshotChunk]) -> None:
         for chunk in chunks:
             if chunk.sequence == 0:
                 self.abort()
@@ -179,74 +197,91 @@ class IncomingSnapshot:
 
     async def install(self, mark: SnapshotMark, hard_state: HardState | None, old: Machine) -> Machine:
         """Replaces the log, and returns the machine that replaces `old`. Raises: StorageError."""
-        known = old.keys()
+        # The new machine shares unchanged values with the old one, so that memory use does not double.
+        old_keys = old.keys()
         writer, self._writer = self._writer, None
         assert writer is not None
-        return await self._io.run(lambda: self._directory.install(writer, mark, hard_state, known))
+        return await self._io.run(lambda: self._directory.install(writer, mark, hard_state, old_keys))
 
     async def discard(self) -> None:
         """Removes the chunks received so far."""
         await self._io.run(self.abort)
 
     def abort(self) -> None:
-        """As `discard`. Blocks."""
+        """Removes the chunks received so far. It blocks, so call it on the I/O thread."""
         writer, self._writer = self._writer, None
         if writer is not None:
             writer.abort()
 
 
-class Trimming:
-    """Decides how many applied entries stay in memory: enough that members slightly behind need no snapshot.
+class LogTrimmer:
+    """Decides when applied entries are dropped from memory.
 
-    Bound: one mark for each step that is kept.
+    Some are kept, so that a follower that is slightly behind can catch up without a snapshot. The applied
+    entries are divided into steps of similar size, and are dropped in whole steps, oldest first.
     """
 
-    def __init__(self, applied: int, settings: MemberSettings) -> None:
+    def __init__(self, applied_index: int, settings: MemberSettings) -> None:
         self._kept_entries = settings.snapshot_catch_up_entries
         self._kept_bytes = settings.snapshot_catch_up_bytes
         self._kept_bytes_max = settings.snapshot_catch_up_bytes_max
         self._step_entries = max(self._kept_entries // _STEPS, 1)
         self._step_bytes = self._kept_bytes // _STEPS
-        self._applied = applied
-        self._bytes = 0
-        # Ascending pairs: an index, and the bytes of all entries up to it.
-        self._marks: deque[tuple[int, int]] = deque()
-        self._last = (applied, 0)
+        self._applied_index = applied_index
+        # The size of all entries that were applied since the member started.
+        self._total_bytes = 0
+        # The end of each complete step that is still in memory, oldest first: the index of its last entry,
+        # and the value of `_total_bytes` there.
+        self._step_ends: deque[tuple[int, int]] = deque()
+        # The same pair for the point at which the current, incomplete step began.
+        self._step_start = (applied_index, 0)
 
-    def applied(self, entries: Sequence[Entry]) -> None:
-        """Entries were applied."""
-        self._bytes += sum([len(entry.data) for entry in entries]) + _ENTRY_BYTES * len(entries)
-        self._applied = entries[-1].index
-        index, size = self._last
-        if self._applied - index >= self._step_entries or self._bytes - size >= self._step_bytes:
-            self._last = (self._applied, self._bytes)
-            self._marks.append(self._last)
+    def record_applied(self, entries: Sequence[Entry]) -> None:
+        """Adds newly applied entries to the current step."""
+        self._total_bytes += sum([len(entry.data) for entry in entries]) + _ENTRY_OVERHEAD_BYTES * len(
+            entries
+        )
+        self._applied_index = entries[-1].index
+        start_index, start_bytes = self._step_start
+        if (
+            self._applied_index - start_index >= self._step_entries
+            or self._total_bytes - start_bytes >= self._step_bytes
+        ):
+            self._step_start = (self._applied_index, self._total_bytes)
+            self._step_ends.append(self._step_start)
 
-    def jumped(self, index: int) -> None:
-        """A snapshot was installed: the log is empty."""
-        self._marks.clear()
-        self._applied = index
-        self._last = (index, self._bytes)
+    def reset(self, index: int) -> None:
+        """Starts over with an empty log, after the leader's snapshot at `index` was installed."""
+        self._step_ends.clear()
+        self._applied_index = index
+        self._step_start = (index, self._total_bytes)
 
-    def due(self, needed: int | None, catching_up: Callable[[], tuple[int, int]] = lambda: (0, 0)) -> int:
-        """The index up to which the log can be trimmed now, 0 for none.
+    def next_trim_index(
+        self, lowest_match: int | None, catch_up_state: Callable[[], tuple[int, int]] = lambda: (0, 0)
+    ) -> int:
+        """Returns the index up to which the caller has to trim the log now, or 0 to trim nothing.
 
-        needed: the last entry that all followers have; None without followers. catching_up: returns the
-        same for those that work, and the size of a snapshot. Up to that size the log is kept for them: else
-        the writes during a long transfer would make the next snapshot necessary, without end.
+        `lowest_match` is the index of the last entry that all followers have. It is None in a cluster of one
+        member, which keeps no applied entries.
+
+        `catch_up_state` returns the same index for the healthy followers only, and the size of a snapshot.
+        For these followers the log is kept up to that size. Otherwise the writes during the transfer of a
+        large snapshot would make another snapshot necessary, again and again.
         """
-        index = 0
-        for _ in range(min(len(self._marks), _STEPS_AT_ONCE)):
-            at, size = self._marks[0]
-            kept = self._bytes - size
-            if needed is not None and kept < self._kept_bytes_max:
-                little = self._applied - at < self._kept_entries and kept < self._kept_bytes
-                if little or at > needed:
+        trim_index = 0
+        for _ in range(min(len(self._step_ends), _STEPS_AT_ONCE)):
+            end_index, end_bytes = self._step_ends[0]
+            # What would remain in memory without the oldest step.
+            remaining_bytes = self._total_bytes - end_bytes
+            remaining_entries = self._applied_index - end_index
+            if lowest_match is not None and remaining_bytes < self._kept_bytes_max:
+                is_too_little = remaining_entries < self._kept_entries and remaining_bytes < self._kept_bytes
+                if is_too_little or end_index > lowest_match:
                     break
-            elif needed is not None:
-                reached, snapshot_bytes = catching_up()
-                if at > reached and kept < min(snapshot_bytes, _CATCH_UP_BYTES_MAX):
+            elif lowest_match is not None:
+                healthy_match, snapshot_bytes = catch_up_state()
+                if end_index > healthy_match and remaining_bytes < min(snapshot_bytes, _CATCH_UP_BYTES_MAX):
                     break
-            index = at
-            self._marks.popleft()
-        return index
+            trim_index = end_index
+            self._step_ends.popleft()
+        return trim_index

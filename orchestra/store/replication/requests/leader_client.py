@@ -1,4 +1,9 @@
-"""Requests that only the leader can answer: lease renewals, membership changes, leadership transfer."""
+"""Sends the requests that only the Raft leader can answer: about leases, membership and leadership transfer.
+
+`Member` and `ReplicatedLog` call it on every member, and `leader/service.py` answers. A request is a
+`pb.LeaderRequest`, whose oneof "question" holds the operation. In the `pb.Answer`, `refusal` is empty on
+success, and otherwise the class name of the error.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
@@ -8,22 +13,22 @@ from orchestra.store.kv.contract import NoSpace, NotProposed, StoreUnavailable
 from orchestra.store.mvcc.errors import LeaseNotFound
 from orchestra.store.raft.errors import NotLeader
 from orchestra.store.replication.membership import REFUSALS, MemberNotFound, NotALearner
-from orchestra.store.replication.network.messages import Ask, PeerMessage
+from orchestra.store.replication.network.messages import LeaderRequest, PeerMessage
 
-# A member that says it does not lead is asked again after this fraction of the resend interval.
-_NOT_LEADER_FRACTION = 5
+# A member that answers that it is not the leader is asked again after the resend interval divided by this.
+_NOT_LEADER_RESEND_DIVISOR = 5
 
 
 class LeaderClient:
-    """Sends requests to the leader, and again to a new one, until one answers or the timeout is over.
+    """Sends a request to the leader, and resends it until a leader answers or the request times out.
 
-    A leader does each request once, however often it arrives (`LeaderService`). A new leader may get a
-    request that the earlier one has done.
+    One leader executes a request only once, however often it arrives. But a new leader may get a request
+    that the previous leader has already executed.
     """
 
     def __init__(
         self,
-        own: int,
+        own_id: int,
         first_id: int,
         answer: Callable[[pb.Ask], Awaitable[pb.Answer]],
         renew: Callable[[int], Awaitable[int]],
@@ -33,25 +38,28 @@ class LeaderClient:
     ) -> None:
         """Creates the client.
 
-        While this member leads, requests are served locally: `renew` renews a lease, and `answer` answers the
-        others.
+        `own_id` is this member's id. Request ids count up from `first_id`. While this member leads, requests
+        are served locally: `renew` renews a lease, and `answer` answers all other requests.
         """
-        self._own = own
+        self._own_id = own_id
         self._next_id = first_id
         self._answer = answer
         self._renew = renew
         self._send = send
         self._timeout_seconds = timeout_seconds
         self._resend_seconds = resend_seconds
+        # The id of the leader, or 0 if there is none.
         self._leader = 0
-        # By request id. With a future goes a refusal that is not taken for the answer.
+        # By request id: the future for the next answer, and the name of a refusal to ignore ("" for none).
+        # The future gets None if the request has to be sent again at once.
         self._waiting: dict[int, tuple[asyncio.Future[pb.Answer | None], str]] = {}
-        self._closed: str | None = None
+        # Why this client fails all requests; None while it works.
+        self._closed_reason: str | None = None
 
     async def keep_alive(self, lease: int) -> int:
-        """Renews a lease; its time to live in seconds. Raises: LeaseNotFound, StoreUnavailable."""
-        if self._leader == self._own:
-            # Renewals are frequent, and this one needs no message.
+        """Renews a lease, and returns its TTL in seconds. Raises: LeaseNotFound, StoreUnavailable."""
+        if self._leader == self._own_id:
+            # Renewals are frequent, so the leader skips building a message for its own.
             try:
                 return await self._renew(lease)
             except (NotLeader, NotProposed):
@@ -59,7 +67,7 @@ class LeaderClient:
         return (await self.ask(pb.Ask(keep_alive=lease))).number
 
     async def ask(self, request: pb.Ask) -> pb.Answer:
-        """The leader's answer. Raises: its refusal (MembershipRefused, LeaseNotFound), StoreUnavailable."""
+        """Returns the leader's answer. Raises: MembershipRefused, LeaseNotFound, StoreUnavailable."""
         self._next_id += 1
         request.id = self._next_id
         try:
@@ -72,30 +80,34 @@ class LeaderClient:
             ) from None
 
     async def _ask(self, request: pb.Ask) -> pb.Answer:
-        sent = first_leader = 0
+        attempts = 0
+        # The leader that this request was first sent to, or 0 before that.
+        first_leader = 0
         while True:
-            if self._closed is not None:
-                raise StoreUnavailable(self._closed)
-            if first_leader and self._leader not in (0, first_leader) and _has_moved(request, self._leader):
+            if self._closed_reason is not None:
+                raise StoreUnavailable(self._closed_reason)
+            has_new_leader = first_leader and self._leader not in (0, first_leader)
+            if has_new_leader and _is_completed_transfer(request, self._leader):
                 return pb.Answer(id=request.id)
             first_leader = first_leader or self._leader
             answer: pb.Answer | None
-            if self._leader == self._own:
+            if self._leader == self._own_id:
                 answer = await self._answer(request)
             else:
                 if self._leader:
-                    self._send((Ask(self._own, self._leader, request),))
+                    self._send((LeaderRequest(self._own_id, self._leader, request),))
                 answer = await self._wait(request.id, self._resend_seconds)
-            sent += bool(self._leader)
+            if self._leader:
+                attempts += 1
             if answer is not None and answer.refusal == NotLeader.__name__:
-                # It has lost its leadership, or has just won it and has not applied the whole log yet.
-                seconds = self._resend_seconds / _NOT_LEADER_FRACTION
+                # The receiver has lost its leadership, or has just won it and not applied the whole log yet.
+                seconds = self._resend_seconds / _NOT_LEADER_RESEND_DIVISOR
                 answer = await self._wait(request.id, seconds, ignored=NotLeader.__name__)
             if answer is not None:
-                return _checked(request, answer, sent)
+                return _raise_refusal(request, answer, attempts)
 
     async def _wait(self, id_: int, seconds: float, ignored: str = "") -> pb.Answer | None:
-        """The next answer, but for an ignored refusal; None after a change of leader or the timeout."""
+        """Returns the next answer whose refusal is not `ignored`, or None on a timeout or a new leader."""
         waiting: asyncio.Future[pb.Answer | None] = asyncio.get_running_loop().create_future()
         self._waiting[id_] = waiting, ignored
         try:
@@ -106,13 +118,13 @@ class LeaderClient:
         finally:
             del self._waiting[id_]
 
-    def answered(self, answer: pb.Answer) -> None:
-        """Takes an answer from the leader."""
+    def handle_response(self, answer: pb.Answer) -> None:
+        """Passes an answer from the leader to the request that waits for it."""
         waiting, ignored = self._waiting.get(answer.id, (None, ""))
         if waiting is not None and not waiting.done() and (not ignored or answer.refusal != ignored):
             waiting.set_result(answer)
 
-    def leader_is(self, leader: int) -> None:
+    def set_leader(self, leader: int) -> None:
         """Sets the leader, 0 for none, and sends all waiting requests again."""
         self._leader = leader
         for waiting, _ in self._waiting.values():
@@ -120,22 +132,25 @@ class LeaderClient:
                 waiting.set_result(None)
 
     def fail(self, reason: str) -> None:
-        """Fails all requests, and every later one."""
-        self._closed = self._closed or reason
-        self.leader_is(0)
+        """Fails all waiting requests, and every later one."""
+        self._closed_reason = self._closed_reason or reason
+        self.set_leader(0)
 
 
-def _has_moved(request: pb.Ask, leader: int) -> bool:
-    """Whether this leader is what the request asks for."""
+def _is_completed_transfer(request: pb.Ask, leader: int) -> bool:
+    """Returns whether `request` is for a leadership transfer that the new `leader` fulfills."""
     return request.WhichOneof("question") == "move_leader" and request.move_leader in (0, leader)
 
 
-def _checked(request: pb.Ask, answer: pb.Answer, sent: int) -> pb.Answer:
-    """The answer. Raises: its refusal, unless that means that an earlier copy of the request was done."""
+def _raise_refusal(request: pb.Ask, answer: pb.Answer, attempts: int) -> pb.Answer:
+    """Returns the answer, or raises the error that it names.
+
+    A refusal counts as success if it only shows that an earlier attempt of the request has been executed.
+    """
     refusal = answer.refusal
     if not refusal:
         return answer
-    if sent > 1 and (request.WhichOneof("question"), refusal) in (
+    if attempts > 1 and (request.WhichOneof("question"), refusal) in (
         ("member_remove", MemberNotFound.__name__),
         ("member_promote", NotALearner.__name__),
     ):

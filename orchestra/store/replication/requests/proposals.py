@@ -1,11 +1,11 @@
-"""Proposals: the commands of this member's callers, each applied exactly once across changes of leader.
+"""Proposals: the writes on their way into Raft's log, each applied exactly once across changes of leader.
 
-A command is sent to the leader of one term, and repeated to that leader only, under the same sequence number.
-Once an entry of a later term is applied, the command is either applied too or lost for good; only then is it
-sent to the new leader. Callers notice nothing but a delay, up to their timeout.
+A command (an encoded write) is sent to the leader of one term, and resent only to that leader, under the same
+sequence number. Once an entry of a later term is applied, the command has either been applied too or is
+permanently lost. Only then is it sent to the new leader. Callers notice only a delay, up to their timeout.
 
-`Proposals` is the queue of waiting commands. The driver calls `Forwarding` to move them into the leader's
-log. On the leader, `Forwarding` also appends the commands of other members, and drops repeated ones.
+`ReplicatedLog` adds commands to the `ProposalQueue`. The Raft loop, or "driver", calls `ProposalForwarder` to
+move them into the leader's log. An "incarnation" is one run of a member's process.
 """
 
 import asyncio
@@ -24,86 +24,95 @@ from orchestra.store.raft.errors import NotLeader, TooManyPending
 from orchestra.store.raft.model import RaftRole
 from orchestra.store.replication.network.messages import PeerMessage, Propose, ProposeRefused
 
+# These limit the proposals that wait on one member.
 MAX_WAITING = 8192
 MAX_WAITING_BYTES = 64 * 1024 * 1024
-# A batch is applied without a pause, which takes a few milliseconds.
+# These limit one batch, which is applied without yielding to the event loop. That takes a few milliseconds.
 BATCH_COMMANDS = 128
 BATCH_BYTES = 512 * 1024
-# Each life of a member (a start) begins its sequence numbers at a random number of this many bits. So a
-# number is used twice with a probability of about 10^-14 a start, and 2^63 numbers are left for each life.
-LIFE_BITS = 63
+# Each incarnation begins its sequence numbers at a random number of this many bits. So a restart reuses a
+# number with a probability of about 10^-14, and 2^63 numbers are left for each incarnation.
+INCARNATION_BITS = 63
 
 _POLL_SECONDS = 0.005
 
-# The header of an entry: the member that proposed the command, and its sequence number.
-_STAMP = Struct("<QQ")
-STAMP_BYTES = _STAMP.size
-stamped = _STAMP.pack
-stamp_of = _STAMP.unpack_from
+# The header before the command in a log entry: the id of the proposing member, and the sequence number.
+_ENTRY_HEADER = Struct("<QQ")
+ENTRY_HEADER_BYTES = _ENTRY_HEADER.size
+pack_entry_header = _ENTRY_HEADER.pack
+unpack_entry_header = _ENTRY_HEADER.unpack_from
 
-# The leader appends up to this many batches at once: they share one sync.
-_BATCHES = 4
+# The leader appends up to this many batches at once, so that they share one disk sync.
+_BATCHES_PER_SYNC = 4
 
 log = get_logger("cluster.forwarding")
 
 
 @dataclass(slots=True)
-class Proposal:
-    """A command that is not applied yet. It may still be applied if its caller is cancelled.
-
-    entry: header and command. decoded: the command, if the caller has it. term: of the leader that it was
-    sent to, 0 if none. once: to be proposed by this leader in its current term, or not at all.
-    """
+class PendingProposal:
+    """A command that is not applied yet. Once sent, it may be applied even if its caller is cancelled."""
 
     sequence: int
+    # The data of its log entry: the header and the command.
     entry: bytes
     answer: asyncio.Future[CommandResult]
+    # The decoded command if the caller had it, which saves decoding it again.
     decoded: Command | None
     deadline: float
+    # If True, only this member may append it, as the leader of the current term. It is never forwarded.
     once: bool
+    # The term of the leader (perhaps this member) that it was sent to, or 0 while it is unsent.
     term: int = 0
+    # When it was last sent to another member, or 0 if it was not.
     sent_at: float = 0.0
 
-    def done(self, result: CommandResult) -> None:
-        """It was applied."""
+    def succeed(self, result: CommandResult) -> None:
+        """Returns the result of the applied command to the caller, unless that was cancelled."""
         if not self.answer.done():
             self.answer.set_result(result)
 
-    def failed(self, error: BaseException) -> None:
-        """It was refused, or its outcome is unknown."""
+    def fail(self, error: BaseException) -> None:
+        """Raises `error` in the caller: the command was refused, or its outcome is unknown."""
         if not self.answer.done():
             self.answer.set_exception(error)
 
 
-class Proposals:
-    """The waiting proposals, by sequence. Bound: MAX_WAITING, and MAX_WAITING_BYTES together.
+class ProposalQueue:
+    """This member's proposals that are not applied yet. Times are the event loop's, in seconds.
 
-    Times are the event loop's, in seconds.
+    Invariants:
+
+    - `_waiting` is ordered by sequence number, and so by deadline.
+    - A waiting proposal is in `_unsent` exactly if its `term` is 0, except between `take_batch` and sending.
+    - `_bytes` is the total size of the entries in `_waiting`.
     """
 
-    def __init__(self, origin: int, life: int, timeout_seconds: float, resend_seconds: float) -> None:
-        """Creates an empty queue. `life` is a random number of LIFE_BITS bits, new at each start."""
-        # A proposal that a busy leader refused counts as sent this much earlier.
-        self._busy_seconds = resend_seconds * 0.8
-        self._origin = origin
-        self._life = life
-        self._next = life + 1
+    def __init__(self, own_id: int, incarnation: int, timeout_seconds: float, resend_seconds: float) -> None:
+        """Creates an empty queue. `incarnation` is a random number that is new at each start."""
+        # `resend_soon` backdates a proposal by this much, which leaves a fifth of the resend interval.
+        self._backdate_seconds = resend_seconds * 0.8
+        self._own_id = own_id
+        self._incarnation = incarnation
+        self._next_sequence = incarnation + 1
         self._timeout_seconds = timeout_seconds
         self._loop = asyncio.get_running_loop()
-        self._waiting: dict[int, Proposal] = {}
-        self._unsent: deque[Proposal] = deque()
+        # All proposals, by sequence number.
+        self._waiting: dict[int, PendingProposal] = {}
+        # The proposals to send next. It may also hold expired ones, which `take_batch` skips.
+        self._unsent: deque[PendingProposal] = deque()
         self._bytes = 0
-        self._closed: str | None = None
-        self._full: str | None = None
-        self._leading = False
+        # While either of these two is not None, new proposals are refused with it as the message.
+        self._closed_reason: str | None = None
+        self._disk_full_reason: str | None = None
+        self._is_leader = False
 
     def __len__(self) -> int:
         return len(self._waiting)
 
     @property
-    def settled(self) -> int:
-        """The lowest sequence that may be sent again."""
-        return next(iter(self._waiting), self._next)
+    def lowest_pending_sequence(self) -> int:
+        """The lowest sequence number that this member may still send or resend."""
+        return next(iter(self._waiting), self._next_sequence)
 
     @property
     def next_deadline(self) -> float | None:
@@ -119,22 +128,22 @@ class Proposals:
     ) -> asyncio.Future[CommandResult]:
         """Queues a command, and returns its future result.
 
-        Raises: NotProposed if too many wait, after `close`, or with `once` on a member that does not lead;
-        NoSpace.
+        Raises: NotProposed if too many are waiting, after `close`, or with `once` on a member that does not
+        lead; NoSpace if the disk is full.
         """
         self.check_open()
-        if once and not self._leading:
+        if once and not self._is_leader:
             raise NotProposed("this master does not lead")
-        if self._full is not None:
-            raise NoSpace(self._full)
+        if self._disk_full_reason is not None:
+            raise NoSpace(self._disk_full_reason)
         if len(self._waiting) >= MAX_WAITING or self._bytes + len(command) > MAX_WAITING_BYTES:
             raise NotProposed(f"too many writes are waiting ({len(self._waiting)}): retry in a moment")
         answer: asyncio.Future[CommandResult] = self._loop.create_future()
-        sequence = self._next
-        self._next = sequence + 1
-        entry = stamped(self._origin, sequence) + command
+        sequence = self._next_sequence
+        self._next_sequence = sequence + 1
+        entry = pack_entry_header(self._own_id, sequence) + command
         deadline = self._loop.time() + self._timeout_seconds
-        proposal = Proposal(sequence, entry, answer, decoded, deadline, once)
+        proposal = PendingProposal(sequence, entry, answer, decoded, deadline, once)
         self._waiting[sequence] = proposal
         self._unsent.append(proposal)
         self._bytes += len(entry)
@@ -142,24 +151,24 @@ class Proposals:
 
     def check_open(self) -> None:
         """Raises NotProposed, with the reason, if `close` has been called."""
-        if self._closed is not None:
-            raise NotProposed(self._closed)
+        if self._closed_reason is not None:
+            raise NotProposed(self._closed_reason)
 
     # For the driver.
 
     @property
-    def unsent(self) -> int:
-        """How many proposals are to be sent."""
+    def unsent_count(self) -> int:
+        """How many proposals are waiting to be sent."""
         return len(self._unsent)
 
     @property
     def waiting_bytes(self) -> int:
-        """The size of all waiting entries."""
+        """The total size of all waiting proposals."""
         return self._bytes
 
-    def take(self) -> list[Proposal]:
-        """The next batch to send. Drops proposals whose caller was cancelled."""
-        batch: list[Proposal] = []
+    def take_batch(self) -> list[PendingProposal]:
+        """Removes and returns the next batch to send. It drops proposals that were cancelled or expired."""
+        batch: list[PendingProposal] = []
         size = 0
         while self._unsent and len(batch) < BATCH_COMMANDS and size < BATCH_BYTES:
             proposal = self._unsent.popleft()
@@ -170,23 +179,25 @@ class Proposals:
                 size += len(proposal.entry)
         return batch
 
-    def give_back(self, batch: Sequence[Proposal]) -> None:
-        """Puts a batch that could not be sent back to the front."""
+    def requeue(self, batch: Sequence[PendingProposal]) -> None:
+        """Puts proposals back at the front of the unsent queue."""
         self._unsent.extendleft(reversed(batch))
 
-    def propose(self, batch: Sequence[Proposal], leader: int, term: int) -> Propose:
-        """Marks a batch as sent to a leader, and returns the message."""
+    def mark_sent(self, batch: Sequence[PendingProposal], leader: int, term: int) -> Propose:
+        """Marks a batch as sent to the `leader` of `term`, and returns the message to send."""
         now = self._loop.time()
         for proposal in batch:
             proposal.term = term
             proposal.sent_at = now
         sequences = [proposal.sequence for proposal in batch]
-        commands = [proposal.entry[STAMP_BYTES:] for proposal in batch]
-        return Propose(self._origin, leader, term, self.settled, sequences, commands, self._life)
+        commands = [proposal.entry[ENTRY_HEADER_BYTES:] for proposal in batch]
+        return Propose(
+            self._own_id, leader, term, self.lowest_pending_sequence, sequences, commands, self._incarnation
+        )
 
-    def to_resend(self, term: int, older_than: float) -> Iterator[list[Proposal]]:
-        """Batches of what was sent to the leader of a term before a time and is not applied yet."""
-        batch: list[Proposal] = []
+    def batches_to_resend(self, term: int, older_than: float) -> Iterator[list[PendingProposal]]:
+        """Yields batches of the proposals that were last sent in `term`, at or before `older_than`."""
+        batch: list[PendingProposal] = []
         size = 0
         for proposal in self._waiting.values():
             if proposal.term == term and proposal.sent_at <= older_than:
@@ -199,81 +210,84 @@ class Proposals:
         if batch:
             yield batch
 
-    def busy(self, sequences: Sequence[int], now: float) -> None:
-        """The leader had no capacity: sends them again soon."""
+    def resend_soon(self, sequences: Sequence[int], now: float) -> None:
+        """Brings forward the resending of proposals that an overloaded leader has refused."""
         for sequence in sequences:
             proposal = self._waiting.get(sequence)
             if proposal is not None and proposal.sent_at:
-                proposal.sent_at = min(proposal.sent_at, now - self._busy_seconds)
+                proposal.sent_at = min(proposal.sent_at, now - self._backdate_seconds)
 
     def oldest_sent_at(self) -> float | None:
-        """When the oldest sent proposal was last sent."""
+        """Returns when the oldest forwarded proposal was last sent, or None. It searches only one batch."""
         for proposal in islice(self._waiting.values(), BATCH_COMMANDS):
             if proposal.term and proposal.sent_at:
                 return proposal.sent_at
         return None
 
-    def applied(self, sequence: int) -> Proposal | None:
-        """Takes out the proposal whose entry is being applied; None if it is not waiting."""
+    def pop(self, sequence: int) -> PendingProposal | None:
+        """Removes and returns a sent proposal, or returns None if it is no longer waiting."""
         proposal = self._waiting.pop(sequence, None)
         if proposal is not None:
             self._bytes -= len(proposal.entry)
         return proposal
 
-    def term_applied(self, term: int) -> None:
-        """The first entry of a term is being applied: what was sent to earlier leaders is lost.
+    def on_term_applied(self, term: int) -> None:
+        """Requeues the proposals that were sent in earlier terms, when the first entry of `term` is applied.
 
-        Sends it again.
+        These are lost: had they been committed, they would have been applied before that entry.
         """
         lost = [proposal for proposal in self._waiting.values() if 0 < proposal.term < term]
-        again: list[Proposal] = []
+        to_retry: list[PendingProposal] = []
         for proposal in lost:
             proposal.term = 0
             proposal.sent_at = 0.0
             if proposal.once:
                 self._forget(proposal)
-                proposal.failed(NotProposed("the leader has changed"))
+                proposal.fail(NotProposed("the leader has changed"))
             else:
-                again.append(proposal)
-        self.give_back(again)
+                to_retry.append(proposal)
+        self.requeue(to_retry)
 
-    def jumped(self) -> None:
-        """A snapshot was installed: it does not tell which of the sent proposals were applied."""
+    def on_snapshot_installed(self) -> None:
+        """Fails all sent proposals, because the leader's snapshot does not show which were applied."""
         for proposal in [each for each in self._waiting.values() if each.term]:
             self._forget(proposal)
-            proposal.failed(
+            proposal.fail(
                 StoreUnavailable(
                     "the write may or may not have been applied: this master was behind. Read, then retry"
                 )
             )
 
-    def refused(self, sequences: Sequence[int], error: BaseException) -> None:
-        """They were removed from the log before any other member had them."""
+    def fail_discarded(self, sequences: Sequence[int], error: BaseException) -> None:
+        """Fails proposals whose entries were removed from the log before any other member had them."""
         for sequence in sequences:
-            if (proposal := self.applied(sequence)) is not None:
-                proposal.failed(error)
+            if (proposal := self.pop(sequence)) is not None:
+                proposal.fail(error)
 
-    def leading(self, leads: bool) -> None:
-        """Called in each new term of this member. Fails `once` proposals of the term before."""
-        self._leading = leads
+    def set_leading(self, leads: bool) -> None:
+        """Records a new term, or a gain or loss of the leadership. Unsent `once` proposals fail."""
+        self._is_leader = leads
         for proposal in [each for each in self._unsent if each.once]:
             self._unsent.remove(proposal)
             self._forget(proposal)
-            proposal.failed(NotProposed("this master has stopped leading"))
+            proposal.fail(NotProposed("this master has stopped leading"))
 
     def expire(self, now: float) -> None:
         """Fails proposals whose deadline has passed."""
-        while (proposal := next(iter(self._waiting.values()), None)) and proposal.deadline <= now:
+        while self._waiting:
+            proposal = next(iter(self._waiting.values()))
+            if proposal.deadline > now:
+                break
             self._forget(proposal)
             if proposal.term:
-                proposal.failed(
+                proposal.fail(
                     StoreUnavailable(
                         "the write may or may not have been applied: no majority of masters answers. Check "
                         "`orchestra cluster-info`, then retry"
                     )
                 )
             else:
-                proposal.failed(
+                proposal.fail(
                     NotProposed(
                         "the write was not applied: no master leads. Check `orchestra cluster-info`, then "
                         "retry"
@@ -282,16 +296,16 @@ class Proposals:
         while self._unsent and self._unsent[0].sequence not in self._waiting:
             self._unsent.popleft()
 
-    def full(self, reason: str | None) -> None:
-        """Refuses new and unsent proposals because the disk is full; None: takes them again."""
-        self._full = reason
+    def set_disk_full(self, reason: str | None) -> None:
+        """Fails unsent and new proposals with NoSpace and `reason`. With None, it accepts new ones again."""
+        self._disk_full_reason = reason
         if reason is not None:
             while self._unsent:
                 proposal = self._unsent.popleft()
                 self._forget(proposal)
-                proposal.failed(NoSpace(reason))
+                proposal.fail(NoSpace(reason))
 
-    async def drained(self) -> None:
+    async def wait_until_empty(self) -> None:
         """Returns when no proposal waits."""
         while self._waiting:
             last = next(reversed(self._waiting.values()))
@@ -302,74 +316,76 @@ class Proposals:
 
     def close(self, reason: str) -> None:
         """Refuses new proposals."""
-        if self._closed is None:
-            self._closed = reason
+        if self._closed_reason is None:
+            self._closed_reason = reason
 
     def fail(self, reason: str) -> None:
         """Refuses new proposals, and fails the waiting ones."""
         self.close(reason)
         for proposal in self._waiting.values():
             if proposal.term:
-                proposal.failed(StoreUnavailable(f"the write may or may not have been applied: {reason}"))
+                proposal.fail(StoreUnavailable(f"the write may or may not have been applied: {reason}"))
             else:
-                proposal.failed(NotProposed(reason))
+                proposal.fail(NotProposed(reason))
         self._waiting.clear()
         self._unsent.clear()
         self._bytes = 0
 
-    def _forget(self, proposal: Proposal) -> None:
+    def _forget(self, proposal: PendingProposal) -> None:
         if self._waiting.pop(proposal.sequence, None) is not None:
             self._bytes -= len(proposal.entry)
 
 
-class TakenSequences:
-    """The proposals that a leader has taken from other members in its term, to take none twice.
+class ProposalDeduplicator:
+    """The forwarded proposals that a leader has appended in its term, so that it appends none twice.
 
-    Members tell which sequences they will not send again (`settled`): those are dropped here. Bound: the
-    proposals that may wait at all members.
+    Each message names the lowest sequence number that its sender may still resend. Lower numbers are dropped
+    here, so the size is limited by the number of proposals that can wait on all members.
     """
 
     def __init__(self) -> None:
         self.term = 0
-        self._taken: dict[tuple[int, int], tuple[int, set[int]]] = {}
+        # The key is a sender's member id and incarnation. The value is its lowest pending sequence number,
+        # and the appended sequence numbers from there on.
+        self._appended: dict[tuple[int, int], tuple[int, set[int]]] = {}
 
-    def begin(self, term: int) -> None:
-        """Starts a new term."""
+    def set_term(self, term: int) -> None:
+        """Forgets all proposals if `term` is a new term."""
         if term != self.term:
             self.term = term
-            self._taken.clear()
+            self._appended.clear()
 
-    def new(self, propose: Propose) -> list[int]:
-        """The positions of commands that were not taken yet."""
+    def new_positions(self, propose: Propose) -> list[int]:
+        """Returns the positions in the message of the commands that have not been appended yet."""
         if not propose.sequences:
             return []
-        life = propose.frm, propose.life
-        settled, taken = self._taken.get(life, (0, set()))
-        if propose.settled > settled:
-            settled = propose.settled
-            taken = {sequence for sequence in taken if sequence >= settled}
-            self._taken[life] = settled, taken
+        sender = propose.frm, propose.incarnation
+        lowest_pending, appended = self._appended.get(sender, (0, set()))
+        if propose.lowest_pending_sequence > lowest_pending:
+            lowest_pending = propose.lowest_pending_sequence
+            appended = {sequence for sequence in appended if sequence >= lowest_pending}
+            self._appended[sender] = lowest_pending, appended
         return [
-            at
-            for at, sequence in enumerate(propose.sequences)
-            if sequence >= settled and sequence not in taken
+            position
+            for position, sequence in enumerate(propose.sequences)
+            if sequence >= lowest_pending and sequence not in appended
         ]
 
-    def took(self, propose: Propose, positions: Sequence[int]) -> None:
-        """Records commands that were appended to the log."""
-        life = propose.frm, propose.life
-        settled, taken = self._taken.get(life, (0, set()))
-        taken.update(propose.sequences[at] for at in positions)
-        self._taken[life] = settled, taken
+    def record_appended(self, propose: Propose, positions: Sequence[int]) -> None:
+        """Records that the commands at these positions in the message were appended to the log."""
+        sender = propose.frm, propose.incarnation
+        lowest_pending, appended = self._appended.get(sender, (0, set()))
+        appended.update(propose.sequences[position] for position in positions)
+        self._appended[sender] = lowest_pending, appended
 
 
-class Forwarding:
-    """Forwards proposals to the leader, and takes those of other members while this one leads."""
+class ProposalForwarder:
+    """Moves this member's proposals to the leader. On the leader, it also appends those of other members."""
 
     def __init__(
         self,
         core: RaftCore,
-        proposals: Proposals,
+        proposals: ProposalQueue,
         send: Callable[[Sequence[PeerMessage]], None],
         applied_term: Callable[[], int],
     ) -> None:
@@ -378,73 +394,74 @@ class Forwarding:
         self._applied_term = applied_term
         self._proposals = proposals
         self._send = send
-        self._taken = TakenSequences()
+        self._deduplicator = ProposalDeduplicator()
 
-    def send(self) -> None:
-        """Appends unsent proposals to this leader's log, or sends them to the leader. Without one
-        they wait.
-        """
+    def send_unsent(self) -> None:
+        """Appends the unsent proposals if this member leads, or else sends them to the leader, if any."""
         core = self._core
         proposals = self._proposals
         if core.role is RaftRole.LEADER:
-            for _ in range(_BATCHES):
-                batch = proposals.take()
+            for _ in range(_BATCHES_PER_SYNC):
+                batch = proposals.take_batch()
                 if not batch:
                     return
                 try:
                     core.propose([proposal.entry for proposal in batch])
                 except (NotLeader, TooManyPending):
-                    proposals.give_back(batch)
+                    proposals.requeue(batch)
                     return
                 term = core.term
                 for proposal in batch:
                     proposal.term = term
         elif core.leader and self._applied_term() == core.term:
-            # A member that is behind does not send: a snapshot would hide what became of its proposals.
-            while batch := proposals.take():
-                self._send((proposals.propose(batch, core.leader, core.term),))
+            # A member that is behind does not send: it may get a snapshot, which would hide the outcome.
+            while batch := proposals.take_batch():
+                self._send((proposals.mark_sent(batch, core.leader, core.term),))
 
     def resend(self, older_than: float) -> None:
-        """Sends proposals to the leader again that were sent before a time and are not applied yet."""
+        """Resends the unapplied proposals that were last sent at or before the time `older_than`."""
         core = self._core
         proposals = self._proposals
         if core.role is RaftRole.LEADER or not core.leader:
             return
         oldest = proposals.oldest_sent_at()
         if oldest is not None and oldest <= older_than:
-            for batch in proposals.to_resend(core.term, older_than):
-                self._send((proposals.propose(batch, core.leader, core.term),))
+            for batch in proposals.batches_to_resend(core.term, older_than):
+                self._send((proposals.mark_sent(batch, core.leader, core.term),))
 
-    def take(self, propose: Propose) -> None:
-        """Appends another member's proposals, each once.
+    def handle_propose(self, propose: Propose) -> None:
+        """Appends another member's proposals to the log, except those that it has appended before.
 
-        No answer if this member does not lead that term: the first entry of a later term tells the sender.
+        It ignores the message unless this member leads that term. The sender then learns of the loss from the
+        first entry of a later term.
         """
         core = self._core
         if core.role is not RaftRole.LEADER or core.term != propose.term:
             return
-        self._taken.begin(core.term)
-        new = [at for at in self._taken.new(propose) if self._is_known(propose, at)]
+        self._deduplicator.set_term(core.term)
+        new = [at for at in self._deduplicator.new_positions(propose) if self._is_supported(propose, at)]
         if not new:
             return
         try:
-            core.propose([stamped(propose.frm, propose.sequences[at]) + propose.commands[at] for at in new])
+            core.propose(
+                [pack_entry_header(propose.frm, propose.sequences[at]) + propose.commands[at] for at in new]
+            )
         except NotLeader:
             return
         except TooManyPending:
             sequences = [propose.sequences[at] for at in new]
             self._send((ProposeRefused(core.node, propose.frm, core.term, sequences, busy=True),))
         else:
-            self._taken.took(propose, new)
+            self._deduplicator.record_appended(propose, new)
 
-    def _is_known(self, propose: Propose, at: int) -> bool:
-        """Whether this version can apply a command.
+    def _is_supported(self, propose: Propose, position: int) -> bool:
+        """Returns whether this version of Orchestra can apply a command of the message.
 
-        An unknown one in the log would stop every member of this version for good. So the proposal of a newer
-        member times out, until that member leads.
+        An unknown command in the log would permanently stop every member of this version. So such a proposal
+        from a newer member is dropped and times out, until a newer member leads.
         """
         try:
-            check_known(propose.commands[at])
+            check_known(propose.commands[position])
         except ValueError as error:
             log.error("dropped a command of a newer version", member=f"{propose.frm:x}", why=error)
             return False

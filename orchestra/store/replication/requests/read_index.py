@@ -1,9 +1,12 @@
-"""Linearizable reads, as etcd's ReadIndex: the leader confirms its term and names an index; a read waits for
-it.
+"""The linearizable reads that wait on one member, by etcd's ReadIndex protocol.
 
-All reads that wait share one ReadIndex request; later ones wait for the next. A request without an answer is
-repeated, and any of its answers will do for the reads that waited when it was sent. So a distant leader
-answers late, but it answers.
+The member asks the Raft algorithm (the "core") for a read index: the leader's commit index, confirmed by a
+majority. A read may proceed once the member has applied that index. `ReplicatedLog` adds reads, and the Raft
+loop (`raft_loop/driver.py`) sends the requests and delivers the answers.
+
+All waiting reads share one request, and later reads wait for the next. An unanswered request is repeated
+under a new id. The answer to any of these requests serves the reads that were waiting when it was sent, so
+reads succeed even if a distant leader answers more slowly than requests are repeated.
 """
 
 import asyncio
@@ -17,151 +20,175 @@ from orchestra.store.replication.requests.proposals import MAX_WAITING
 
 
 class _Core(Protocol):
+    """The part of RaftCore that requests a read index."""
+
     def read_index(self, id: int) -> None: ...
 
 
 class _Reader:
+    """One waiting read."""
+
     __slots__ = ("answer", "deadline")
 
     def __init__(self, answer: asyncio.Future[None], deadline: float) -> None:
         self.answer = answer
         self.deadline = deadline
 
-    def done(self) -> None:
+    def succeed(self) -> None:
         if not self.answer.done():
             self.answer.set_result(None)
 
-    def failed(self, reason: str) -> None:
+    def fail(self, reason: str) -> None:
         if not self.answer.done():
             self.answer.set_exception(StoreUnavailable(reason))
 
 
-class Reads:
-    """The reads that wait. Bound: MAX_WAITING. Times are the event loop's, in seconds."""
+class ReadQueue:
+    """The waiting reads. Times are the event loop's, in seconds.
+
+    A read moves from `_new` to `_requested` to `_awaiting_apply`. Each of these is in the order of arrival,
+    and so of deadline. A read can time out in any of them.
+    """
 
     def __init__(
-        self, first_id: int, timeout_seconds: float, ask_again_seconds: float, applied_index: int = 0
+        self, first_id: int, timeout_seconds: float, resend_seconds: float, applied_index: int = 0
     ) -> None:
         self.applied_index = applied_index
+        # Request ids count up from here.
         self._next_id = first_id
         self._timeout_seconds = timeout_seconds
-        self._ask_again_seconds = ask_again_seconds
+        self._resend_seconds = resend_seconds
         self._loop = asyncio.get_running_loop()
-        # Reads go from `_new` to `_asked` (a request is sent) to `_indexed` (the index is not applied yet).
+        # The reads for which no request has been sent yet.
         self._new: list[_Reader] = []
-        self._asked: list[_Reader] = []
-        self._indexed: deque[tuple[int, list[_Reader]]] = deque()
-        # Reads that have left `_asked`, ever. For each request: how many reads had been asked for when it was
-        # sent.
-        self._left = 0
+        # The reads for which a request has been sent, but no read index has arrived.
+        self._requested: list[_Reader] = []
+        # Pairs of a read index that is not applied yet, and the reads that wait for it.
+        self._awaiting_apply: deque[tuple[int, list[_Reader]]] = deque()
+        # How many reads have ever left `_requested`, because they got an index or timed out.
+        self._dequeued_count = 0
+        # By request id: how many reads had ever entered `_requested` when that request was sent. So its
+        # answer serves the first `value - _dequeued_count` reads that are there now.
         self._requests: dict[int, int] = {}
-        self._asked_at = 0.0
-        self._dropped = False
-        # An index that a read had to wait for, and since when. It stays until it is applied.
+        # When the last request was sent.
+        self._requested_at = 0.0
+        # Whether the core has answered a request without an index, so that it is repeated at the next tick.
+        self._was_rejected = False
+        # A read index that was not applied yet when it arrived, and the time of its arrival. It is replaced
+        # only after it has been applied, so it shows how long this member has been behind.
         self._awaited = (0, 0.0)
-        # Since when the leader is asked in vain. It is asked until it answers, even if no read waits.
+        # When the first request after the last read index was sent; None if there is no such request.
+        # Requests are repeated until an index arrives, even if no read waits any more, so that this is
+        # cleared.
         self._unanswered_since: float | None = None
 
     def __len__(self) -> int:
-        return len(self._new) + len(self._asked) + sum(len(readers) for _, readers in self._indexed)
+        return (
+            len(self._new) + len(self._requested) + sum(len(readers) for _, readers in self._awaiting_apply)
+        )
 
     @property
     def next_deadline(self) -> float | None:
-        """The first deadline of all reads."""
-        groups = (self._new, self._asked, *(readers for _, readers in self._indexed))
+        """The earliest deadline of any read, or None if none waits."""
+        groups = (self._new, self._requested, *(readers for _, readers in self._awaiting_apply))
         return min((readers[0].deadline for readers in groups if readers), default=None)
 
     def add(self) -> asyncio.Future[None]:
-        """A future that is done when every write answered before is applied here.
+        """Queues a read. The future completes when this member has applied every write answered before.
 
         Raises: StoreUnavailable.
         """
-        if len(self._new) + len(self._asked) >= MAX_WAITING:
+        if len(self._new) + len(self._requested) >= MAX_WAITING:
             raise StoreUnavailable("too many reads are waiting: retry in a moment")
         answer: asyncio.Future[None] = self._loop.create_future()
         self._new.append(_Reader(answer, self._loop.time() + self._timeout_seconds))
         return answer
 
     @property
-    def to_ask(self) -> bool:
-        """Whether to call `ask`."""
-        return bool(self._new) and not self._asked
+    def needs_request(self) -> bool:
+        """Whether `send_request` should be called: new reads wait, and no earlier ones wait for an index."""
+        return bool(self._new) and not self._requested
 
-    def ask(self, core: _Core) -> None:
-        """Sends a request for all reads that wait for an index."""
-        self._asked += self._new
+    def send_request(self, core: _Core) -> None:
+        """Requests a read index for all reads that have none yet."""
+        self._requested += self._new
         self._new = []
         self._next_id += 1
-        self._requests[self._next_id] = self._left + len(self._asked)
-        self._asked_at = self._loop.time()
-        self._dropped = False
+        self._requests[self._next_id] = self._dequeued_count + len(self._requested)
+        self._requested_at = self._loop.time()
+        self._was_rejected = False
         if self._unanswered_since is None:
-            self._unanswered_since = self._asked_at
+            self._unanswered_since = self._requested_at
         core.read_index(self._next_id)
 
-    def ask_again(self, core: _Core) -> None:
-        """Called at every tick: repeats a request that was dropped, or is without an answer for too long."""
-        is_due = self._dropped or self._loop.time() - self._asked_at >= self._ask_again_seconds
-        if is_due and (self._asked or self._unanswered_since is not None):
-            self.ask(core)
+    def resend_if_due(self, core: _Core) -> None:
+        """Repeats a request that was rejected, or has been unanswered for too long. Call it at every tick."""
+        is_due = self._was_rejected or self._loop.time() - self._requested_at >= self._resend_seconds
+        if is_due and (self._requested or self._unanswered_since is not None):
+            self.send_request(core)
 
-    def answered(self, states: Sequence[ReadState], applied: int) -> None:
-        """Takes the core's answers. applied: the last applied index."""
+    def handle_answers(self, states: Sequence[ReadState], applied_index: int) -> None:
+        """Handles the core's answers: completes the reads whose index is applied, and queues the others."""
         for state in states:
-            asked = self._requests.pop(state.id, 0)
+            covered_count = self._requests.pop(state.id, 0)
             if state.index is not None:
                 self._unanswered_since = None
-            if asked <= self._left:
+            if covered_count <= self._dequeued_count:
                 continue
             if state.index is None:
-                self._dropped = True
+                self._was_rejected = True
                 continue
-            readers = self._leave(asked - self._left)
-            if state.index <= applied:
+            readers = self._dequeue(covered_count - self._dequeued_count)
+            if state.index <= applied_index:
                 for reader in readers:
-                    reader.done()
+                    reader.succeed()
             else:
-                self._indexed.append((state.index, readers))
-                if self._awaited[0] <= applied:
+                self._awaiting_apply.append((state.index, readers))
+                awaited_index, _ = self._awaited
+                if awaited_index <= applied_index:
                     self._awaited = state.index, self._loop.time()
 
     @property
     def behind_since(self) -> float | None:
-        """Since when reads wait for the leader's answer or for a committed entry; None if they do not."""
+        """Since when reads have been waiting for a read index or for it to be applied, or else None."""
         index, since = self._awaited
         return since if index > self.applied_index else self._unanswered_since
 
-    def _leave(self, count: int) -> list[_Reader]:
-        """Takes the oldest reads out of `_asked`, and drops requests that no other read waits for."""
-        readers, self._asked = self._asked[:count], self._asked[count:]
-        self._left += count
-        self._requests = {id: asked for id, asked in self._requests.items() if asked > self._left}
+    def _dequeue(self, count: int) -> list[_Reader]:
+        """Removes and returns the oldest reads of `_requested`, and forgets requests that serve no other."""
+        readers, self._requested = self._requested[:count], self._requested[count:]
+        self._dequeued_count += count
+        self._requests = {
+            id: covered for id, covered in self._requests.items() if covered > self._dequeued_count
+        }
         return readers
 
-    def applied(self, index: int) -> None:
-        """Entries up to an index have been applied."""
+    def set_applied_index(self, index: int) -> None:
+        """Completes the reads that were waiting for entries up to `index` to be applied."""
         self.applied_index = index
-        while self._indexed and self._indexed[0][0] <= index:
-            for reader in self._indexed.popleft()[1]:
-                reader.done()
+        while self._awaiting_apply and self._awaiting_apply[0][0] <= index:
+            _, readers = self._awaiting_apply.popleft()
+            for reader in readers:
+                reader.succeed()
 
     def expire(self, now: float) -> None:
         """Fails reads whose deadline has passed."""
         reason = (
             "the read timed out: no majority of masters answers. Check `orchestra cluster-info`, then retry"
         )
-        for reader in self._leave(sum(reader.deadline <= now for reader in self._asked)):
-            reader.failed(reason)
-        for readers in (self._new, *(readers for _, readers in self._indexed)):
+        expired = [reader for reader in self._requested if reader.deadline <= now]
+        for reader in self._dequeue(len(expired)):
+            reader.fail(reason)
+        for readers in (self._new, *(readers for _, readers in self._awaiting_apply)):
             while readers and readers[0].deadline <= now:
-                readers.pop(0).failed(reason)
-        while self._indexed and not self._indexed[0][1]:
-            self._indexed.popleft()
+                readers.pop(0).fail(reason)
+        while self._awaiting_apply and not self._awaiting_apply[0][1]:
+            self._awaiting_apply.popleft()
 
     def fail(self, reason: str) -> None:
         """Fails all reads."""
-        for readers in (self._new, self._asked, *(readers for _, readers in self._indexed)):
+        for readers in (self._new, self._requested, *(readers for _, readers in self._awaiting_apply)):
             for reader in readers:
-                reader.failed(reason)
+                reader.fail(reason)
             readers.clear()
-        self._indexed.clear()
+        self._awaiting_apply.clear()

@@ -1,9 +1,11 @@
-"""The store's entry to Raft: `LocalStore` calls it for each write, read barrier and lease renewal.
+"""The store's interface to Raft: `LocalStore` calls it for each write, linearizable read and lease renewal.
 
-A request waits in one of the queues of this package, and `Wakeup` makes the driver take it. `Batching` delays
-that for concurrent writers. One write to disk costs much the same for one command as for fifty, so a batch
-waits until most of the callers that were seen at once have sent their next command. One or two callers never
-wait.
+A request waits in one of the queues of this package, and `Wakeup` makes the "driver" take it. The driver is
+the Raft loop in `raft_loop/driver.py`.
+
+`ProposalBatcher` delays writes when there are many concurrent callers (group commit). A write to disk costs
+about the same for one command as for fifty. So a batch waits until most of the callers that were recently
+active at the same time have sent their next command. Fewer than four callers never wait.
 """
 
 import asyncio
@@ -17,20 +19,22 @@ from orchestra.store.raft.core import RaftCore
 from orchestra.store.raft.model import Configuration
 from orchestra.store.replication.network.messages import PeerMessage
 from orchestra.store.replication.requests.leader_client import LeaderClient
-from orchestra.store.replication.requests.proposals import LIFE_BITS, Proposals
-from orchestra.store.replication.requests.read_index import Reads
+from orchestra.store.replication.requests.proposals import INCARNATION_BITS, ProposalQueue
+from orchestra.store.replication.requests.read_index import ReadQueue
 from orchestra.store.replication.settings import MemberSettings
 
-# Fewer callers than this never wait for each other.
+# With fewer concurrent callers than this, a batch never waits.
 _CALLERS_MIN = 4
-# The share of the callers that a batch waits for: the slowest ones would hold up the rest.
-_SHARE = 0.9
-# Beyond this size a batch waits for half of the callers only: they are read while the other half is written.
-_MANY = 32
-# A batch is written after a pause without a new command, and after this long in any case.
+# The fraction of the callers that a batch waits for. Waiting for all would let the slowest hold up the rest.
+_CALLERS_FRACTION = 0.9
+# Beyond this many commands, a batch waits for only half of the callers. The requests of the other half are
+# then read from the network while this batch is written.
+_LARGE_BATCH_COMMANDS = 32
+# A batch stops waiting after this long without a new command.
 _PAUSE_SECONDS = 0.003
-_LONGEST_SECONDS = 0.010
-# A batch of this size is written at once.
+# It also stops at the first check after it has waited this long in total.
+_WAIT_SECONDS_MAX = 0.010
+# A batch does not wait if the pending commands have this size together.
 _ENOUGH_BYTES = 64 * 1024
 
 
@@ -44,13 +48,13 @@ class Wakeup:
         self._waiter: asyncio.Future[None] | None = None
 
     def wake(self) -> None:
-        """May be called many times between two waits."""
+        """Wakes the waiter. Several calls between two waits count as one."""
         self._due = True
         if self._waiter is not None and not self._waiter.done():
             self._waiter.set_result(None)
 
     async def wait(self) -> None:
-        """Returns at once if `wake` was called since the last return."""
+        """Waits for `wake`. It returns at once if `wake` was called since the previous `wait` returned."""
         if not self._due:
             self._waiter = asyncio.get_running_loop().create_future()
             try:
@@ -60,74 +64,88 @@ class Wakeup:
         self._due = False
 
 
-class Batching:
-    """Decides whether the unsent commands wait for more, so that they share one write to disk.
+class ProposalBatcher:
+    """Decides whether the leader's unsent commands wait for more, so that they share one write to disk."""
 
-    Bound: a batch waits at most _LONGEST_SECONDS and one pause.
-    """
-
-    __slots__ = ("_callers", "_due", "_loop", "_since", "_size", "_timer", "_wake", "wanted")
+    __slots__ = (
+        "_expected_callers",
+        "_is_check_due",
+        "_loop",
+        "_size_at_last_check",
+        "_timer",
+        "_waiting_since",
+        "_wake",
+        "target_size",
+    )
 
     def __init__(self, wake: Callable[[], None]) -> None:
-        # The size that the current batch waits for. Until it is reached, a new command need not wake the loop
-        # that calls `should_wait`.
-        self.wanted = 0
+        # The number of commands that the current batch waits for, or 0. Until it is reached, a new command
+        # need not wake the driver.
+        self.target_size = 0
         self._wake = wake
         self._loop = asyncio.get_running_loop()
-        # The most callers seen at once.
-        self._callers = 0
-        self._since = 0.0
-        # The size of the batch at the last look.
-        self._size = 0
-        self._due = False
+        # The most callers that have waited at the same time. It is lowered when a batch waits for them in
+        # vain.
+        self._expected_callers = 0
+        # When the current batch began to wait.
+        self._waiting_since = 0.0
+        # The number of commands in the batch when the timer was last started.
+        self._size_at_last_check = 0
+        # Whether the timer has fired, so that `should_wait` has to check whether the batch has grown.
+        self._is_check_due = False
+        # Not None exactly while a batch is waiting.
         self._timer: asyncio.TimerHandle | None = None
 
-    def seen(self, callers: int) -> None:
-        """Takes the number of callers that were waiting at one moment."""
-        if callers > self._callers:
-            self._callers = callers
+    def record_callers(self, callers: int) -> None:
+        """Records how many callers are waiting for a write at this moment."""
+        if callers > self._expected_callers:
+            self._expected_callers = callers
 
     def should_wait(self, unsent: int, waiting: int, waiting_bytes: int) -> bool:
-        """Whether to hold the unsent commands back. waiting: all callers, those of written commands too."""
-        self.seen(waiting)
-        wanted = min(int(self._callers * _SHARE), max(_MANY, self._callers // 2))
-        if self._callers < _CALLERS_MIN or unsent >= wanted or waiting_bytes >= _ENOUGH_BYTES:
-            self.end()
+        """Returns whether to hold back the `unsent_count` commands. If so, it wakes the driver later.
+
+        `waiting` and `waiting_bytes` count all commands that are not applied yet, sent or unsent.
+        """
+        self.record_callers(waiting)
+        callers = self._expected_callers
+        target_size = min(int(callers * _CALLERS_FRACTION), max(_LARGE_BATCH_COMMANDS, callers // 2))
+        if callers < _CALLERS_MIN or unsent >= target_size or waiting_bytes >= _ENOUGH_BYTES:
+            self.end_wait()
             return False
         now = self._loop.time()
         if self._timer is None:
-            self._since = now
-        elif not self._due:
+            self._waiting_since = now
+        elif not self._is_check_due:
             return True
-        elif unsent <= self._size or now - self._since >= _LONGEST_SECONDS:
-            # The others did not come back: expect only these from now on.
-            self._callers = waiting
-            self.end()
+        elif unsent <= self._size_at_last_check or now - self._waiting_since >= _WAIT_SECONDS_MAX:
+            # The other callers sent no further command, so later batches do not wait for them.
+            self._expected_callers = waiting
+            self.end_wait()
             return False
-        self.wanted = wanted
-        self._size = unsent
-        self._due = False
-        self._timer = self._loop.call_at(now + _PAUSE_SECONDS, self._look)
+        self.target_size = target_size
+        self._size_at_last_check = unsent
+        self._is_check_due = False
+        self._timer = self._loop.call_at(now + _PAUSE_SECONDS, self._request_check)
         return True
 
-    def end(self) -> None:
-        """Ends the wait."""
-        self.wanted = 0
-        self._due = False
+    def end_wait(self) -> None:
+        """Ends the wait of the current batch."""
+        self.target_size = 0
+        self._is_check_due = False
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
-    def _look(self) -> None:
-        self.wanted = 0
-        self._due = True
+    def _request_check(self) -> None:
+        self.target_size = 0
+        self._is_check_due = True
         self._wake()
 
 
 class ReplicatedLog:
-    """The Proposer of a member's store.
+    """Implements the store's protocol `Proposer` on Raft, and times out the requests that wait.
 
-    proposals, reads, leader: the requests that wait. The driver serves them, and is woken by `wakeup`.
+    The writes wait in `proposals`, the reads in `reads`, and the requests to the leader in `leader`.
     """
 
     def __init__(
@@ -143,30 +161,37 @@ class ReplicatedLog:
         """Creates the queues of requests. `answer` and `renew` are passed on to the LeaderClient."""
         timeout = settings.propose_timeout_ms / 1000
         resend = settings.resend_ms / 1000
-        ask_again = 2 * settings.heartbeat_ticks * settings.tick_ms / 1000
-        self.proposals = Proposals(core.node, rng.randrange(1 << LIFE_BITS), timeout, resend)
-        self.reads = Reads(rng.randrange(1 << 48), timeout, ask_again, applied_index)
+        read_resend = 2 * settings.heartbeat_ticks * settings.tick_ms / 1000
+        # Each kind of id starts at a random value, so that a late answer to this member's previous process
+        # matches no new request.
+        self.proposals = ProposalQueue(core.node, rng.randrange(1 << INCARNATION_BITS), timeout, resend)
+        self.reads = ReadQueue(rng.randrange(1 << 48), timeout, read_resend, applied_index)
         self.leader = LeaderClient(core.node, rng.randrange(1 << 62), answer, renew, send, timeout, resend)
         self.wakeup = Wakeup()
-        self.batching = Batching(self.wakeup.wake)
+        self.batcher = ProposalBatcher(self.wakeup.wake)
         self._core = core
+        # The index of the last entry that was on disk when this member started.
         self._restored_index = core.last_index
-        # The configuration in which `_is_current` was true: it stays so until the next one.
-        self._current_in: Configuration | None = None
+        # Caches a True result of `_is_up_to_date`, which holds as long as this configuration is the newest.
+        self._up_to_date_in: Configuration | None = None
         self._loop = asyncio.get_running_loop()
+        # Fires at the earliest deadline of a write or read; None if no timer is set.
         self._timer: asyncio.TimerHandle | None = None
 
     def propose(self, command: bytes, decoded: Command | None = None) -> Awaitable[CommandResult]:
-        """Done when the command is durable and applied. Raises: Refused, StoreUnavailable, NoSpace."""
+        """Queues a command, and returns an awaitable for its result once it is committed and applied.
+
+        Raises: Refused by the state machine; StoreUnavailable, NoSpace.
+        """
         answer = self.proposals.add(command, decoded)
-        if self.proposals.unsent >= self.batching.wanted:
+        if self.proposals.unsent_count >= self.batcher.target_size:
             self.wakeup.wake()
         if self._timer is None:
             self._expire()
         return answer
 
     async def propose_once(self, command: bytes) -> CommandResult:
-        """Proposes it in the current term of this leader, and not again in a later term.
+        """Proposes a command in this leader's current term, and never again in a later term.
 
         Raises: StoreUnavailable.
         """
@@ -181,43 +206,43 @@ class ReplicatedLog:
         Raises: StoreUnavailable.
         """
         self.proposals.check_open()
-        if self._is_current():
+        if self._is_up_to_date():
             return
         answer = self.reads.add()
-        if self.reads.to_ask:
+        if self.reads.needs_request:
             self.wakeup.wake()
         if self._timer is None:
             self._expire()
         await answer
 
-    def _is_current(self) -> bool:
-        """Whether this member has certainly applied every answered write.
+    def _is_up_to_date(self) -> bool:
+        """Returns whether this member has certainly applied every answered write, without asking Raft.
 
-        True for the only member, once it has applied the entries that it started with. With a learner it is
-        not certain: that one may apply and answer a write first.
+        That is true for the only member of a cluster, once it has applied the entries that it started with.
+        It is not certain with a learner, because the learner may apply and answer a write first.
         """
         core = self._core
         applied = self.reads.applied_index
         configuration = core.configuration
-        if configuration is self._current_in:
+        if configuration is self._up_to_date_in:
             return True
-        is_current = (
+        is_up_to_date = (
             len(configuration.all_members) == 1
             and core.node in configuration.voters
             and not configuration.outgoing
             and applied >= self._restored_index
             and core.configuration_at(applied) is configuration
         )
-        self._current_in = configuration if is_current else None
-        return is_current
+        self._up_to_date_in = configuration if is_up_to_date else None
+        return is_up_to_date
 
     def keep_alive(self, lease: int) -> Awaitable[int]:
-        """Renews a lease; its time to live in seconds. Raises: LeaseNotFound, StoreUnavailable."""
+        """Renews a lease, and returns its TTL in seconds. Raises: LeaseNotFound, StoreUnavailable."""
         self.proposals.check_open()
         return self.leader.keep_alive(lease)
 
     async def lease_remaining(self, lease: int) -> int:
-        """The seconds left of a lease. Raises: LeaseNotFound, StoreUnavailable."""
+        """Returns how many seconds a lease has left. Raises: LeaseNotFound, StoreUnavailable."""
         self.proposals.check_open()
         return (await self.leader.ask(pb.Ask(remaining=lease))).number
 
@@ -237,7 +262,7 @@ class ReplicatedLog:
             self._timer = self._loop.call_at(max(min(deadlines), now + 0.001), self._expire)
 
     def fail(self, reason: str) -> None:
-        """Fails all requests, and every later one."""
+        """Fails all waiting requests, and every later one."""
         self.proposals.fail(reason)
         self.reads.fail(reason)
         self.leader.fail(reason)

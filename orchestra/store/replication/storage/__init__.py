@@ -1,6 +1,7 @@
-"""A member's data directory: its identity, Raft's log and the snapshots.
+"""The data directory of a member of the store's Raft group: its identity, Raft's log and the snapshots.
 
-`datadir.py` opens the directory, or creates it from `bootstrap.py`, and `journal.py` keeps the log in it.
-Both block, so a running member calls them on the threads of `io_thread.py`, which `member_files.py` starts.
-`recovery.py` makes the Raft core from what was read. The file formats are in `orchestra.store.persistence`.
+Start at `datadir.py`, which opens the directory. `bootstrap.py` computes the ids and initial members for a
+new one, and `journal.py` stores Raft's log in it. Disk access blocks, so a running member does it on the
+threads of `io_thread.py`, which `member_files.py` starts. `recovery.py` creates the Raft state machine from
+the data that was read. The file formats are in `orchestra.store.persistence`.
 """

@@ -1,4 +1,8 @@
-"""The identity of a new member, and the first configuration of its cluster."""
+"""Computes the ids and the initial membership for a new cluster, like etcd's `--initial-cluster`.
+
+A master uses this at its first start, and so does the restoring of a backup. The result is written to the new
+data directory of the master's Raft member. Peer addresses are those at which members reach each other.
+"""
 
 import secrets
 from collections.abc import Callable, Mapping, Sequence
@@ -9,56 +13,64 @@ from orchestra.base.records import dataclass
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.raft.model import Configuration
 
+# Returns the given number of random bytes.
 RandomBytes = Callable[[int], bytes]
 
 
 @dataclass(frozen=True, slots=True)
 class Bootstrap:
-    """What a new data directory is initialised with."""
+    """The values that a new data directory is initialized with."""
 
     # The cluster's id, as 32 hexadecimal digits.
     cluster_id: str
     member_id: int
     name: str
-    # The configuration that holds before the first log entry.
+    # Raft's set of members before the first log entry.
     configuration: Configuration
 
 
 def single_member(
     name: str, peer_addresses: Sequence[str] = (), random_bytes: RandomBytes = secrets.token_bytes
 ) -> Bootstrap:
-    """A new cluster of one."""
+    """Returns the Bootstrap for a new cluster of one member, with random ids."""
     cluster_id = random_bytes(16).hex()
+    # The id 0 is reserved for "no member".
     member_id = int.from_bytes(random_bytes(8)) or 1
     return Bootstrap(cluster_id, member_id, name, _configuration([(member_id, name, sorted(peer_addresses))]))
 
 
 def several_members(members: Mapping[str, Sequence[str]], name: str, token: str = "") -> Bootstrap:
-    """A new cluster of several members, each of which calls this with the same list.
+    """Returns the Bootstrap for member `name` of a new cluster. Each member calls this with the same list.
 
-    Ids are hashes of the list, so that all members compute the same. members: peer addresses by name. token:
-    gives another cluster of the same members other ids. Raises: OrchestraError if the list is not valid.
+    `members` maps each name to its peer addresses. The ids are hashes of that list, so that all members
+    compute the same ids. A different `token` gives a cluster of the same members different ids.
+
+    Raises: OrchestraError if `name` is not in the list, or two members share an address.
     """
     if name not in members:
         raise OrchestraError(
             f"member {name!r} is not in the initial cluster ({', '.join(sorted(members))}); "
             "use a name from that list, or add it to the list of every member"
         )
-    listed = sorted((each, sorted(addresses)) for each, addresses in members.items())
-    known: dict[str, str] = {}
-    for each, addresses in listed:
+    sorted_members = sorted((member, sorted(addresses)) for member, addresses in members.items())
+    owners: dict[str, str] = {}
+    hashed_parts = [token]
+    for member, addresses in sorted_members:
         for address in addresses:
-            if known.setdefault(address, each) != each:
+            if owners.setdefault(address, member) != member:
                 raise OrchestraError(
-                    f"the initial cluster has {address} twice, for {known[address]!r} and {each!r}; "
+                    f"the initial cluster has {address} twice, for {owners[address]!r} and {member!r}; "
                     "give each member its own address"
                 )
-    cluster = _digest(16, [token, *(part for each, addresses in listed for part in (each, *addresses, ""))])
+        # The empty string separates one member from the next.
+        hashed_parts += [member, *addresses, ""]
+    cluster_id = _digest(16, hashed_parts).hex()
     ids = {
-        each: int.from_bytes(_digest(8, [cluster.hex(), each, *addresses])) or 1 for each, addresses in listed
+        member: int.from_bytes(_digest(8, [cluster_id, member, *addresses])) or 1
+        for member, addresses in sorted_members
     }
-    configuration = _configuration([(ids[each], each, addresses) for each, addresses in listed])
-    return Bootstrap(cluster.hex(), ids[name], name, configuration)
+    configuration = _configuration([(ids[member], member, addresses) for member, addresses in sorted_members])
+    return Bootstrap(cluster_id, ids[name], name, configuration)
 
 
 def _digest(size: int, parts: Sequence[str]) -> bytes:
@@ -71,6 +83,7 @@ def _digest(size: int, parts: Sequence[str]) -> bytes:
 
 
 def _configuration(members: Sequence[tuple[int, str, Sequence[str]]]) -> Configuration:
+    """Returns a configuration in which all members vote. Each is given by its id, name and peer addresses."""
     membership = pb.Membership(
         members=[
             pb.MemberInfo(id=member_id, name=name, peer_addresses=addresses)

@@ -1,18 +1,19 @@
-"""The data directory of a member: opens or makes it, and installs snapshots.
+"""The data directory of a member of the store's Raft group: opens or creates it, and stores snapshots in it.
 
     lock  identity.json  wal/<first record>.wal …  snapshots/<index>.snapshot …
 
-The identity is written last: without it the directory is made again. The machine is restored from the newest
-snapshot, which also has the applied index. Later entries are in the journal, and are applied once Raft says
-that they are committed.
+The identity file is written last, so a directory whose creation was interrupted is created again. The
+"machine", the key-value state machine, is restored from the newest snapshot, which also has the applied
+index. Later entries are in the "journal", Raft's log in `wal/`. They are applied once they are known to be
+committed.
 
-A snapshot file has a header (the SnapshotMark) and the machine's chunks. Another member is sent the chunks,
-each with the mark.
+A snapshot file has a header and the machine's data in chunks. The header is the "mark": the index and term of
+the last entry that the snapshot includes, and the members at that point.
 
-All functions block: call them on an I/O thread.
+A running member and `backups/` call this module. All functions block: call them on an I/O thread.
 """
 
-from collections.abc import Generator, Iterator
+from collections.abc import Iterator
 from dataclasses import field
 from pathlib import Path
 from typing import Self
@@ -38,35 +39,42 @@ from orchestra.store.persistence.snapshots import Snapshots, SnapshotWriter
 from orchestra.store.raft.encoding import decode_mark, encode_mark
 from orchestra.store.raft.model import Entry, HardState, SnapshotMark
 from orchestra.store.replication.storage.bootstrap import Bootstrap, single_member
-from orchestra.store.replication.storage.journal import Journal, decode_header, encode_header
+from orchestra.store.replication.storage.journal import (
+    Journal,
+    decode_snapshot_header,
+    encode_snapshot_header,
+)
 
 WAL = "wal"
 SNAPSHOTS = "snapshots"
-# Marker files, there while a new directory is made, or restored from a backup.
-BEGINNING = "beginning"
+# Empty marker files. They exist while a new directory is being created, or restored from a backup.
+CREATING = "beginning"
 RESTORING = "restoring"
 
+# The advice at the end of an error message about damaged data.
 _REMEDY = "Restore the data directory from a backup, or move it away to start this member empty."
 
 
 @dataclass(slots=True)
 class DataDirectory:
-    """An open data directory.
-
-    mark: of the newest snapshot, from which the machine was restored. entries: the later ones.
-    hard_state.commit is at least mark.index. log_bytes: the size of the entries. snapshot_bytes: 0 without a
-    snapshot.
-    """
+    """An open and locked data directory."""
 
     path: Path
     identity: Identity
     journal: Journal
     snapshots: Snapshots
+    # The machine that was restored from the newest snapshot, at the start or when the leader sent one.
     machine: Machine
+    # The mark of the newest snapshot. Without a snapshot it has index 0 and the initial members.
     mark: SnapshotMark
+    # The term, vote and commit index when the directory was opened. The commit index is at least that of the
+    # snapshot that was restored then.
     hard_state: HardState
+    # The log entries after that snapshot, when the directory was opened.
     entries: list[Entry]
+    # The size of the newest snapshot file, or 0 without one.
     snapshot_bytes: int
+    # The size of the data of `entries`, when the directory was opened.
     log_bytes: int
     _lock: Lock = field(repr=False)
 
@@ -74,9 +82,10 @@ class DataDirectory:
     def open(
         cls, disk: Disk, path: Path, name: str, segment_bytes: int, bootstrap: Bootstrap | None = None
     ) -> Self:
-        """Opens a data directory, or makes one. bootstrap: for a new one; None for a cluster of one member.
+        """Opens the data directory of member `name`, and first creates it if necessary.
 
-        Raises: StorageError if it is in use, another member's, damaged or not readable.
+        `bootstrap` is used only for a new directory; None creates a cluster of one member.
+        Raises: StorageError if the directory is in use, belongs to another member, is damaged or unreadable.
         """
         try:
             disk.make_directory(path)
@@ -87,8 +96,8 @@ class DataDirectory:
                     f"{path}: in use by process {holder}; stop that master, or choose another data directory"
                 )
             try:
-                identity = _identity(disk, path, name, segment_bytes, bootstrap)
-                return cls._opened(disk, path, identity, segment_bytes, lock)
+                identity = _load_or_create_identity(disk, path, name, segment_bytes, bootstrap)
+                return cls._load(disk, path, identity, segment_bytes, lock)
             except BaseException:
                 lock.release()
                 raise
@@ -98,10 +107,10 @@ class DataDirectory:
             ) from error
 
     @classmethod
-    def _opened(cls, disk: Disk, path: Path, identity: Identity, segment_bytes: int, lock: Lock) -> Self:
+    def _load(cls, disk: Disk, path: Path, identity: Identity, segment_bytes: int, lock: Lock) -> Self:
         snapshots = Snapshots(disk, path / SNAPSHOTS, identity)
         snapshots.open()
-        mark, machine = _restored(path, identity, snapshots)
+        mark, machine = _restore_machine(path, identity, snapshots)
         journal = Journal(disk, path / WAL, identity, segment_bytes=segment_bytes)
         entries = journal.open(mark)
         newest = max(snapshots.indices(), default=0)
@@ -127,61 +136,52 @@ class DataDirectory:
         )
 
     def begin_snapshot(self, mark: SnapshotMark) -> SnapshotWriter:
-        """Starts a snapshot file. Write the machine's chunks next, own ones or the leader's.
+        """Starts a snapshot file. The caller then writes the machine's chunks to it.
 
         Raises: DiskFull, DiskFailed.
         """
         writer = self.snapshots.begin(mark.index)
         try:
-            writer.write(encode_header(mark))
+            writer.write(encode_snapshot_header(mark))
         except StorageError:
             writer.abort()
             raise
         return writer
 
-    def keep(self, writer: SnapshotWriter, mark: SnapshotMark) -> int | None:
-        """Commits a snapshot of this member, and removes older snapshots and log files.
+    def commit_snapshot(self, writer: SnapshotWriter, mark: SnapshotMark) -> int | None:
+        """Commits a snapshot that this member has taken, and removes older snapshots and log files.
 
-        Returns the number of removed log files; None if a newer snapshot from the leader is there.
+        Returns the number of removed log files. If a newer snapshot from the leader was installed meanwhile,
+        it discards this snapshot and returns None.
         Raises: DiskFull, DiskFailed.
         """
         if mark.index <= self.mark.index:
             writer.abort()
             return None
-        size = _committed(writer)
+        size = _commit_or_abort(writer)
         self.mark = mark
         self.snapshot_bytes = size
         return self.journal.drop_through(self.snapshots.prune())
-
-    def snapshot_chunks(self, index: int) -> Generator[bytes]:
-        """The machine's chunks in the snapshot at an index. Close the generator if you do not exhaust it.
-
-        Bound: one chunk in memory. Raises: Damaged, DiskFailed while reading.
-        """
-        chunks = self.snapshots.chunks(index)
-        try:
-            next(chunks, None)
-            yield from chunks
-        finally:
-            chunks.close()
 
     def install(
         self,
         writer: SnapshotWriter,
         mark: SnapshotMark,
         hard_state: HardState | None,
-        known: KeyIndex[KeyValue] | None = None,
+        old_keys: KeyIndex[KeyValue] | None = None,
     ) -> Machine:
-        """Replaces state and log with a complete snapshot from the leader; returns the new machine.
+        """Replaces the state and the log with a complete snapshot from the leader. Returns the new machine.
 
-        Syncs the file, reads it back, renames it, and records it in the journal, in this order, so that a
-        crash leaves either the old state or the new one. Raises: Damaged, DiskFull: state and log are
-        unchanged, and the snapshot may be sent again; DiskFailed.
-        known: the old machine's keys, which the new one shares where it can, so that memory does not double.
+        It syncs the file, reads it back, renames it, and records it in the journal, in this order, so that a
+        crash leaves either the old state or the new one. The new machine shares unchanged values with
+        `old_keys`, the contents of the old machine, so that memory use does not double.
+
+        Raises: DiskFailed; or Damaged or DiskFull, after which the state and the log are unchanged, and the
+        snapshot may be sent again.
         """
         try:
             writer.seal()
-            found, machine = read_machine(writer.chunks(), self.snapshots.path(mark.index), known=known)
+            found, machine = read_machine(writer.chunks(), self.snapshots.path(mark.index), old_keys=old_keys)
             if found != mark:
                 raise Damaged(
                     self.snapshots.path(mark.index), 0, "it is of another index", "Have it sent again."
@@ -189,9 +189,9 @@ class DataDirectory:
         except StorageError:
             writer.abort()
             raise
-        size = _committed(writer)
+        size = _commit_or_abort(writer)
         try:
-            self.journal.installed(mark, hard_state)
+            self.journal.record_snapshot(mark, hard_state)
         except DiskFull:
             self.snapshots.discard(mark.index)
             raise
@@ -207,7 +207,8 @@ class DataDirectory:
         self._lock.release()
 
 
-def _committed(writer: SnapshotWriter) -> int:
+def _commit_or_abort(writer: SnapshotWriter) -> int:
+    """Gives a snapshot file its final name and returns its size, or removes the file on an error."""
     try:
         return writer.commit()
     except StorageError:
@@ -215,12 +216,14 @@ def _committed(writer: SnapshotWriter) -> int:
         raise
 
 
-def _identity(disk: Disk, path: Path, name: str, segment_bytes: int, bootstrap: Bootstrap | None) -> Identity:
+def _load_or_create_identity(
+    disk: Disk, path: Path, name: str, segment_bytes: int, bootstrap: Bootstrap | None
+) -> Identity:
     identity = load_identity(disk, path)
     if identity is None:
-        identity = _begun(disk, path, segment_bytes, bootstrap or single_member(name))
-    for left in {BEGINNING, RESTORING} & set(disk.names(path)):
-        disk.remove(path / left)
+        identity = _create(disk, path, segment_bytes, bootstrap or single_member(name))
+    for leftover in {CREATING, RESTORING} & set(disk.names(path)):
+        disk.remove(path / leftover)
     if identity.name != name:
         raise WrongIdentity(
             f"{path}: the data directory of member {identity.name!r}, not of {name!r}; "
@@ -229,20 +232,20 @@ def _identity(disk: Disk, path: Path, name: str, segment_bytes: int, bootstrap: 
     return identity
 
 
-def _begun(disk: Disk, path: Path, segment_bytes: int, bootstrap: Bootstrap) -> Identity:
-    """Makes the data directory of a new member."""
+def _create(disk: Disk, path: Path, segment_bytes: int, bootstrap: Bootstrap) -> Identity:
+    """Creates the files of a new member, and returns its identity."""
     names = disk.names(path)
     if RESTORING in names:
         raise StorageError(f"{path}: restoring a backup into it did not finish; remove it and restore again")
     for part in (WAL, SNAPSHOTS):
-        if BEGINNING not in names and part in names and disk.names(path / part):
+        if CREATING not in names and part in names and disk.names(path / part):
             raise Damaged(
                 path / NAME,
                 0,
                 f"the file is missing, but there is a {part} directory with files in it",
                 "Put it back from a backup, or move the data directory away to start this member empty.",
             )
-    replace_file(disk, path / BEGINNING, b"")
+    replace_file(disk, path / CREATING, b"")
     mark = SnapshotMark(0, 0, bootstrap.configuration)
     identity = identity_of(bootstrap, mark)
     journal = Journal(disk, path / WAL, identity, segment_bytes=segment_bytes)
@@ -253,12 +256,12 @@ def _begun(disk: Disk, path: Path, segment_bytes: int, bootstrap: Bootstrap) -> 
 
 
 def identity_of(bootstrap: Bootstrap, mark: SnapshotMark) -> Identity:
-    """The identity of a new member. mark: after which its log begins."""
+    """Returns the identity of a new member whose log begins after `mark`."""
     return Identity(bootstrap.cluster_id, f"{bootstrap.member_id:016x}", bootstrap.name, encode_mark(mark))
 
 
-def _restored(path: Path, identity: Identity, snapshots: Snapshots) -> tuple[SnapshotMark, Machine]:
-    """The machine of the newest good snapshot; without any, the one that the member began with."""
+def _restore_machine(path: Path, identity: Identity, snapshots: Snapshots) -> tuple[SnapshotMark, Machine]:
+    """Restores the machine from the newest usable snapshot. Without any snapshot, the machine is empty."""
     loaded = snapshots.load(lambda chunks: read_machine(chunks, path / SNAPSHOTS))
     if loaded is not None:
         index, (mark, machine) = loaded
@@ -266,6 +269,7 @@ def _restored(path: Path, identity: Identity, snapshots: Snapshots) -> tuple[Sna
             raise StorageError(f"{snapshots.path(index)}: it is the snapshot at {mark.index}; rename it back")
         return mark, machine
     try:
+        # The mark after which this member's log first began. Its index is 0 unless a backup was restored.
         beginning = decode_mark(identity.beginning)
     except DecodeError as error:
         raise Damaged(path / NAME, 0, f"not an identity ({error})", "Put it back from a backup.") from error
@@ -277,16 +281,19 @@ def _restored(path: Path, identity: Identity, snapshots: Snapshots) -> tuple[Sna
 
 
 def read_machine(
-    chunks: Iterator[bytes], place: Path, remedy: str = _REMEDY, known: KeyIndex[KeyValue] | None = None
+    chunks: Iterator[bytes], path: Path, remedy: str = _REMEDY, old_keys: KeyIndex[KeyValue] | None = None
 ) -> tuple[SnapshotMark, Machine]:
-    """The content of a snapshot file. Raises: Damaged."""
+    """Decodes the chunks of a snapshot file into its mark and its machine.
+
+    Raises: Damaged, with `path` and the advice `remedy` in the message.
+    """
     try:
-        mark = decode_header(next(chunks, b""))
-        machine = restore(chunks, known)
+        mark = decode_snapshot_header(next(chunks, b""))
+        machine = restore(chunks, old_keys)
     except (ValueError, DecodeError) as error:
-        raise Damaged(place, 0, f"it has no readable store ({error})", remedy) from error
+        raise Damaged(path, 0, f"it has no readable store ({error})", remedy) from error
     if machine.applied_index != mark.index:
         raise Damaged(
-            place, 0, f"its header says entry {mark.index}, and its content {machine.applied_index}", remedy
+            path, 0, f"its header says entry {mark.index}, and its content {machine.applied_index}", remedy
         )
     return mark, machine

@@ -1,4 +1,7 @@
-"""Threads for blocking disk operations."""
+"""Threads on which a member of the store's Raft group does its blocking disk operations.
+
+A member has one for its log and one for its snapshots; see `member_files.py`.
+"""
 
 import asyncio
 import threading
@@ -10,28 +13,29 @@ T = TypeVar("T")
 
 
 class IoThread(Protocol):
-    """Runs operations in order, one at a time. The simulation has its own."""
+    """Runs blocking operations in order, one at a time. The simulation tests use no thread for it."""
 
     async def run(self, operation: Callable[[], T]) -> T:
-        """Runs an operation and returns its result. The operation completes even if the caller is
-        cancelled.
-        """
+        """Runs an operation and returns its result. It completes even if the caller is cancelled."""
         ...
 
     def close(self) -> None:
-        """Returns when all operations are done. Blocks."""
+        """Blocks until all queued operations are done, and ends the thread."""
         ...
 
 
 class SystemIoThread:
-    """A thread with a queue. Every write of the log passes through it: an executor's futures and locks would
-    cost as much as the write.
+    """An IoThread on a real thread with a queue.
+
+    It is not a ThreadPoolExecutor, because every write of the log passes through it, and an executor's
+    futures and locks would cost as much as the write.
     """
 
     def __init__(self, name: str) -> None:
-        self._queue: SimpleQueue[tuple[Callable[[], Any], asyncio.Future[Any]] | None] = SimpleQueue()
+        # Each item is an operation and the future for its result. None ends the thread.
+        self._queue: SimpleQueue[tuple[Callable[[], object], asyncio.Future[Any]] | None] = SimpleQueue()
         self._closed = False
-        # A daemon: the program can exit without `close`.
+        # It is a daemon thread, so that the program can exit without `close`.
         self._thread = threading.Thread(target=self._work, name=name, daemon=True)
         self._thread.start()
 
@@ -51,22 +55,23 @@ class SystemIoThread:
     def _work(self) -> None:
         while (work := self._queue.get()) is not None:
             operation, done = work
-            result: Any = None
+            result: object = None
             failure: BaseException | None = None
             try:
                 result = operation()
             except BaseException as error:  # noqa: BLE001 - passed to the caller
                 failure = error
             try:
-                done.get_loop().call_soon_threadsafe(_settle, done, result, failure)
+                done.get_loop().call_soon_threadsafe(_complete, done, result, failure)
             except RuntimeError:
                 # The event loop is closed.
                 pass
-            # Frees them before the thread blocks.
+            # Otherwise these variables would keep the last operation's data alive while the thread waits.
             del work, operation, done, result, failure
 
 
-def _settle(done: "asyncio.Future[Any]", result: object, failure: BaseException | None) -> None:
+def _complete(done: "asyncio.Future[Any]", result: object, failure: BaseException | None) -> None:
+    """Completes the future of an operation, on the event loop, unless its caller was cancelled."""
     if done.done():
         return
     if failure is None:

@@ -1,15 +1,17 @@
-"""Raft's log on disk: hard state, entries and installed snapshots as records of a write-ahead log.
+"""The journal: Raft's log on disk, as records in a write-ahead log (`Wal`) that is split into segment files.
 
-Records are only appended: an entry that replaces a part of Raft's log is written after that part. These hold
-after every record, and so after a crash at any byte:
+A record is a log entry, a hard state (term, vote and commit index), or the "mark" of an installed snapshot
+(its last index and term, and the members there). Records are only appended: an entry that replaces a part of
+Raft's log is written after that part. These invariants hold after every record, and so after any crash:
 
-    the hard state's term is not lower than that of any entry before it
-    the hard state's commit is the index of an entry before it, or of an installed snapshot
-    entries have no gaps, and no committed entry is replaced
+- The hard state's term is at least the term of every entry written so far.
+- The hard state's commit index is that of an entry already written, or of an installed snapshot.
+- The entries have no gaps, and no committed entry is replaced.
 
-A log that violates them is damaged, and is refused.
+A journal that violates them is damaged, and cannot be opened.
 
-All functions block: call them on an I/O thread.
+`datadir.py` opens the journal, and the Raft loop appends to it. All functions block: call them on an I/O
+thread.
 """
 
 from collections.abc import Sequence
@@ -38,7 +40,8 @@ from orchestra.store.raft.encoding import (
 )
 from orchestra.store.raft.model import Configuration, Entry, HardState, SnapshotMark
 
-# The types of the journal's records, as they are stored.
+# The types of the journal's records, as they are stored. INSTALLED has the mark of a snapshot from the
+# leader.
 ENTRY = 2
 HARD_STATE = 3
 INSTALLED = 4
@@ -46,15 +49,17 @@ INSTALLED = 4
 log = get_logger("cluster.journal")
 
 
-class Head(NamedTuple):
-    """The state at the beginning of a segment, so that earlier ones can be dropped."""
+class SegmentHead(NamedTuple):
+    """The first record of a segment: the state at that point, so that earlier segments can be removed."""
 
     hard_state: HardState
+    # The last snapshot that replaced the log, or the mark that the log was created with.
     mark: SnapshotMark
+    # The index of the last entry before this segment.
     last_index: int
 
 
-def encode_head(hard_state: HardState, mark: SnapshotMark, last_index: int) -> bytes:
+def encode_segment_head(hard_state: HardState, mark: SnapshotMark, last_index: int) -> bytes:
     """Encodes the first record of a segment."""
     return pb.SegmentHead(
         hard_state=pb.HardState.FromString(encode_hard_state(hard_state)),
@@ -63,109 +68,119 @@ def encode_head(hard_state: HardState, mark: SnapshotMark, last_index: int) -> b
     ).SerializeToString()
 
 
-def decode_head(payload: bytes) -> Head:
-    """Decodes the record at the head of a log segment. Raises: DecodeError."""
+def decode_segment_head(payload: bytes) -> SegmentHead:
+    """Decodes the first record of a segment. Raises: DecodeError."""
     head = pb.SegmentHead.FromString(payload)
     hard_state = decode_hard_state(head.hard_state.SerializeToString())
-    return Head(hard_state, mark_from_wire(head.mark), head.last_index)
+    return SegmentHead(hard_state, mark_from_wire(head.mark), head.last_index)
 
 
-def encode_header(mark: SnapshotMark) -> bytes:
+def encode_snapshot_header(mark: SnapshotMark) -> bytes:
     """Encodes the first chunk of a snapshot file."""
     return pb.SnapshotHeader(mark=mark_to_wire(mark)).SerializeToString()
 
 
-def decode_header(chunk: bytes) -> SnapshotMark:
+def decode_snapshot_header(chunk: bytes) -> SnapshotMark:
     """Decodes the header of a snapshot file into the snapshot's mark. Raises: DecodeError."""
     return mark_from_wire(pb.SnapshotHeader.FromString(chunk).mark)
 
 
 class Journal:
-    """The log of a member. Call `create` once, then `open` before all else. Not thread-safe."""
+    """One member's journal. Call `create` for a new one, or `open` for an existing one. Not thread-safe."""
 
     def __init__(
         self, disk: Disk, directory: Path, identity: Identity, *, segment_bytes: int = SEGMENT_BYTES
     ) -> None:
         self._directory = directory
-        self._wal = Wal(disk, directory, identity, self._head, segment_bytes=segment_bytes)
-        # The hard state on disk, and a newer one that waits for the next write: only its commit index
-        # differs.
+        self._wal = Wal(disk, directory, identity, self._encode_segment_head, segment_bytes=segment_bytes)
+        # The hard state that is on disk.
         self._hard_state = HardState()
-        self._unwritten: HardState | None = None
-        self._last = 0
-        # The log began after it, before any files were dropped.
+        # A newer hard state that waits for the next write, or None. Only its commit index differs.
+        self._unwritten_hard_state: HardState | None = None
+        # The index of the last entry, or that of `_mark` if no entry follows it.
+        self._last_index = 0
+        # The last snapshot that replaced the log, or the mark that the log was created with. This member's
+        # own snapshots, and the removal of old segments, do not change it.
         self._mark = SnapshotMark(0, 0, Configuration(frozenset()))
-        # For each segment: the last index of its entries that were not replaced.
-        self._ends: list[int] = []
+        # For each segment, oldest first: an upper bound of the indexes of its entries that have not been
+        # replaced. The segment can be removed once a snapshot includes that index.
+        self._segment_ends: list[int] = []
 
     @property
     def appended_bytes(self) -> int:
-        """Bytes appended since `open`."""
+        """How many bytes were appended since `open`."""
         return self._wal.appended_bytes
 
     @property
     def hard_state(self) -> HardState:
-        """The newest hard state."""
-        return self._unwritten or self._hard_state
+        """The newest hard state, even if its commit index is not written yet."""
+        return self._unwritten_hard_state or self._hard_state
 
     @property
     def last_index(self) -> int:
         """The newest entry's index."""
-        return self._last
+        return self._last_index
 
-    def _head(self) -> bytes:
-        return encode_head(self._hard_state, self._mark, self._last)
+    def _encode_segment_head(self) -> bytes:
+        return encode_segment_head(self._hard_state, self._mark, self._last_index)
 
     # Opening.
 
     def create(self, mark: SnapshotMark) -> None:
-        """Makes a new log that begins after `mark`. Raises: StorageError, OSError."""
+        """Creates an empty log that begins after `mark`. Raises: StorageError, OSError."""
         self._mark = mark
-        self._last = mark.index
+        self._last_index = mark.index
         self._hard_state = HardState(mark.term, 0, mark.index)
         self._wal.create()
-        self._ends = [0]
+        self._segment_ends = [0]
 
     def open(self, snapshot: SnapshotMark) -> list[Entry]:
-        """Reads the log; returns the entries after the snapshot that the machine was restored from.
+        """Reads the log, and returns the entries after `snapshot`, from which the state was restored.
 
-        If the log does not reach that snapshot, the process stopped while it installed one from the leader:
-        the snapshot replaces the log now. Raises: StorageError, OSError.
+        If the log does not reach that snapshot or conflicts with it, the process stopped while it was
+        installing the snapshot from the leader. The snapshot then replaces the log.
+
+        Raises: StorageError, OSError.
         """
-        heads = self._heads()
+        heads = self._read_segment_heads()
+        # Replay starts at the last segment that begins before the snapshot's last entry.
         start = max((at for at, head in enumerate(heads) if head.last_index < snapshot.index), default=0)
-        # The head of the next segment tells the last index of one that need not be read.
-        self._ends = [head.last_index for head in heads[1:]] + [0]
-        self._ends[start:] = [0] * (len(heads) - start)
-        replay = _Replay(self._wal, heads[start], self._ends)
+        # An earlier segment is not read: the head of the next one has its last index. Replay fills in the
+        # rest.
+        self._segment_ends = [head.last_index for head in heads[1:]] + [0]
+        self._segment_ends[start:] = [0] * (len(heads) - start)
+        replay = _Replay(self._wal, heads[start], self._segment_ends)
         for position, record in self._wal.replay(start):
-            replay.take(position, record)
+            replay.apply_record(position, record)
         self._hard_state = replay.hard_state
         self._mark = replay.mark
-        self._last = replay.last
-        self._check(snapshot, replay.first)
-        at = snapshot.index - replay.first
-        is_known = at < 0 or (at < len(replay.entries) and replay.entries[at].term == snapshot.term)
-        if self._last < snapshot.index or not is_known:
+        self._last_index = replay.last_index
+        self._check_no_gap(snapshot, replay.first_index)
+        # The position of the snapshot's last entry in `replay.entries`; negative if these begin after it.
+        offset = snapshot.index - replay.first_index
+        matches_snapshot = offset < 0 or (
+            offset < len(replay.entries) and replay.entries[offset].term == snapshot.term
+        )
+        if self._last_index < snapshot.index or not matches_snapshot:
             if self._hard_state.commit >= snapshot.index:
                 raise self._damaged(
                     f"entry {snapshot.index} is of another term than its snapshot, and both are committed"
                 )
-            log.warning("a snapshot replaces the log", last=self._last, snapshot=snapshot.index)
-            self.installed(snapshot, None)
+            log.warning("a snapshot replaces the log", last=self._last_index, snapshot=snapshot.index)
+            self.record_snapshot(snapshot, None)
             return []
         if self._hard_state.commit < snapshot.index:
-            self._unwritten = replace(self._hard_state, commit=snapshot.index)
-        return replay.entries[max(at + 1, 0) :]
+            self._unwritten_hard_state = replace(self._hard_state, commit=snapshot.index)
+        return replay.entries[max(offset + 1, 0) :]
 
-    def _heads(self) -> list[Head]:
+    def _read_segment_heads(self) -> list[SegmentHead]:
         try:
-            return [decode_head(head) for head in self._wal.open()]
+            return [decode_segment_head(head) for head in self._wal.open()]
         except DecodeError as error:
             raise self._damaged(f"the first record of a file cannot be read ({error})") from error
 
-    def _check(self, snapshot: SnapshotMark, first: int) -> None:
-        """Raises Damaged if entries are missing between the snapshot and the start of the log."""
+    def _check_no_gap(self, snapshot: SnapshotMark, first: int) -> None:
+        """Raises Damaged if entries are missing between `snapshot` and `first`, the log's first index."""
         mark = self._mark
         if mark.index > snapshot.index or (mark.index == snapshot.index and mark.term != snapshot.term):
             raise self._damaged(
@@ -177,107 +192,112 @@ class Journal:
                 f"the log begins at entry {first}, and what came after {snapshot.index} is missing"
             )
 
-    def _damaged(self, found: str) -> Damaged:
-        return Damaged(self._directory, 0, found, REMEDY)
+    def _damaged(self, problem: str) -> Damaged:
+        return Damaged(self._directory, 0, problem, REMEDY)
 
     # Writing.
 
     def append(self, hard_state: HardState | None, entries: Sequence[Entry], sync: bool = True) -> None:
-        """Makes them durable with one write and one sync. Entries replace the log from the first one's index
-        on.
+        """Makes a hard state and entries durable, with one write and one sync.
 
-        Without `sync`, a hard state of which only the commit index is new waits for the next write. Raises:
-        DiskFull: nothing is written; DiskFailed: the journal is unusable; ValueError if they contradict the
-        log.
+        The entries replace the log from the index of the first one on. If `sync` is False and only the commit
+        index has changed, nothing is written until the next call.
+
+        Raises: DiskFull, and then nothing was written; DiskFailed, and then the journal is unusable;
+        ValueError if the arguments would violate the journal's invariants.
         """
-        wanted = hard_state or self.hard_state
-        known = self._hard_state
-        self._check_order(wanted, entries)
-        if not entries and not sync and (wanted.term, wanted.vote) == (known.term, known.vote):
-            self._unwritten = wanted
+        new = hard_state or self.hard_state
+        on_disk = self._hard_state
+        self._check_order(new, entries)
+        if not entries and not sync and (new.term, new.vote) == (on_disk.term, on_disk.vote):
+            self._unwritten_hard_state = new
             return
-        before = entries[0].index - 1 if entries else self._last
-        last = entries[-1].index if entries else self._last
-        # Entries need the hard state's term before them, and its commit index needs the entries before it.
-        early = HardState(wanted.term, wanted.vote, min(wanted.commit, before))
-        records = [] if early == known else [(HARD_STATE, encode_hard_state(early))]
+        prev_index = entries[0].index - 1 if entries else self._last_index
+        last = entries[-1].index if entries else self._last_index
+        # A new term has to be written before the entries, but a commit index among them only after them. So
+        # the hard state may be written twice.
+        before_entries = HardState(new.term, new.vote, min(new.commit, prev_index))
+        records = [] if before_entries == on_disk else [(HARD_STATE, encode_hard_state(before_entries))]
         records += [(ENTRY, encode_entry(entry)) for entry in entries]
-        if wanted != early:
-            records.append((HARD_STATE, encode_hard_state(wanted)))
+        if new != before_entries:
+            records.append((HARD_STATE, encode_hard_state(new)))
         if records:
             self._wal.append(records)
-        self._hard_state = wanted
-        self._unwritten = None
-        self._last = last
+        self._hard_state = new
+        self._unwritten_hard_state = None
+        self._last_index = last
         if entries:
-            _replaced(self._ends, self._wal.segment_count, before)
-            self._ends[-1] = last
+            _truncate_segment_ends(self._segment_ends, self._wal.segment_count, prev_index)
+            self._segment_ends[-1] = last
 
-    def _check_order(self, wanted: HardState, entries: Sequence[Entry]) -> None:
-        known = self.hard_state
-        last = self._last
+    def _check_order(self, new: HardState, entries: Sequence[Entry]) -> None:
+        """Raises ValueError if appending this hard state and these entries would violate an invariant."""
+        current = self.hard_state
+        last = self._last_index
         if entries:
             first = entries[0].index
             last = entries[-1].index
-            if not known.commit < first <= self._last + 1 or last - first + 1 != len(entries):
+            if not current.commit < first <= self._last_index + 1 or last - first + 1 != len(entries):
                 raise ValueError(
-                    f"entries {first} to {last} cannot follow {self._last}, committed {known.commit}"
+                    f"entries {first} to {last} cannot follow {self._last_index}, committed {current.commit}"
                 )
-            if entries[-1].term > wanted.term:
-                raise ValueError(f"an entry of term {entries[-1].term} in term {wanted.term}")
-        if wanted.term < known.term or not known.commit <= wanted.commit <= last:
-            raise ValueError(f"{wanted} cannot follow {known} with a log up to {last}")
+            if entries[-1].term > new.term:
+                raise ValueError(f"an entry of term {entries[-1].term} in term {new.term}")
+        if new.term < current.term or not current.commit <= new.commit <= last:
+            raise ValueError(f"{new} cannot follow {current} with a log up to {last}")
 
-    def installed(self, mark: SnapshotMark, hard_state: HardState | None) -> None:
-        """Records that a snapshot has replaced state and log. Its file must be durable.
+    def record_snapshot(self, mark: SnapshotMark, hard_state: HardState | None) -> None:
+        """Records that a snapshot from the leader has replaced the log. Its file must already be durable.
 
-        Raises: DiskFull: nothing is written; DiskFailed; ValueError if it is older than the commit index.
+        Raises: DiskFull, and then nothing was written; DiskFailed; ValueError if the snapshot is older than
+        the commit index.
         """
-        known = self._hard_state
-        wanted = hard_state or self.hard_state
-        if mark.index < self.hard_state.commit or wanted.term < known.term:
-            raise ValueError(f"a snapshot at entry {mark.index} in {wanted} cannot follow {self.hard_state}")
-        if wanted.term < mark.term:
-            wanted = HardState(mark.term)
-        wanted = replace(wanted, commit=mark.index)
-        early = replace(wanted, commit=known.commit)
-        records = [] if early == known else [(HARD_STATE, encode_hard_state(early))]
+        on_disk = self._hard_state
+        new = hard_state or self.hard_state
+        if mark.index < self.hard_state.commit or new.term < on_disk.term:
+            raise ValueError(f"a snapshot at entry {mark.index} in {new} cannot follow {self.hard_state}")
+        if new.term < mark.term:
+            new = HardState(mark.term)
+        new = replace(new, commit=mark.index)
+        # A new term is written first. The INSTALLED record itself raises the commit index.
+        before_mark = replace(new, commit=on_disk.commit)
+        records = [] if before_mark == on_disk else [(HARD_STATE, encode_hard_state(before_mark))]
         records.append((INSTALLED, encode_mark(mark)))
         self._wal.append(records)
-        self._hard_state = wanted
-        self._unwritten = None
+        self._hard_state = new
+        self._unwritten_hard_state = None
         self._mark = mark
-        self._last = mark.index
-        _replaced(self._ends, self._wal.segment_count, 0)
+        self._last_index = mark.index
+        _truncate_segment_ends(self._segment_ends, self._wal.segment_count, 0)
 
-    # Bounding.
+    # Removing old segments.
 
-    def end_file(self) -> None:
-        """Makes the next records begin a new file, so that the present one can be dropped."""
+    def end_segment(self) -> None:
+        """Makes the next record begin a new segment, so that the current one can be removed later."""
         self._wal.end_segment()
 
     def drop_through(self, index: int) -> int:
-        """Removes the oldest files that have no entries after `index`; returns their number.
+        """Removes the oldest segments that have no entries after `index`, and returns how many.
 
-        There must be a snapshot at or after it. Raises: DiskFailed.
+        A snapshot at or after `index` must exist. The newest segment always stays. Raises: DiskFailed.
         """
-        before = self._wal.segment_count
-        _replaced(self._ends, before, self._last)
+        segment_count = self._wal.segment_count
+        _truncate_segment_ends(self._segment_ends, segment_count, self._last_index)
         unneeded = 0
-        while unneeded < before - 1 and self._ends[unneeded] <= index:
+        while unneeded < segment_count - 1 and self._segment_ends[unneeded] <= index:
             unneeded += 1
         try:
             self._wal.drop(unneeded)
         finally:
-            gone = before - self._wal.segment_count
-            del self._ends[:gone]
-        return gone
+            removed = segment_count - self._wal.segment_count
+            del self._segment_ends[:removed]
+        return removed
 
     def close(self) -> None:
-        """Writes the newest commit index, and closes."""
+        """Writes the newest commit index if necessary, and closes the files."""
         try:
-            if self._unwritten is not None:
-                self.append(self._unwritten, ())
+            if self._unwritten_hard_state is not None:
+                self.append(self._unwritten_hard_state, ())
         except StorageError as error:
             log.info("could not write the commit index", why=error)
         finally:
@@ -285,71 +305,86 @@ class Journal:
 
 
 class _Replay:
-    """Replays the records, and checks them."""
+    """Rebuilds the log from the journal's records, and checks the journal's invariants.
 
-    def __init__(self, wal: Wal, head: Head, ends: list[int]) -> None:
+    `position` is always the position of the record's segment among all segments. Each `_apply_*` method
+    returns a description of the damage that it has found, or "" if the record is valid.
+    """
+
+    def __init__(self, wal: Wal, head: SegmentHead, ends: list[int]) -> None:
         self._wal = wal
-        self._ends = ends
-        self.hard_state, self.mark, self.last = head
-        # The index of the first of `entries`.
-        self.first = self.last + 1
+        # This is the Journal's own list, which is updated in place.
+        self._segment_ends = ends
+        # These three are the Journal's state after the records so far.
+        self.hard_state = head.hard_state
+        self.mark = head.mark
+        self.last_index = head.last_index
+        # `entries` holds exactly the entries from `first_index` to `last_index`.
+        self.first_index = self.last_index + 1
         self.entries: list[Entry] = []
 
-    def take(self, position: int, record: Record) -> None:
-        """Applies the next record. Raises: Damaged, WrongIdentity."""
+    def apply_record(self, position: int, record: Record) -> None:
+        """Applies the next record. Raises: Damaged; WrongIdentity for a record of a newer version."""
         try:
             if record.type == ENTRY:
-                found = self._entry(position, decode_entry(record.payload))
+                problem = self._apply_entry(position, decode_entry(record.payload))
             elif record.type == HARD_STATE:
-                found = self._changed(decode_hard_state(record.payload))
+                problem = self._apply_hard_state(decode_hard_state(record.payload))
             elif record.type == INSTALLED:
-                found = self._installed(position, decode_mark(record.payload))
+                problem = self._apply_snapshot(position, decode_mark(record.payload))
             else:
                 raise WrongIdentity(
                     f"{self._wal.path(position)}: record {record.index} is of type {record.type}, which "
                     "this version does not know; start the version that wrote it"
                 )
         except (ValueError, KeyError, DecodeError) as error:
-            found = f"it cannot be read ({error})"
-        if found:
-            raise Damaged(self._wal.path(position), record.offset, f"record {record.index}: {found}", REMEDY)
+            problem = f"it cannot be read ({error})"
+        if problem:
+            raise Damaged(
+                self._wal.path(position), record.offset, f"record {record.index}: {problem}", REMEDY
+            )
 
-    def _entry(self, position: int, entry: Entry) -> str:
+    def _apply_entry(self, position: int, entry: Entry) -> str:
         index = entry.index
-        if not self.hard_state.commit < index <= self.last + 1:
-            return f"entry {index} where {self.last + 1} should follow, committed {self.hard_state.commit}"
+        if not self.hard_state.commit < index <= self.last_index + 1:
+            return (
+                f"entry {index} where {self.last_index + 1} should follow, committed {self.hard_state.commit}"
+            )
         if entry.term > self.hard_state.term:
             return f"entry {index} of term {entry.term}, but the term before it is {self.hard_state.term}"
-        if index <= self.last:
-            del self.entries[max(index - self.first, 0) :]
-            self.first = min(self.first, index)
-            _replaced(self._ends, position + 1, index - 1)
+        if index <= self.last_index:
+            del self.entries[max(index - self.first_index, 0) :]
+            self.first_index = min(self.first_index, index)
+            _truncate_segment_ends(self._segment_ends, position + 1, index - 1)
         self.entries.append(entry)
-        self._ends[position] = self.last = index
+        self._segment_ends[position] = self.last_index = index
         return ""
 
-    def _changed(self, hard_state: HardState) -> str:
-        if hard_state.commit > self.last:
-            return f"{hard_state.commit} entries are committed, but there are {self.last}"
+    def _apply_hard_state(self, hard_state: HardState) -> str:
+        if hard_state.commit > self.last_index:
+            return f"{hard_state.commit} entries are committed, but there are {self.last_index}"
         if hard_state.term < self.hard_state.term or hard_state.commit < self.hard_state.commit:
             return f"{hard_state} after {self.hard_state}"
         self.hard_state = hard_state
         return ""
 
-    def _installed(self, position: int, mark: SnapshotMark) -> str:
+    def _apply_snapshot(self, position: int, mark: SnapshotMark) -> str:
         if mark.term > self.hard_state.term or mark.index < self.hard_state.commit:
             return f"a snapshot at entry {mark.index} of term {mark.term} after {self.hard_state}"
         self.mark = mark
-        self.last = mark.index
-        self.first = mark.index + 1
+        self.last_index = mark.index
+        self.first_index = mark.index + 1
         self.entries = []
         self.hard_state = replace(self.hard_state, commit=mark.index)
-        _replaced(self._ends, position + 1, 0)
+        _truncate_segment_ends(self._segment_ends, position + 1, 0)
         return ""
 
 
-def _replaced(ends: list[int], segments: int, last: int) -> None:
-    """Entries after `last` were replaced. segments: how many there are."""
+def _truncate_segment_ends(ends: list[int], segments: int, last: int) -> None:
+    """Lowers each segment's end to at most `last`, because the entries after `last` are being replaced.
+
+    It first extends `ends` to `segments` elements, since the Wal may have started a new segment.
+    """
     ends += [0] * (segments - len(ends))
     for position, end in enumerate(ends):
         if end > last:

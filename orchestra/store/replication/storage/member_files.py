@@ -1,4 +1,7 @@
-"""The open data directory of a member, and the threads that read and write it."""
+"""Opens and closes the data directory of a Raft member, together with the threads that do its disk I/O.
+
+`Member.open` calls it. The directory's own methods block, so they must run on one of these threads.
+"""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -32,7 +35,11 @@ class MemberFiles:
         bootstrap: Bootstrap | None,
         start_io: Callable[[str], IoThread],
     ) -> Self:
-        """Starts the threads, and opens or creates the data directory. Raises: StorageError."""
+        """Starts the threads, and opens or creates the data directory of member `name`.
+
+        `segment_bytes` is the size of one log file. `bootstrap` has the ids for a new directory, or is None
+        for a cluster of one member. `start_io` starts a thread with the given name. Raises: StorageError.
+        """
         log_io = start_io("member-log")
         opened: list[DataDirectory] = []
         try:
@@ -47,9 +54,9 @@ class MemberFiles:
             raise
         return cls(opened[0], disk, log_io, start_io("member-snapshots"))
 
-    async def close(self, before: Callable[[], None]) -> None:
-        """Runs `before` on the log's thread, closes the directory, and ends both threads."""
+    async def close(self, cleanup: Callable[[], None]) -> None:
+        """Runs `cleanup` on the log's thread, closes the directory, and ends both threads."""
         self.snapshot_io.close()
-        await self.log_io.run(before)
+        await self.log_io.run(cleanup)
         await self.log_io.run(self.directory.close)
         self.log_io.close()

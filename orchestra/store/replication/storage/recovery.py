@@ -1,4 +1,8 @@
-"""The Raft core of a member that starts, made from its data directory."""
+"""Creates the Raft state machine (`RaftCore`) of a starting member, from the contents of its data directory.
+
+`Member` calls it once. The contents are the hard state (term, vote and commit index), the "mark" of the
+newest snapshot (its last index and term, and the members there), and the log entries after that snapshot.
+"""
 
 import random
 from dataclasses import replace
@@ -10,15 +14,17 @@ from orchestra.store.raft.state import RestoredState
 from orchestra.store.replication.settings import MemberSettings
 from orchestra.store.replication.storage.datadir import DataDirectory
 
+# Limits the size of the committed entries that the Raft loop gets to apply at one time.
 APPLY_BYTES_MAX = 256 * 1024
 
 
-def restored_core(directory: DataDirectory, settings: MemberSettings, rng: random.Random) -> RaftCore:
-    """The core, with the directory's hard state, snapshot mark and log.
+def restore_core(directory: DataDirectory, settings: MemberSettings, rng: random.Random) -> RaftCore:
+    """Returns a core that continues from the directory's hard state, snapshot and log.
 
-    If this member was the only voter in the whole log, every entry in it is committed.
+    If this member was the only voter throughout the log, all entries count as committed: its own disk is a
+    majority. The commit index on disk may be lower, because the only member of a cluster rarely writes it.
     """
-    own = int(directory.identity.member_id, 16)
+    own_id = int(directory.identity.member_id, 16)
     hard_state = directory.hard_state
     mark = directory.mark
     entries = directory.entries
@@ -26,17 +32,17 @@ def restored_core(directory: DataDirectory, settings: MemberSettings, rng: rando
     configurations += [
         decode_configuration(each.data) for each in entries if each.kind is EntryKind.CONFIGURATION
     ]
-    if entries and all(each.all_voters == {own} for each in configurations):
+    if entries and all(each.all_voters == {own_id} for each in configurations):
         hard_state = replace(hard_state, commit=entries[-1].index)
     return RaftCore(
         RaftSettings(
-            own,
+            own_id,
             election_ticks=settings.election_ticks,
             heartbeat_ticks=settings.heartbeat_ticks,
             apply_bytes_max=APPLY_BYTES_MAX,
             append_bytes_max=settings.append_bytes_max,
             inflight_max=settings.inflight_max,
         ),
-        RestoredState(hard_state, mark, entries, mark.index),
+        RestoredState(hard_state, mark, entries, applied=mark.index),
         rng,
     )

@@ -4,7 +4,12 @@ import pytest
 
 from orchestra.objects.findings.masters import detour_findings, link_findings, master_findings
 from orchestra.pb import api_v1_pb2 as api
-from orchestra.store.replication.health import DISK_FULL, Condition, disk_hangs, slow_disk
+from orchestra.store.replication.health import (
+    DISK_FULL,
+    MemberCondition,
+    disk_hangs_condition,
+    slow_disk_condition,
+)
 
 
 def three() -> list[api.ClusterMember]:
@@ -31,8 +36,11 @@ def test_a_group_without_a_leader_and_a_master_that_is_away() -> None:
     assert "member remove m2" in away.remedy
 
 
-@pytest.mark.parametrize("condition", [Condition(DISK_FULL, "no space left"), disk_hangs(7), slow_disk(2)])
-def test_a_master_is_believed_about_its_own_disk(condition: Condition) -> None:
+@pytest.mark.parametrize(
+    "condition",
+    [MemberCondition(DISK_FULL, "no space left"), disk_hangs_condition(7), slow_disk_condition(2)],
+)
+def test_a_master_is_believed_about_its_own_disk(condition: MemberCondition) -> None:
     members, own = three(), three()
     members[2].active = False
     own[2].reason, own[2].problem = condition.reason, condition.problem

@@ -8,7 +8,7 @@ from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.persistence.disk import Disk
 from orchestra.store.raft.model import Configuration, RaftRole
 from orchestra.store.replication.member import Member
-from orchestra.store.replication.membership import CannotLead, encode
+from orchestra.store.replication.membership import CannotLead, encode_membership
 from orchestra.store.replication.settings import MemberSettings
 from orchestra.store.replication.storage.bootstrap import Bootstrap, several_members
 from tests.unit.store.replication.links import Network
@@ -116,7 +116,7 @@ class Group:
         """Adds a member and starts it."""
         leader = await self.leader()
         info = await leader.add_member(name, [address(name)], learner)
-        configuration = Configuration(frozenset(), context=encode(leader.membership()))
+        configuration = Configuration(frozenset(), context=encode_membership(leader.membership()))
         return await self.start(name, Bootstrap(leader.cluster_id, info.id, name, configuration))
 
 

@@ -5,7 +5,7 @@ import random
 from collections.abc import Mapping, Sequence
 
 from orchestra.store.replication.network.messages import PeerMessage
-from orchestra.store.replication.network.transport import Lost, Receive
+from orchestra.store.replication.network.transport import LinkCallback, ReceiveCallback
 
 
 class Network:
@@ -56,11 +56,11 @@ class LinkEnd:
         self._network = network
         self._member = member
         self.peers: Mapping[int, Sequence[str]] = {}
-        self.receive: Receive
-        self.lost: Lost
-        self.restored: Lost
+        self.receive: ReceiveCallback
+        self.lost: LinkCallback
+        self.restored: LinkCallback
 
-    def start(self, receive: Receive, lost: Lost, restored: Lost) -> None:
+    def start(self, receive: ReceiveCallback, lost: LinkCallback, restored: LinkCallback) -> None:
         self.receive, self.lost, self.restored = receive, lost, restored
         self._network.ends[self._member] = self
 

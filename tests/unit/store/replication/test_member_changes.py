@@ -87,7 +87,7 @@ async def test_a_learner_that_does_not_run_is_not_promoted(group: Group) -> None
 async def test_a_cluster_grows_from_one_to_three_members(tmp_path: Path) -> None:
     async with Group(tmp_path, 1) as group:
         (first,) = group.members.values()
-        await first.publish("127.0.0.1:1", "")
+        await first.publish_addresses("127.0.0.1:1", "")
         await fill(first.store, 50)
         with pytest.raises(UnhealthyCluster, match="add it as a learner"):
             await first.add_member("m2", [address("m2")], False)
@@ -146,7 +146,7 @@ async def test_a_member_needed_for_the_majority_is_not_removed(group: Group) -> 
     leader = await group.leader()
     dead, alive = await group.followers()
     await group.kill(dead.name)
-    await until(lambda: len(leader.active() or ()) == 2)
+    await until(lambda: len(leader.active_member_ids() or ()) == 2)
     with pytest.raises(UnhealthyCluster):
         await alive.remove_member(id_of(alive))
     await alive.remove_member(id_of(dead))
@@ -155,7 +155,7 @@ async def test_a_member_needed_for_the_majority_is_not_removed(group: Group) -> 
 async def test_a_member_publishes_its_addresses(group: Group) -> None:
     await group.leader()
     await asyncio.gather(
-        *(each.publish(f"{name}:7070", f"{name}:2379") for name, each in group.members.items())
+        *(each.publish_addresses(f"{name}:7070", f"{name}:2379") for name, each in group.members.items())
     )
     await group.equal()
     for member in group.members.values():
@@ -166,7 +166,7 @@ async def test_a_member_publishes_its_addresses(group: Group) -> None:
             key=lambda said: id_of(group.members[said[0]]),
         )
     before = member.machine.applied_index
-    await member.publish(f"{member.name}:7070", f"{member.name}:2379")
+    await member.publish_addresses(f"{member.name}:7070", f"{member.name}:2379")
     assert member.machine.applied_index == before
 
 

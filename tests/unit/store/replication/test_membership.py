@@ -18,10 +18,10 @@ from orchestra.store.replication.membership import (
     PeerAddressExists,
     TooManyLearners,
     UnhealthyCluster,
-    addresses,
-    changes,
-    decode,
-    encode,
+    addresses_of_peers,
+    decode_membership,
+    encode_membership,
+    has_effect,
     plan_add,
     plan_promote,
     plan_remove,
@@ -36,7 +36,10 @@ def info(number: int) -> MemberInfo:
 def of(voters: set[int], learners: set[int] = frozenset(), outgoing: set[int] = frozenset()) -> Configuration:  # type: ignore[assignment]
     everyone = {*voters, *learners, *outgoing}
     return Configuration(
-        frozenset(voters), frozenset(outgoing), frozenset(learners), encode(map(info, sorted(everyone)))
+        frozenset(voters),
+        frozenset(outgoing),
+        frozenset(learners),
+        encode_membership(map(info, sorted(everyone))),
     )
 
 
@@ -46,15 +49,15 @@ ALL = frozenset(range(10))
 
 
 def test_a_membership_survives_encoding() -> None:
-    members = decode(WITH_LEARNER)
+    members = decode_membership(WITH_LEARNER)
     assert [(each.id, each.name, each.is_voter, each.is_learner) for each in members] == [
         (1, "m1", True, False),
         (2, "m2", True, False),
         (3, "m3", True, False),
         (4, "m4", False, True),
     ]
-    assert addresses(WITH_LEARNER, but=2) == {n: (f"10.0.0.{n}:7071",) for n in (1, 3, 4)}
-    assert decode(Configuration(frozenset({7}))) == (MemberInfo(7, ""),)
+    assert addresses_of_peers(WITH_LEARNER, own_id=2) == {n: (f"10.0.0.{n}:7071",) for n in (1, 3, 4)}
+    assert decode_membership(Configuration(frozenset({7}))) == (MemberInfo(7, ""),)
 
 
 def test_a_promoted_member_is_a_learner_until_the_promotion_is_committed() -> None:
@@ -65,7 +68,9 @@ def test_a_promoted_member_is_a_learner_until_the_promotion_is_committed() -> No
         (THREE, JOINT, [3]),
         (THREE, THREE, []),
     ):
-        assert [each.id for each in decode(newest, committed=committed) if each.is_learner] == learners
+        assert [
+            each.id for each in decode_membership(newest, committed=committed) if each.is_learner
+        ] == learners
 
 
 def test_a_learner_is_added_promoted_and_removed() -> None:
@@ -74,7 +79,7 @@ def test_a_learner_is_added_promoted_and_removed() -> None:
     now = Configuration(change.voters, learners=change.learners, context=change.context)
     assert now == WITH_LEARNER
     # A repeated request changes nothing.
-    assert not changes(now, plan_add(now, info(4), learner=True, active={1, 2}))
+    assert not has_effect(now, plan_add(now, info(4), learner=True, active={1, 2}))
     change = plan_promote(now, 4, caught_up=True, active={1, 2, 4})
     assert (change.voters, change.learners) == ({1, 2, 3, 4}, frozenset())
     change = plan_remove(now, 4, active={1, 2})
@@ -95,9 +100,9 @@ def test_a_members_name_and_addresses_can_be_changed() -> None:
     moved = MemberInfo(2, "m2", ("10.0.0.9:7071",), api_address="10.0.0.9:7070", started=True)
     change = plan_update(THREE, moved)
     now = Configuration(change.voters, context=change.context)
-    assert decode(now)[1] == moved
-    assert not changes(now, plan_update(now, moved))
-    assert not changes(JOINT, plan_update(JOINT, info(2)))
+    assert decode_membership(now)[1] == moved
+    assert not has_effect(now, plan_update(now, moved))
+    assert not has_effect(JOINT, plan_update(JOINT, info(2)))
 
 
 REFUSED: dict[str, tuple[type[MembershipRefused], Callable[[], object]]] = {

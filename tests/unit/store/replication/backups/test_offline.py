@@ -23,7 +23,7 @@ from orchestra.store.raft.encoding import encode_configuration
 from orchestra.store.raft.model import Configuration, Entry, EntryKind, HardState, SnapshotMark
 from orchestra.store.replication.backups.backup import check_backup, restore_backup
 from orchestra.store.replication.backups.offline import save_offline
-from orchestra.store.replication.requests.proposals import stamped
+from orchestra.store.replication.requests.proposals import pack_entry_header
 from orchestra.store.replication.storage.bootstrap import Bootstrap, single_member
 from orchestra.store.replication.storage.datadir import DataDirectory
 
@@ -37,7 +37,7 @@ def opened(path: Path) -> DataDirectory:
 
 def put(index: int, term: int = 1) -> Entry:
     command = encode(Txn((), (Put(b"k%d" % index, b"v"),)))
-    return Entry(term, index, EntryKind.NORMAL, stamped(7, index) + command)
+    return Entry(term, index, EntryKind.NORMAL, pack_entry_header(7, index) + command)
 
 
 def reached(index: int) -> Machine:
@@ -53,7 +53,7 @@ def keep(directory: DataDirectory, index: int) -> None:
     writer = directory.begin_snapshot(mark)
     for chunk in snapshot(reached(index)):
         writer.write(chunk)
-    directory.keep(writer, mark)
+    directory.commit_snapshot(writer, mark)
 
 
 def picture(path: Path) -> dict[str, tuple[bytes, int]]:
@@ -95,7 +95,7 @@ def test_a_backup_has_snapshot_and_log_and_changes_nothing(tmp_path: Path, data:
 
 def test_every_kind_of_entry(tmp_path: Path) -> None:
     directory = opened(tmp_path / "m1")
-    refused = Entry(2, 4, EntryKind.NORMAL, stamped(7, 4) + encode(Compact(99)))
+    refused = Entry(2, 4, EntryKind.NORMAL, pack_entry_header(7, 4) + encode(Compact(99)))
     changed = Configuration(frozenset((7,)), context=b"others")
     entries = [
         Entry(1, 1, EntryKind.NORMAL, b""),

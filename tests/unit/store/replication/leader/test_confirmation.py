@@ -6,18 +6,18 @@ from pathlib import Path
 import pytest
 
 from orchestra.base.clock import ManualClock
-from orchestra.store.replication.leader.housekeeping import SHARED_NS, Confirmation
+from orchestra.store.replication.leader.housekeeping import CONFIRMATION_VALID_NS, LeadershipConfirmation
 from tests.unit.store.replication.group import Group, id_of
 from tests.waiting import until
 
 
 @pytest.mark.parametrize(
     ("monotonic", "wall", "covers"),
-    [(1, 1, True), (SHARED_NS, 1, False), (1, SHARED_NS, False), (1, -1, False)],
+    [(1, 1, True), (CONFIRMATION_VALID_NS, 1, False), (1, CONFIRMATION_VALID_NS, False), (1, -1, False)],
     ids=["soon", "late", "after a suspend", "after the clock was set back"],
 )
 def test_a_confirmation_is_shared_for_a_moment(monotonic: int, wall: int, covers: bool) -> None:
-    confirmation = Confirmation(ManualClock())
+    confirmation = LeadershipConfirmation(ManualClock())
     assert not confirmation.covers((monotonic, wall))
     confirmation.asked_at = (0, 0)
     assert confirmation.covers((monotonic, wall)) is covers

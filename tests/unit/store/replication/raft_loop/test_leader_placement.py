@@ -1,9 +1,9 @@
 """Leadership moves to the member with the lowest latency, and rarely."""
 
-from orchestra.store.replication.network.messages import Echo, Probe
+from orchestra.store.replication.network.messages import LatencyEcho, LatencyProbe
 from orchestra.store.replication.raft_loop.leader_transfer import (
-    HIGH_SECONDS,
-    REST_SECONDS,
+    COOLDOWN_SECONDS,
+    HIGH_LATENCY_SECONDS,
     SAMPLES,
     LeaderPlacement,
 )
@@ -28,20 +28,20 @@ class Members:
         while self.now < until:
             self.now += 0.05
             for member, placement in self.members.items():
-                for probe in placement.probes(self.now, VOTERS, leads=member == self.leader):
+                for probe in placement.due_probes(self.now, VOTERS, leads=member == self.leader):
                     self._carry(placement, probe)
             placement = self.members[self.leader]
             successor = placement.successor(self.now, VOTERS)
             if successor:
-                placement.transferred(self.now)
+                placement.record_transfer(self.now)
                 self.moves.append((self.now, successor))
                 self.leader = successor
 
-    def _carry(self, placement: LeaderPlacement, probe: Probe) -> None:
+    def _carry(self, placement: LeaderPlacement, probe: LatencyProbe) -> None:
         self.sent += 1
         way = self.ways[frozenset({probe.frm, probe.to})]
-        echo = self.members[probe.to].probed(probe, self.now + way / 2, VOTERS)
-        placement.echoed(echo, self.now + way)
+        echo = self.members[probe.to].handle_probe(probe, self.now + way / 2, VOTERS)
+        placement.handle_echo(echo, self.now + way)
 
 
 def between(one: float, two: float, three: float) -> dict[frozenset[int], float]:
@@ -53,7 +53,7 @@ def test_leadership_moves_once_to_the_member_with_low_latency() -> None:
     members = Members(between(0.2, 0.2, 0.001))
     members.run(3600)
     assert [successor for _, successor in members.moves] == [2]
-    assert members.moves[0][0] >= 100.0 + REST_SECONDS
+    assert members.moves[0][0] >= 100.0 + COOLDOWN_SECONDS
 
 
 def test_leadership_stays_if_no_latency_is_much_lower() -> None:
@@ -66,7 +66,7 @@ def test_one_near_peer_is_a_majority_of_three() -> None:
     members = Members(between(0.001, 0.3, 0.3))
     members.run(60)
     assert members.moves == []
-    assert members.members[1].quorum_latency(VOTERS) < HIGH_SECONDS
+    assert members.members[1].quorum_latency(VOTERS) < HIGH_LATENCY_SECONDS
 
 
 def test_leadership_moves_more_and_more_rarely_in_a_changing_network() -> None:
@@ -92,7 +92,7 @@ def test_a_single_slow_echo_is_ignored() -> None:
         now = 10.0 + turn
         for peer in (2, 3):
             took = 0.001 if turn == 2 else 0.4
-            placement.echoed(Echo(peer, 1, round(now * 1_000_000), 0), now + took)
+            placement.handle_echo(LatencyEcho(peer, 1, round(now * 1_000_000), 0), now + took)
     assert placement.quorum_latency(VOTERS) < 0.01
 
 
@@ -106,8 +106,8 @@ def test_latency_is_unknown_before_enough_samples() -> None:
 def test_a_leader_whose_own_work_delays_the_echoes_stays() -> None:
     members = Members(between(0.2, 0.2, 0.001))
     for _ in range(600):
-        members.members[1].ticked(members.now, late_seconds=0.02)
+        members.members[1].record_tick(members.now, late_seconds=0.02)
         members.run(0.1)
     assert not members.moves
-    members.run(2 * REST_SECONDS)
+    members.run(2 * COOLDOWN_SECONDS)
     assert len(members.moves) == 1

@@ -3,7 +3,7 @@
 import pytest
 
 from orchestra.store.raft.model import Entry, EntryKind
-from orchestra.store.replication.raft_loop.snapshots import Trimming
+from orchestra.store.replication.raft_loop.snapshots import LogTrimmer
 from orchestra.store.replication.settings import MemberSettings
 
 SETTINGS = MemberSettings(
@@ -17,9 +17,9 @@ SETTINGS = MemberSettings(
 def test_the_log_is_kept_up_to_a_snapshots_size_for_a_follower_that_works(
     works: bool, snapshot_bytes: int, kept: int
 ) -> None:
-    trimming, trimmed = Trimming(0, SETTINGS), 0
+    trimming, trimmed = LogTrimmer(0, SETTINGS), 0
     for index in range(1, 101):
-        trimming.applied([Entry(1, index, EntryKind.NORMAL, bytes(800))])
+        trimming.record_applied([Entry(1, index, EntryKind.NORMAL, bytes(800))])
         reached = 0 if works else index
-        trimmed = trimming.due(0, lambda reached=reached: (reached, snapshot_bytes)) or trimmed  # type: ignore[misc]
+        trimmed = trimming.next_trim_index(0, lambda reached=reached: (reached, snapshot_bytes)) or trimmed  # type: ignore[misc]
     assert 100 - trimmed == kept

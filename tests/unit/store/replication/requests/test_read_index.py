@@ -6,7 +6,7 @@ import pytest
 
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.raft.model import ReadState
-from orchestra.store.replication.requests.read_index import Reads
+from orchestra.store.replication.requests.read_index import ReadQueue
 
 
 class Asked:
@@ -25,52 +25,52 @@ def done(*answers: "asyncio.Future[None]") -> list[bool]:
 
 async def test_a_late_answer_serves_the_reads_that_waited_for_its_request() -> None:
     # Every call of ask_again repeats the request.
-    reads, core = Reads(1, 60.0, 0.0), Asked()
+    reads, core = ReadQueue(1, 60.0, 0.0), Asked()
     first = reads.add()
-    reads.ask(core)
+    reads.send_request(core)
     second = reads.add()
-    reads.ask_again(core)
+    reads.resend_if_due(core)
     third = reads.add()
-    reads.ask_again(core)
+    reads.resend_if_due(core)
     assert len(set(core.ids)) == 3
-    reads.answered([ReadState(core.ids[1], 7)], applied=7)
+    reads.handle_answers([ReadState(core.ids[1], 7)], applied_index=7)
     await asyncio.sleep(0)
     assert done(first, second, third) == [True, True, False]
     # What it was asked before is void by now, and answers nobody.
-    reads.answered([ReadState(core.ids[0], 9)], applied=9)
+    reads.handle_answers([ReadState(core.ids[0], 9)], applied_index=9)
     assert done(third) == [False]
-    reads.answered([ReadState(core.ids[2], 9)], applied=8)
+    reads.handle_answers([ReadState(core.ids[2], 9)], applied_index=8)
     assert done(third) == [False]
-    reads.applied(9)
+    reads.set_applied_index(9)
     assert done(third) == [True]
 
 
 async def test_a_dropped_read_request_is_repeated() -> None:
-    reads, core = Reads(1, 60.0, 60.0), Asked()
+    reads, core = ReadQueue(1, 60.0, 60.0), Asked()
     answer = reads.add()
-    reads.ask(core)
-    reads.ask_again(core)
+    reads.send_request(core)
+    reads.resend_if_due(core)
     assert len(core.ids) == 1
-    reads.answered([ReadState(core.ids[0], None)], applied=0)
-    reads.ask_again(core)
+    reads.handle_answers([ReadState(core.ids[0], None)], applied_index=0)
+    reads.resend_if_due(core)
     assert len(core.ids) == 2
-    reads.answered([ReadState(core.ids[1], 0)], applied=0)
+    reads.handle_answers([ReadState(core.ids[1], 0)], applied_index=0)
     assert done(answer) == [True]
 
 
 async def test_expired_reads_fail_and_later_ones_are_answered() -> None:
-    reads, core = Reads(1, 0.0, 60.0), Asked()
+    reads, core = ReadQueue(1, 0.0, 60.0), Asked()
     early = reads.add()
-    reads.ask(core)
+    reads.send_request(core)
     reads._timeout_seconds = 60.0
     late = reads.add()
-    reads._asked_at = -60.0
-    reads.ask_again(core)
+    reads._requested_at = -60.0
+    reads.resend_if_due(core)
     reads.expire(asyncio.get_running_loop().time())
     with pytest.raises(StoreUnavailable, match="no majority of masters answers"):
         await early
-    reads.answered([ReadState(core.ids[0], 1)], applied=1)
+    reads.handle_answers([ReadState(core.ids[0], 1)], applied_index=1)
     assert done(late) == [False]
-    reads.answered([ReadState(core.ids[1], 1)], applied=1)
+    reads.handle_answers([ReadState(core.ids[1], 1)], applied_index=1)
     assert done(late) == [True]
     assert len(reads) == 0

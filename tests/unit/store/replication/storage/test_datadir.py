@@ -48,7 +48,7 @@ def keep(directory: DataDirectory, index: int) -> None:
     writer = directory.begin_snapshot(mark(index))
     for chunk in snapshot(reached(index)):
         writer.write(chunk)
-    directory.keep(writer, mark(index))
+    directory.commit_snapshot(writer, mark(index))
 
 
 def install(directory: DataDirectory, at: SnapshotMark, machine: Machine) -> Machine:
@@ -124,7 +124,7 @@ def test_a_snapshot_from_the_leader_replaces_state_and_log(tmp_path: Path) -> No
     directory.journal.append(HardState(1, 7, 3), entries(1, 9))
     machine = install(directory, mark(50, term=4), reached(50))
     assert state_hash(machine) == state_hash(reached(50))
-    assert list(directory.snapshot_chunks(50)) == list(snapshot(reached(50)))
+    assert list(directory.snapshots.chunks(50))[1:] == list(snapshot(reached(50)))
     directory.journal.append(None, entries(51, 2, term=4))
     directory.close()
     directory = opened(tmp_path)
@@ -193,7 +193,7 @@ def test_an_own_snapshot_older_than_the_leaders_is_discarded(tmp_path: Path) -> 
     for chunk in snapshot(reached(9)):
         writer.write(chunk)
     install(directory, mark(50), reached(50))
-    assert directory.keep(writer, mark(9)) is None
+    assert directory.commit_snapshot(writer, mark(9)) is None
     assert directory.snapshots.indices() == [50]
     directory.close()
 

@@ -157,7 +157,7 @@ class World:
         writer = directory.begin_snapshot(self.mark(index))
         for chunk in chunks:
             writer.write(chunk)
-        directory.keep(writer, self.mark(index))
+        directory.commit_snapshot(writer, self.mark(index))
 
     def install(self, directory: DataDirectory) -> None:
         """Installs a snapshot from the leader."""

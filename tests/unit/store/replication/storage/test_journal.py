@@ -110,7 +110,7 @@ def test_a_vote_is_written_at_once(tmp_path: Path) -> None:
 def test_an_installed_snapshot_replaces_the_log(tmp_path: Path) -> None:
     journal = created(tmp_path)
     journal.append(HardState(2, 1, 2), entries(1, 9, term=2))
-    journal.installed(mark(50, term=4), HardState(4, 0, 50))
+    journal.record_snapshot(mark(50, term=4), HardState(4, 0, 50))
     journal.append(None, entries(51, 2, term=4))
     journal.close()
     assert content(tmp_path, mark(50, term=4)) == (HardState(4, 0, 50), entries(51, 2, term=4))
@@ -197,7 +197,7 @@ def test_an_install_frees_all_files_before_it(tmp_path: Path) -> None:
     journal = created(tmp_path, segment_bytes=400)
     for index in range(1, 11):
         journal.append(HardState(1, 1, 0), entries(index, 1, size=200))
-    journal.installed(mark(50), None)
+    journal.record_snapshot(mark(50), None)
     assert journal.drop_through(0) > 3
     for index in range(51, 56):
         journal.append(None, entries(index, 1, size=200))
@@ -216,7 +216,7 @@ def test_a_failed_append_on_a_full_disk_writes_nothing(tmp_path: Path) -> None:
     attempts: tuple[Callable[[], None], ...] = (
         lambda: journal.append(HardState(5, 2, 3), entries(4, 9, term=5)),
         lambda: journal.append(HardState(5, 2, 3), ()),
-        lambda: journal.installed(mark(50), None),
+        lambda: journal.record_snapshot(mark(50), None),
     )
     for attempt in attempts:
         with pytest.raises(DiskFull):
@@ -235,7 +235,10 @@ def test_a_failed_sync_is_final(tmp_path: Path) -> None:
     with pytest.raises(DiskFailed):
         journal.append(HardState(1, 1, 0), entries(1, 1))
     disk.sync_error = None
-    for attempt in (lambda: journal.append(HardState(1, 1, 0), ()), lambda: journal.installed(mark(3), None)):
+    for attempt in (
+        lambda: journal.append(HardState(1, 1, 0), ()),
+        lambda: journal.record_snapshot(mark(3), None),
+    ):
         with pytest.raises(DiskFailed):
             attempt()
     journal.close()
@@ -263,7 +266,7 @@ def test_append_refuses_entries_that_contradict_the_log(
         with pytest.raises(ValueError, match=r"cannot follow|in term"):
             journal.append(hard_state, appended, sync)
     with pytest.raises(ValueError, match="cannot follow"):
-        journal.installed(mark(2), None)
+        journal.record_snapshot(mark(2), None)
     journal.close()
     assert content(tmp_path) == (HardState(2, 1, 3), entries(1, 5))
 
@@ -415,7 +418,7 @@ def test_the_journal_behaves_as_a_list_of_entries_and_a_hard_state(
             assert isinstance(with_, int)
             snapshot = mark(state.commit + with_, state.term)
             state, expected = HardState(state.term, state.vote, snapshot.index), []
-            journal.installed(snapshot, state)
+            journal.record_snapshot(snapshot, state)
         elif step == "drop":
             assert isinstance(with_, int)
             if (index := min(with_, state.commit)) > snapshot.index:
@@ -442,7 +445,7 @@ def test_the_segment_head_has_its_own_record_type() -> None:
 def test_an_installed_snapshot_is_known_after_its_record_was_dropped(tmp_path: Path) -> None:
     journal = created(tmp_path, segment_bytes=1)
     journal.append(HardState(1, 1, 0), entries(1, 3))
-    journal.installed(mark(50), None)
+    journal.record_snapshot(mark(50), None)
     journal.append(None, entries(51, 1))
     assert journal.drop_through(50) == 3
     journal.close()
