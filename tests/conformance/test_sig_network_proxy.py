@@ -157,7 +157,7 @@ async def test_failures(
     [
         ("/api/v1/namespaces/default/pods/web/proxy/missing", 1, "status 404: 'one GET /missing'"),
         ("/api/v1/namespaces/default/pods/web:1/proxy", 1, "cannot connect to port 1"),
-        ("/healthz", 2, "no REST API"),
+        ("/healthz", 2, "--raw takes only"),
         ("/healthz -o yaml --request-timeout 5s", 2, "--raw and --output exclude each other"),
         ("/healthz pods", 2, "unexpected args"),
     ],

@@ -1,5 +1,10 @@
-"""The verbs of the command line, one module each.
+"""The verbs of the `orchestra` command line: its top-level commands, such as `get` and `apply`.
 
-A module is imported only when its verb is typed, and lists its commands in COMMANDS. No verb uses the private
-names of another.
+Each verb has a module, which lists its commands in COMMANDS. `cli/main.py` maps verbs to modules, and imports
+a module only when its verb is typed. A large verb has further modules, such as `create_job.py`. No module
+uses the private names of another. Start reading with `taint.py`, which is short and typical.
+
+A command's function takes a `Session` (`cli/session.py`), which holds the parsed command line, the API client
+and the output streams. It returns the exit code, or raises an error that `cli/main.py` prints. Many imports
+are inside functions, so that each command loads only what it needs and starts quickly.
 """

@@ -1,4 +1,8 @@
-"""`orchestra api-resources` and `api-versions` print the built-in kinds and the cluster's custom ones."""
+"""Implements `orchestra api-resources` and `orchestra api-versions`, which work like kubectl's.
+
+The built-in kinds come from the command line's own tables. Only the kinds of CustomResourceDefinitions
+("custom kinds") are fetched from a master (a control plane server).
+"""
 
 from collections.abc import Sequence
 
@@ -12,10 +16,13 @@ from orchestra.objects.kinds import Kind
 from orchestra.objects.kinds.resources import Resource, built_in
 
 
-async def _custom_kinds(session: Session) -> Sequence[Kind]:
-    """The cluster's custom kinds. Both commands also work without a master, and then say so."""
+async def _fetch_custom_kinds(session: Session) -> Sequence[Kind]:
+    """Returns the cluster's custom kinds. If no master answers, it prints a warning and returns none.
+
+    It also warns that the APIs of aggregated servers (APIServices) can only be used with kubectl.
+    """
     try:
-        custom = await session.custom_kinds()
+        custom_kinds = await session.custom_kinds()
     except NotSupported:
         return ()
     except OrchestraError as error:
@@ -23,18 +30,20 @@ async def _custom_kinds(session: Session) -> Sequence[Kind]:
         return ()
     if aggregated := await aggregated_versions(session):
         session.hint(f"Warning: {only_kubectl(aggregated)}")
-    return custom
+    return custom_kinds
 
 
-def _chosen(session: Session, custom: Sequence[Kind]) -> list[Resource | Kind]:
+def _select_resources(session: Session, custom_kinds: Sequence[Kind]) -> list[Resource | Kind]:
+    """Returns the built-in and custom resources that match the flags, in the order of --sort-by."""
     options = session.options
-    # Of several versions of a resource, kubectl lists the preferred one.
-    served: list[Resource | Kind] = [
-        one for one in built_in() if not one.is_view or one.group != one.stored.group
+    # Of several versions of a resource, kubectl lists only the preferred one. A "view" is another form of a
+    # stored kind, such as autoscaling/v1 of v2, so it is listed only if it is in another API group.
+    built_in_resources: list[Resource | Kind] = [
+        resource for resource in built_in() if not resource.is_view or resource.group != resource.stored.group
     ]
     kinds = [
         kind
-        for kind in (*served, *preferred(custom))
+        for kind in (*built_in_resources, *preferred(custom_kinds))
         if ("api-group" not in session.given or kind.group == options.api_group)
         and ("namespaced" not in session.given or kind.namespaced == options.namespaced)
         and set(options.verbs) <= set(kind.verbs)
@@ -52,7 +61,7 @@ async def _api_resources(session: Session) -> int:
         raise UsageError("--sort-by accepts only name or kind")
     if options.output not in ("", "wide", "name"):
         raise UsageError(f"--output {options.output} is not available: wide or name")
-    kinds = _chosen(session, await _custom_kinds(session))
+    kinds = _select_resources(session, await _fetch_custom_kinds(session))
     if options.output == "name":
         session.write("".join(kind.resource + "\n" for kind in kinds))
         return 0
@@ -82,8 +91,8 @@ async def _api_resources(session: Session) -> int:
 
 async def _api_versions(session: Session) -> int:
     session.take_no_words()
-    custom = {kind.api_version for kind in await _custom_kinds(session)}
-    for version in sorted(custom | {kind.api_version for kind in built_in()}):
+    custom_kinds = {kind.api_version for kind in await _fetch_custom_kinds(session)}
+    for version in sorted(custom_kinds | {kind.api_version for kind in built_in()}):
         session.say(version)
     return 0
 
@@ -94,17 +103,17 @@ COMMANDS = (
         "Print the resources that the server knows.",
         "[options]",
         (
-            Flag("api-group", "Only resources of this API group."),
-            Flag("categories", "Only resources of these categories.", shape="list"),
+            Flag("api-group", "List only the resources of this API group."),
+            Flag("categories", "List only the resources in these categories.", shape="list"),
             Flag(
                 "namespaced",
-                "Only resources with a namespace; with =false, only those without.",
+                "List only namespaced resources. With =false, list only cluster-scoped resources.",
                 shape="bool",
             ),
             NO_HEADERS,
-            Flag("output", "wide or name.", "o"),
-            Flag("sort-by", "name or kind."),
-            Flag("verbs", "Only resources that support these verbs.", shape="list"),
+            Flag("output", "The output format: wide or name.", "o"),
+            Flag("sort-by", "The column to sort by: name or kind."),
+            Flag("verbs", "List only the resources that support these verbs.", shape="list"),
         ),
         "orchestra api-resources -o wide\norchestra api-resources --namespaced=false",
         _api_resources,

@@ -1,4 +1,8 @@
-"""`orchestra apply` creates or updates the objects of manifests."""
+"""Implements `orchestra apply`, which creates or updates the objects in manifests, like `kubectl apply`.
+
+`Applier` reads the manifests and sends each object, by client-side or server-side apply. `Changes` prints the
+result for each object, and knows the --dry-run mode: `client_only` or `server_only`.
+"""
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, NotFound, Reported, Unavailable, UsageError
 from orchestra.cli.command import Command
@@ -29,34 +33,36 @@ async def _apply(session: Session) -> int:
     objects = applier.objects
     if not loaded.objects and not loaded.problems:
         raise UsageError("no objects passed to apply")
-    failed = list(loaded.problems)
-    session.warn_all((*loaded.warnings, *failed))
+    error_lines = list(loaded.problems)
+    session.warn_all((*loaded.warnings, *error_lines))
     for obj in objects:
-        failed += await _one(session, applier, changes, obj)
-    if pruned_kinds and failed:
+        error_lines += await _apply_object(session, applier, changes, obj)
+    if pruned_kinds and error_lines:
         session.warn("Nothing is pruned, because not all objects were applied.")
     elif pruned_kinds:
         await pruning.prune(session, changes, pruned_kinds, loaded.objects)
     changes.finish()
-    if session.options.wait and not (failed or changes.client_only or changes.server_only):
+    if session.options.wait and not (error_lines or changes.client_only or changes.server_only):
         from orchestra.client.waiting.readiness import wait_for_object
 
-        # Services last: a workload can tell why its pods are not ready.
+        # Services come last, because the wait for a workload can explain why its pods are not ready.
         for obj in sorted(objects, key=lambda obj: kind_of(obj) is SERVICE):
+            # Progress lines are dropped, and only warnings are printed.
             await wait_for_object(
                 session.client, obj, lambda _: None, session.warn, seconds=session.options.timeout
             )
-    return 1 if failed else 0
+    return 1 if error_lines else 0
 
 
-async def _one(session: Session, applier: Applier, changes: Changes, obj: ApiObject) -> list[str]:
-    """Applies one object. Returns the error lines, which are printed."""
+async def _apply_object(session: Session, applier: Applier, changes: Changes, obj: ApiObject) -> list[str]:
+    """Applies one object, and prints the result. Returns the error lines that it has printed, if any."""
     kind = kind_of(obj)
     if not obj.metadata.name:
         lines = [f'error: a {kind.kind} with generateName "{obj.metadata.generateName}": apply needs a name']
     else:
         try:
             if changes.client_only:
+                # Validate the object locally. The server is only asked whether the object exists.
                 await check_here(session, applier.loaded, obj)
                 try:
                     namespace = obj.metadata.namespace if kind.namespaced else ""
@@ -65,11 +71,12 @@ async def _one(session: Session, applier: Applier, changes: Changes, obj: ApiObj
                 except NotFound:
                     changes.report(obj, "created")
                 return []
-            answer, outcome = await applier.apply(obj, dry_run=changes.server_only)
-            changes.report(answer, outcome)
+            applied, outcome = await applier.apply(obj, dry_run=changes.server_only)
+            changes.report(applied, outcome)
             return []
         except (ApiError, Reported) as error:
             if isinstance(error, Unavailable | DeadlineExceeded):
+                # Without a server, the remaining objects would fail too.
                 raise
             lines = refusal(error)
     session.warn_all(lines)
@@ -80,7 +87,7 @@ COMMANDS = (
     Command(
         "apply",
         "Create or update resources from manifests. "
-        "Mistakes are listed with their lines; objects without mistakes are applied.",
+        "Errors are listed with their line numbers, and the objects without errors are still applied.",
         "-f FILENAME [options]",
         (
             FILENAME,
@@ -93,10 +100,10 @@ COMMANDS = (
             SERVER_SIDE,
             FORCE_CONFLICTS,
             Flag("wait", "Wait until workloads, pods and services are ready.", shape="bool"),
-            Flag("timeout", "How long --wait waits for each object; 0: two minutes.", shape="duration"),
+            Flag("timeout", "How long --wait waits for each object. 0 means two minutes.", shape="duration"),
             Flag(
                 "overwrite",
-                "Accepted for kubectl's sake: the manifest always wins.",
+                "Accepted for compatibility with kubectl, and ignored: the manifest's values always win.",
                 shape="bool",
                 default=True,
             ),
@@ -110,9 +117,9 @@ COMMANDS = (
         cat web.yaml | orchestra apply -f -
         # Validate on the server, and store nothing
         orchestra apply -f web.yaml --dry-run=server
-        # Own the manifest's fields under a name, and stop at fields that others own
+        # Own the manifest's fields as the manager "ci", and fail on conflicts with other managers
         orchestra apply --server-side --field-manager=ci -f web.yaml
-        # Also delete what an earlier apply has made with this label, and the folder no longer has
+        # Also delete previously applied objects with this label that are no longer in the folder
         orchestra apply -f manifests/ --prune -l app=web
         """,
         _apply,

@@ -1,24 +1,33 @@
-"""`orchestra attach` connects to the standard streams of a running container."""
+"""Implements `orchestra attach`, which connects to the standard streams of a running container.
 
-from orchestra.base.errors import OrchestraError, UsageError
+It works like `kubectl attach`. `orchestra run` and `orchestra debug` use `attach_when_running` for the
+container that they have just created. An "exchange" is the client's bidirectional stream to a container.
+"""
+
+import asyncio
+
+from orchestra.base.errors import BadRequest, OrchestraError, UsageError
 from orchestra.base.system.portability import is_terminal
 from orchestra.cli.command import Command
 from orchestra.cli.flags import QUIET, Flag
 from orchestra.cli.pods.pod_arguments import container_named, pod_named
 from orchestra.cli.pods.terminal import hold, size_of, stdin_descriptor
 from orchestra.cli.session import Session
+from orchestra.cli.sink import Sink
+from orchestra.objects.kinds import POD
 from orchestra.objects.pods.phases import FINISHED
-from orchestra.pb import core
+from orchestra.pb import core, meta
 
 
 async def attach_to(
     session: Session, pod: core.Pod, container: str, *, stdin: bool, tty: bool, from_start: bool = False
 ) -> int | None:
-    """Attaches until the container or the input ends. Returns the exit code, None if it is not known.
+    """Attaches until the container exits or the input ends. Returns the exit code, or None if it is unknown.
 
-    A container with stdinOnce reads the end of the input, and stays attached until it ends.
+    A container with `stdinOnce` receives the end of the input, and stays attached until it exits. With
+    `from_start`, the output that the container has already written is printed too.
     """
-    fd = stdin_descriptor() if stdin else -1
+    stdin_fd = stdin_descriptor() if stdin else -1
     ephemeral = (each.ephemeralContainerCommon for each in pod.spec.ephemeralContainers)
     containers: list[core.Container | core.EphemeralContainerCommon]
     containers = [*pod.spec.containers, *pod.spec.initContainers, *ephemeral]
@@ -26,18 +35,102 @@ async def attach_to(
     has_tty = spec.tty if spec is not None else tty
     if tty and not has_tty:
         session.hint(f"Unable to use a TTY - container {container} did not allocate one")
-    if stdin and is_terminal(fd):
+    if stdin and is_terminal(stdin_fd):
         session.hint("If you don't see a command prompt, try pressing enter.")
     exchange = session.client.attach(
         pod.metadata.namespace,
         pod.metadata.name,
         container=container,
         stdin=stdin,
-        size=size_of(fd),
+        size=size_of(stdin_fd),
         from_start=from_start,
         detach_at_end=spec is not None and not spec.stdinOnce,
     )
-    return await hold(session, exchange, fd, tty=tty and has_tty)
+    # Copies data between the terminal and the container until the exchange ends.
+    return await hold(session, exchange, stdin_fd, tty=tty and has_tty)
+
+
+async def attach_when_running(
+    session: Session, pod: core.Pod, container: str, *, stdin: bool, tty: bool, timeout_seconds: float
+) -> int | None:
+    """Waits until a new container runs, and attaches to it. Returns its exit code, or None if it is unknown.
+
+    If the container has already exited, its log is printed instead.
+    Raises: OrchestraError if it does not start within `timeout_seconds`.
+    """
+    metadata = pod.metadata
+    exit_code = None
+    seen_version = ""
+    attach_error: BadRequest | None = None
+    while exit_code is None:
+        try:
+            pod, exit_code = await _wait_until_started(
+                session, metadata, container, timeout_seconds, seen_version
+            )
+        except OrchestraError as wait_error:
+            raise attach_error or wait_error from None
+        seen_version = pod.metadata.resourceVersion
+        if exit_code is None:
+            try:
+                return await attach_to(session, pod, container, stdin=stdin, tty=tty, from_start=True)
+            except BadRequest as error:
+                # The container may have exited in the meantime. The pod's next status will show that.
+                attach_error = error
+    sink = Sink(session.out)
+    async for data in session.client.logs(metadata.namespace, metadata.name, container):
+        sink.write(data)
+    return exit_code
+
+
+async def _wait_until_started(
+    session: Session, metadata: meta.ObjectMeta, container: str, timeout_seconds: float, seen_version: str
+) -> tuple[core.Pod, int | None]:
+    """Waits until a container has started. Returns the pod, and the container's exit code or None if it runs.
+
+    The pod's state with the resourceVersion `seen_version` is skipped, because the caller has handled it.
+    """
+    reason = "it is not on a node yet"
+    try:
+        async with (
+            asyncio.timeout(timeout_seconds),
+            session.client.watch(POD, metadata.namespace, fields=f"metadata.name={metadata.name}") as watch,
+        ):
+            async for event in watch:
+                if event.type == "DELETED":
+                    raise OrchestraError(f'pod "{metadata.name}" was deleted')
+                pod = event.obj
+                if pod is None or pod.metadata.resourceVersion == seen_version:
+                    continue
+                is_pod_finished = pod.status.phase in FINISHED
+                ephemeral_statuses = list(pod.status.ephemeralContainerStatuses)
+                for status in (*pod.status.containerStatuses, *ephemeral_statuses):
+                    if status.name != container:
+                        continue
+                    if status.state.HasField("running"):
+                        return pod, None
+                    start_error = _start_error(status.state) or _start_error(status.lastState)
+                    # Any other terminated container may still be restarted.
+                    is_final = is_pod_finished or status in ephemeral_statuses
+                    if status.state.HasField("terminated") and is_final:
+                        if start_error:
+                            # The container's log is empty, and so would not show the reason.
+                            session.warn(f"error: {start_error}")
+                        return pod, status.state.terminated.exitCode
+                    waiting = status.state.waiting
+                    waiting_reason = " ".join(filter(None, (waiting.reason, waiting.message)))
+                    reason = start_error or waiting_reason or reason
+                if is_pod_finished:
+                    # The pod has finished without ever running this container.
+                    return pod, 1
+    except TimeoutError:
+        pass
+    raise OrchestraError(f'container {container} of pod "{metadata.name}" does not run: {reason}')
+
+
+def _start_error(state: core.ContainerState) -> str:
+    """Returns why the container's process could not be started, or "" if that is not its state."""
+    terminated = state.terminated
+    return terminated.message if terminated.reason == "StartError" else ""
 
 
 async def _attach(session: Session) -> int:
@@ -62,7 +155,12 @@ COMMANDS = (
         (
             Flag("container", "The container's name.", "c"),
             QUIET,
-            Flag("stdin", "Pass standard input on; the container must have stdin: true.", "i", shape="bool"),
+            Flag(
+                "stdin",
+                "Pass standard input to the container, which must have stdin: true.",
+                "i",
+                shape="bool",
+            ),
             Flag(
                 "tty", "Standard input is a terminal; the container must have tty: true.", "t", shape="bool"
             ),

@@ -1,4 +1,7 @@
-"""`orchestra auth` shows who the caller is, and what it may do."""
+"""Implements `orchestra auth whoami` and `orchestra auth can-i`, which work like kubectl's.
+
+They show the caller's user and groups, and what RBAC allows the caller to do.
+"""
 
 from contextlib import suppress
 from functools import partial
@@ -18,16 +21,18 @@ from orchestra.pb import rbac
 
 async def _can_i(session: Session) -> int:
     if session.options.list:
-        return await _list(session)
+        return await _list_rules(session)
     if len(session.words) != 2:
         raise UsageError("you must specify two arguments: VERB, and TYPE, TYPE/NAME or a path")
     verb, word = session.words
     resource, _, name = (word, "", "") if word.startswith("/") else word.partition("/")
     namespace = session.namespace
-    if (kind := await _kind(session, resource)) is not None:
-        # Rights are given for a view in its own group.
+    if (kind := await _resolve_kind(session, resource)) is not None:
+        # RBAC names a resource with the API group that the user typed. A "view" serves a stored kind under
+        # another group or version, as events.k8s.io does for core Events.
         resource = (view_named(resource) or kind).resource
         if not kind.namespaced:
+            # A request for a Namespace counts as a request within that namespace.
             namespace = name if kind is NAMESPACE else ""
     elif resource == "*":
         resource = "*.*"
@@ -41,15 +46,15 @@ async def _can_i(session: Session) -> int:
     return 0 if allowed else 1
 
 
-async def _kind(session: Session, word: str) -> Kind | None:
-    """The kind that a word names. Roles also name what is no kind."""
+async def _resolve_kind(session: Session, word: str) -> Kind | None:
+    """Returns the kind that an argument names, or None: RBAC rules also name paths, `*`, users and groups."""
     if not word.startswith("/") and word not in ("*", "users", "groups"):
         with suppress(UsageError, Forbidden):
             return await with_custom_kinds(session, partial(kind_word, word))
     return None
 
 
-async def _list(session: Session) -> int:
+async def _list_rules(session: Session) -> int:
     session.take_no_words()
     rules = [
         rbac.PolicyRule(
@@ -67,14 +72,14 @@ async def _list(session: Session) -> int:
 
 async def _whoami(session: Session) -> int:
     session.take_no_words()
-    form = session.options.output
-    if form and form not in STRUCTURED:
+    output_format = session.options.output
+    if output_format and output_format not in STRUCTURED:
         raise UsageError("--output must be 'yaml' or 'json'")
     user = await session.client.whoami()
-    if form:
+    if output_format:
         status = {"userInfo": {"username": user.name, "groups": list(user.groups)}}
         session.write(
-            STRUCTURED[form](
+            STRUCTURED[output_format](
                 {"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview", "status": status}
             )
         )
@@ -102,7 +107,7 @@ COMMANDS = (
                     ALL_NAMESPACES,
                     NO_HEADERS,
                     Flag("list", "Print everything that your roles allow.", shape="bool"),
-                    Flag("quiet", "Print nothing.", "q", shape="bool"),
+                    Flag("quiet", "Print nothing, and only set the exit code.", "q", shape="bool"),
                     Flag("subresource", "A subresource, such as log, exec or scale."),
                 ),
                 """
@@ -115,7 +120,7 @@ COMMANDS = (
                 "auth whoami",
                 "Print your user and groups.",
                 "[-o json|yaml]",
-                (Flag("output", "json or yaml.", "o"),),
+                (Flag("output", "The output format: json or yaml.", "o"),),
                 "orchestra auth whoami",
                 _whoami,
             ),

@@ -1,4 +1,4 @@
-"""`orchestra autoscale` creates a HorizontalPodAutoscaler for a workload."""
+"""Implements `orchestra autoscale`, which creates a HorizontalPodAutoscaler, like `kubectl autoscale`."""
 
 import re
 from typing import TYPE_CHECKING, cast
@@ -16,32 +16,36 @@ from orchestra.pb import autoscaling_v2 as v2
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import ScalableObject
 
-# The unit of a target that is only a number.
-_UNITS = {"cpu": "m", "memory": "Mi"}
+# The unit that --cpu and --memory assume for a plain number.
+_DEFAULT_UNITS = {"cpu": "m", "memory": "Mi"}
+# `averageUtilization` is an int32.
 _PERCENT_MAX = 2**31 - 1
 
 
-def _metric(resource: str, text: str) -> v2.MetricSpec:
-    """The metric of a target such as `70%` or `500m`. Raises: UsageError."""
-    made = v2.MetricSpec(type="Resource", resource=v2.ResourceMetricSource(name=resource))
-    target = made.resource.target
+def _parse_metric(resource: str, text: str) -> v2.MetricSpec:
+    """Parses the value of --cpu or --memory, such as `70%` or `500m`. Raises: UsageError."""
+    metric = v2.MetricSpec(type="Resource", resource=v2.ResourceMetricSource(name=resource))
+    target = metric.resource.target
     text = text.strip()
     if text.endswith("%"):
-        if not re.fullmatch(r"\+?[0-9]{1,10}", percent := text[:-1]) or int(percent) > _PERCENT_MAX:
+        percent = text[:-1]
+        if not re.fullmatch(r"\+?[0-9]{1,10}", percent) or int(percent) > _PERCENT_MAX:
             raise UsageError(f"invalid percentage value: {percent}")
-        target.type, target.averageUtilization = "Utilization", int(percent)
-        return made
+        target.type = "Utilization"
+        target.averageUtilization = int(percent)
+        return metric
+    unit = _DEFAULT_UNITS[resource] if re.fullmatch(r"[-+0-9.]+", text) else ""
     try:
-        amount = canonical(text + _UNITS[resource] * bool(re.fullmatch(r"[-+0-9.]+", text)))
+        amount = canonical(text + unit)
     except ValueError:
         raise UsageError(f"invalid resource {resource} value: {text}") from None
     target.type = "AverageValue"
     target.averageValue.string = amount
-    return made
+    return metric
 
 
-def _spec(session: Session) -> v2.HorizontalPodAutoscalerSpec:
-    """The bounds and metrics that the flags ask for. Raises: UsageError."""
+def _spec_from_flags(session: Session) -> v2.HorizontalPodAutoscalerSpec:
+    """Returns a spec with the replica limits and the metrics from the flags. Raises: UsageError."""
     options = session.options
     if "max" not in session.given:
         raise UsageError('required flag(s) "max" not set')
@@ -56,59 +60,71 @@ def _spec(session: Session) -> v2.HorizontalPodAutoscalerSpec:
     return v2.HorizontalPodAutoscalerSpec(
         minReplicas=options.min if options.min > 0 else None,
         maxReplicas=options.max,
-        metrics=[_metric(name, text) for name, text in (("cpu", cpu), ("memory", options.memory)) if text],
+        metrics=[
+            _parse_metric(name, text) for name, text in (("cpu", cpu), ("memory", options.memory)) if text
+        ],
     )
 
 
-def _autoscaler(
+def _build_autoscaler(
     target: ApiObject, spec: v2.HorizontalPodAutoscalerSpec, name: str
 ) -> v2.HorizontalPodAutoscaler:
     kind = kind_of(target)
     if not kind.scalable:
-        why = "its definition has no subresource scale"
+        reason = "its definition has no subresource scale"
         if kind.is_built_in:
-            why = f"only these have replicas: {', '.join(sorted(k.plural for k in KINDS if k.scalable))}"
-        raise OrchestraError(f"cannot autoscale a {kind.kind}: {why}")
-    made = v2.HorizontalPodAutoscaler(spec=spec)
-    made.metadata.name = name or target.metadata.name
-    reference = made.spec.scaleTargetRef
+            reason = f"only these have replicas: {', '.join(sorted(k.plural for k in KINDS if k.scalable))}"
+        raise OrchestraError(f"cannot autoscale a {kind.kind}: {reason}")
+    autoscaler = v2.HorizontalPodAutoscaler(spec=spec)
+    autoscaler.metadata.name = name or target.metadata.name
+    reference = autoscaler.spec.scaleTargetRef
     reference.apiVersion = api_version_of(target)
     reference.kind = kind.kind
     reference.name = target.metadata.name
-    return made
+    return autoscaler
 
 
-def _lacking_request(target: ApiObject, spec: v2.HorizontalPodAutoscalerSpec) -> str:
-    """The warning for a percentage of a request that the target's pods do not have, or nothing."""
+def _missing_request_warning(target: ApiObject, spec: v2.HorizontalPodAutoscalerSpec) -> str:
+    """Returns a warning if a utilization target refers to a resource that a container does not request.
+
+    The autoscaler cannot compute a utilization then. It returns "" if there is no such container.
+    """
     if not kind_of(target).is_built_in:
         return ""
     pod = cast("ScalableObject", target).spec.template.spec
-    shares = [each.resource.name for each in spec.metrics if each.resource.target.type == "Utilization"]
-    for resource in shares if spec.metrics else ["cpu"]:
+    if spec.metrics:
+        resources = [
+            each.resource.name for each in spec.metrics if each.resource.target.type == "Utilization"
+        ]
+    else:
+        # The server's default metric is the CPU utilization.
+        resources = ["cpu"]
+    for resource in resources:
         for container in pod.containers:
-            given = (container.resources, pod.resources)
-            if not any(resource in each.requests or resource in each.limits for each in given):
+            # A limit counts too, because it is the default of the request.
+            requirements = (container.resources, pod.resources)
+            if not any(resource in each.requests or resource in each.limits for each in requirements):
                 return (
                     f"the container {container.name} requests no {resource}, and a percentage is a share of "
                     f"the request. Give it one: orchestra set resources {kind_of(target).kind.lower()} "
-                    f"{target.metadata.name} --requests={resource}=100{_UNITS[resource]}"
+                    f"{target.metadata.name} --requests={resource}=100{_DEFAULT_UNITS[resource]}"
                 )
     return ""
 
 
 async def _autoscale(session: Session) -> int:
-    spec = _spec(session)
+    spec = _spec_from_flags(session)
     changes = Changes(session)
     found = await find(session, custom=True)
     if not found.objects and not found.failures:
         raise OrchestraError("no objects passed to autoscale")
     for target in found.objects:
-        made = _autoscaler(target, spec, session.options.name)
+        autoscaler = _build_autoscaler(target, spec, session.options.name)
         if not changes.client_only:
-            made.metadata.namespace = target.metadata.namespace
-            made = await session.client.create(made, dry_run=changes.server_only)
-        changes.report(made, "created" if changes.client_only else "autoscaled")
-        if warning := _lacking_request(target, spec):
+            autoscaler.metadata.namespace = target.metadata.namespace
+            autoscaler = await session.client.create(autoscaler, dry_run=changes.server_only)
+        changes.report(autoscaler, "created" if changes.client_only else "autoscaled")
+        if warning := _missing_request_warning(target, spec):
             session.warn(f"Warning: {warning}")
     changes.finish()
     found.raise_failures()
@@ -118,19 +134,29 @@ async def _autoscale(session: Session) -> int:
 COMMANDS = (
     Command(
         "autoscale",
-        "Create an autoscaler, which sets the replicas of a workload by its load.\n\n"
-        "Without --cpu and --memory, it aims at 80% of the cpu that the pods request.",
+        "Create a HorizontalPodAutoscaler, which sets the replicas of a workload according to its load.\n\n"
+        "Without --cpu and --memory, the target is 80% of the CPU that the pods request.",
         "(-f FILE | TYPE NAME | TYPE/NAME) [--min=MINPODS] --max=MAXPODS [--cpu=CPU] [--memory=MEMORY]",
         (
-            Flag("cpu", "The mean cpu of the pods to aim at: 70% of their request, or 500m; 500 means 500m."),
+            Flag(
+                "cpu",
+                "The target for the pods' average CPU usage: a percentage of their request (70%), or a "
+                "quantity (500m). A plain 500 means 500m.",
+            ),
             Flag("cpu-percent", "The older form of --cpu=N%.", shape="int", default=-1),
             DRY_RUN,
             FIELD_MANAGER,
             FILENAME,
-            Flag("max", "The most replicas. It is required.", shape="int", default=-1),
-            Flag("memory", "The mean memory to aim at: 60% of the request, or 200Mi; 200 means 200Mi."),
-            Flag("min", "The fewest replicas; -1: the default of 1.", shape="int", default=-1),
-            Flag("name", "The autoscaler's name, if it is not to be the workload's."),
+            Flag("max", "The maximum number of replicas. Required.", shape="int", default=-1),
+            Flag(
+                "memory",
+                "The target for the pods' average memory usage: a percentage of their request (60%), or a "
+                "quantity (200Mi). A plain 200 means 200Mi.",
+            ),
+            Flag(
+                "min", "The minimum number of replicas. -1 means the default of 1.", shape="int", default=-1
+            ),
+            Flag("name", "The autoscaler's name (default: the workload's name)."),
             OUTPUT,
             RECURSIVE,
             MANAGED_FIELDS,

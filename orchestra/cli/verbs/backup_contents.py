@@ -1,4 +1,10 @@
-"""Saves, restores and describes the images and volumes of a backup, for `orchestra snapshot`."""
+"""Saves, restores and describes the images and volumes in a cluster's backup file.
+
+`orchestra snapshot` and `orchestra fleet up --restore` use this module. A backup file begins with a snapshot
+of the cluster's key-value store. The "annex" is a ZIP archive that follows the snapshot. It holds the data of
+persistent volumes, and the "pieces" (blobs and manifests) of the images that users have pushed to the
+registry on the masters (the control plane servers).
+"""
 
 from contextlib import aclosing, closing
 from pathlib import Path
@@ -13,8 +19,8 @@ from orchestra.store.persistence.backup_archive import Annex, AnnexWriter
 from orchestra.store.persistence.disk import SystemDisk
 
 
-async def save_items(session: Session, annex: AnnexWriter) -> None:
-    """Appends what the flags ask for from the running cluster: images, and volumes."""
+async def save_images_and_volumes(session: Session, annex: AnnexWriter) -> None:
+    """Downloads images and volumes from the running cluster into a backup's annex, as the flags request."""
     images = not session.options.no_images
     volumes = session.options.volumes
     if not (images or volumes):
@@ -24,13 +30,13 @@ async def save_items(session: Session, annex: AnnexWriter) -> None:
             async for part in parts:
                 await in_thread(annex.write, part.item, part.data, part.problem)
     except NotSupported:
-        # Missing images are reported with the backup's contents.
+        # Older masters cannot send either. Missing images are no error: `print_contents` reports them.
         if volumes:
             raise OrchestraError("these masters are too old to save volumes: upgrade them") from None
 
 
 def restore_images(file: Path, data_dir: Path) -> None:
-    """Puts a backup's images into the data directory that was restored from it."""
+    """Copies a backup's images into the master's data directory that was restored from this backup."""
     try:
         with closing(Annex(SystemDisk(), file)) as annex:
             restore_pieces(annex, data_dir)
@@ -41,27 +47,31 @@ def restore_images(file: Path, data_dir: Path) -> None:
         ) from error
 
 
-def _some(count: int, noun: str) -> str:
-    return f"{count} {noun}{'s' * (count != 1)}"
+def _pluralize(count: int, noun: str) -> str:
+    return f"{count} {noun}" if count == 1 else f"{count} {noun}s"
 
 
-def tell_contents(session: Session, file: Path) -> Contents:
-    """Says which custom kinds, images and volumes a backup holds, and warns of what could not be read."""
+def print_contents(session: Session, file: Path) -> Contents:
+    """Prints how many custom objects, images and volumes a backup holds, and returns these numbers.
+
+    It warns of each item that could not be saved. With -o or --no-headers it prints only those warnings.
+    """
     contents = contents_of(file)
     for problem in contents.problems:
         session.warn(f"Warning: the backup lacks {problem}")
     if getattr(session.options, "output", "") or getattr(session.options, "no_headers", False):
         return contents
-    if custom := contents.custom:
-        session.say(
-            f"It holds {_some(len(custom), 'custom kind')} with {_some(sum(custom.values()), 'object')}"
-        )
-    for noun, count, how in (
+    if object_counts := contents.custom:
+        kinds = _pluralize(len(object_counts), "custom kind")
+        objects = _pluralize(sum(object_counts.values()), "object")
+        session.say(f"It holds {kinds} with {objects}")
+    # `count.held` items are in the backup, of the `count.known` items that its store has records of.
+    for noun, count, advice in (
         ("pushed images", contents.images, "`snapshot save` and --backup-images take them"),
         ("volumes", contents.volumes, "--volumes and --backup-volumes take them from a running cluster"),
     ):
         if count.held:
             session.say(f"It holds {count.held} of {count.known} {noun} ({size_text(count.bytes)})")
         elif count.known and not contents.problems:
-            session.hint(f"It holds no {noun}: {how}")
+            session.hint(f"It holds no {noun}: {advice}")
     return contents

@@ -1,4 +1,15 @@
-"""`orchestra can-reach` says whether NetworkPolicies let a connection pass, and which rule decides."""
+"""Implements `orchestra can-reach`, which reports whether NetworkPolicies allow a connection.
+
+It sends no packets: it reads the cluster's objects, and evaluates the policies locally. The logic is in
+`cli/reach`, which uses these terms:
+
+- A "party" is what the SOURCE or the DESTINATION argument names, such as a workload or a Service.
+- An "end" is a single network peer, such as one pod, one node or one external address.
+- A "target" is an end and a port at which connections to the destination arrive. Its `entry` is set if the
+  client connects through a node port or a hostPort.
+- A "path" is one possible connection from an end to a target.
+- An "outcome" is the policies' verdict on a path, with the rule that decides it.
+"""
 
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
@@ -16,46 +27,48 @@ from orchestra.objects.traffic.peers import Role
 async def _can_reach(session: Session) -> int:
     if len(session.words) != 3:
         raise UsageError("you must specify three arguments: SOURCE, DESTINATION and PORT[/PROTOCOL]")
-    form = session.options.output
-    if form and form not in STRUCTURED:
+    output_format = session.options.output
+    if output_format and output_format not in STRUCTURED:
         raise UsageError("--output must be 'yaml' or 'json'")
     port = port_of(session.words[2])
-    reading = Reading(session)
-    await reading.read_nodes()
-    await reading.read_api_servers()
-    source = await party_of(reading, session.words[0], is_source=True)
-    targets = await targets_of(reading, await party_of(reading, session.words[1], is_source=False), port)
-    ends = [*source.ends, *(each.end for each in targets)]
-    await reading.read_policies({end.namespace for end in ends if end.role is Role.POD})
-    await reading.read_namespaces({end.namespace for end in ends if end.namespace})
+    # Holds the objects that are read, and the notes that qualify the answer.
+    cluster = Reading(session)
+    await cluster.read_nodes()
+    await cluster.read_api_servers()
+    source = await party_of(cluster, session.words[0], is_source=True)
+    targets = await targets_of(cluster, await party_of(cluster, session.words[1], is_source=False), port)
+    peers = [*source.ends, *(each.end for each in targets)]
+    await cluster.read_policies({end.namespace for end in peers if end.role is Role.POD})
+    await cluster.read_namespaces({end.namespace for end in peers if end.namespace})
     outcomes = outcomes_of(
-        reading, Paths(reading.nodes, reading.policies).between(source.ends, targets, source.version)
+        cluster, Paths(cluster.nodes, cluster.policies).between(source.ends, targets, source.version)
     )
     if targets and not outcomes:
-        has_entry = any(each.entry for each in targets)
-        reading.note(
-            "The two have no IP family in common"
-            + ", or that node has no endpoint of its own" * has_entry
-            + "."
-        )
+        if any(each.entry for each in targets):
+            cluster.note("The two have no IP family in common, or that node has no endpoint of its own.")
+        else:
+            cluster.note("The two have no IP family in common.")
     if any(each.service and not each.entry for each in targets) and source.ends[0].role is Role.OUTSIDE:
-        reading.note("The answer assumes that the client has a route to an address of the service.")
-    if form:
-        session.write(STRUCTURED[form](data_of(outcomes, reading.notes)))
+        cluster.note("The answer assumes that the client has a route to an address of the service.")
+    if output_format:
+        session.write(STRUCTURED[output_format](data_of(outcomes, cluster.notes)))
     elif not session.options.quiet:
-        session.write(printable(text_of(outcomes, reading.notes)))
-    return int(answer_of(outcomes) != "yes")
+        session.write(printable(text_of(outcomes, cluster.notes)))
+    return 0 if answer_of(outcomes) == "yes" else 1
 
 
 COMMANDS = (
     Command(
         "can-reach",
-        "Check whether NetworkPolicies let a connection pass, and which rule decides. An end is "
-        "[NAMESPACE/][TYPE/]NAME of a pod, a workload, a service or a node, or an IP address. The source may "
-        "be 'proxy', and the destination 'dns'. It sends no packet. "
-        "The exit code is 1 unless the answer is yes.",
+        "Check whether NetworkPolicies allow a connection, and which rule decides. SOURCE and DESTINATION "
+        "are each an IP address, or [NAMESPACE/][TYPE/]NAME of a pod, a workload, a service or a node. The "
+        "source may also be 'proxy' (the ingress proxy), and the destination 'dns' (the cluster's DNS). "
+        "No packet is sent. The exit code is 1 unless the answer is yes.",
         "SOURCE DESTINATION PORT[/PROTOCOL] [options]",
-        (Flag("output", "json or yaml.", "o"), Flag("quiet", "Print nothing.", "q", shape="bool")),
+        (
+            Flag("output", "The output format: json or yaml.", "o"),
+            Flag("quiet", "Print nothing, and only set the exit code.", "q", shape="bool"),
+        ),
         """
         orchestra can-reach deploy/web svc/db 5432
         # From another namespace, to a named port

@@ -1,4 +1,8 @@
-"""`orchestra certificate`, whose `approve` and `deny` decide on CertificateSigningRequests."""
+"""Implements `orchestra certificate approve` and `deny` for CertificateSigningRequests, as in kubectl.
+
+The verb's other subcommands concern the HTTPS certificates of Ingresses and Gateways, and have their own
+module.
+"""
 
 import time
 from functools import partial
@@ -20,29 +24,39 @@ from orchestra.objects.strategies.certificate_signing_request import (
 )
 
 
-async def _decided(session: Session, request: ApiObject, verb: str, decision: str) -> ApiObject:
+async def _record_decision(session: Session, request: ApiObject, verb: str, decision: str) -> ApiObject:
+    """Adds the condition `decision` (Approved or Denied) to a request, and returns the updated request.
+
+    `verb` is "approve" or "deny". Raises: OrchestraError if the request has the opposite condition.
+    """
     if not isinstance(request, CERTIFICATE_SIGNING_REQUEST.message):
         raise UsageError(f"{object_name(request)} is not a certificate signing request")
-    earlier = next((each.type for each in decisions_of(request)), "")
-    if earlier == decision:
+    earlier_decision = next((each.type for each in decisions_of(request)), "")
+    if earlier_decision == decision:
         return request
-    if earlier:
-        advice = "`orchestra user revoke` ends a certificate" if earlier == APPROVED else "create a new one"
-        raise OrchestraError(f'the request "{request.metadata.name}" is already {earlier.lower()}: {advice}')
+    if earlier_decision:
+        advice = (
+            "`orchestra user revoke` ends a certificate"
+            if earlier_decision == APPROVED
+            else "create a new one"
+        )
+        raise OrchestraError(
+            f'the request "{request.metadata.name}" is already {earlier_decision.lower()}: {advice}'
+        )
     add_condition(
         request, decision, f"Orchestra{verb.title()}", f"by orchestra certificate {verb}", time.time_ns()
     )
     return await session.client.update(request, subresource="approval")
 
 
-async def _decide(verb: str, decision: str, session: Session) -> int:
+async def _approve_or_deny(verb: str, decision: str, session: Session) -> int:
     changes = Changes(session)
     if not session.words and not filenames(session):
         raise UsageError(f"one or more requests must be specified: certificate {verb} NAME")
     session.words = [word if "/" in word else f"csr/{word}" for word in session.words]
     found = await find(session)
     for request in found.objects:
-        changes.report(await _decided(session, request, verb, decision), decision.lower())
+        changes.report(await _record_decision(session, request, verb, decision), decision.lower())
     changes.finish()
     found.raise_failures()
     return 0
@@ -54,11 +68,11 @@ COMMANDS = (
         "Show the certificates of Ingresses and Gateways, and approve or deny certificate signing requests.",
         "SUBCOMMAND [options]",
         examples="""
-        # See how the HTTPS certificates stand, and get the root for names at home
+        # Show the state of the HTTPS certificates, and save the root certificate for private host names
         orchestra certificate list -A
         orchestra certificate root > orchestra.crt
 
-        # See which user and groups a request names, then let them in
+        # See which user and groups a request names, then approve it
         orchestra describe csr ada
         orchestra certificate approve ada
         """,
@@ -69,7 +83,7 @@ COMMANDS = (
                 "(-f FILE | NAME...) [options]",
                 (FILENAME, MANAGED_FIELDS, OUTPUT, RECURSIVE),
                 f"orchestra certificate {verb} ada",
-                partial(_decide, verb, decision),
+                partial(_approve_or_deny, verb, decision),
             )
             for verb, decision in (("approve", APPROVED), ("deny", DENIED))
         )

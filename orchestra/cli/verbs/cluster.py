@@ -1,4 +1,13 @@
-"""`orchestra cluster` closes an open cluster, and replaces its keys."""
+"""Implements `orchestra cluster`, which secures an insecure cluster, and rotates its keys.
+
+An "open" cluster has neither TLS nor authentication. `cluster secure` takes it through the stages OPEN,
+PREPARING, MOVING and SECURE while it runs. The masters (control plane servers) do the work, and the commands
+here only request each step and poll the SecurityStatus.
+
+An "authority" is a certificate authority (CA) of the cluster. A master or a node is "behind" until it has the
+newest stage and keys, and a Secret is behind until it is encrypted with the newest key. A "join string" is
+the token with which a new machine joins the cluster.
+"""
 
 import asyncio
 import os
@@ -21,17 +30,18 @@ from orchestra.pb.access_v1_pb2 import SecurityStatus
 from orchestra.pb.trust_v1_pb2 import MOVING, OPEN, PREPARING, SECURE, Credential
 from orchestra.security.auth.model import SUPERUSERS, UNSECURED
 
-_STAGES = {
-    OPEN: "open: everybody who reaches a master may do everything (see orchestra cluster secure)",
-    PREPARING: "open: the masters are getting their keys (go on with orchestra cluster secure)",
-    MOVING: "open: credentials work, and are not required yet (go on with orchestra cluster secure)",
+_STAGE_DESCRIPTIONS = {
+    OPEN: "open: anyone who can reach a master may do everything (see orchestra cluster secure)",
+    PREPARING: "open: the masters are getting their keys (continue with orchestra cluster secure)",
+    MOVING: "open: credentials work, but are not required yet (continue with orchestra cluster secure)",
     SECURE: "secure: every caller needs credentials",
 }
-# Waits that are shorter go without a word.
+# A wait that is shorter than this prints no progress.
 _QUIET_SECONDS = 2.0
 
 
-def _behind(status: SecurityStatus) -> str:
+def _describe_pending(status: SecurityStatus) -> str:
+    """Names the masters, objects or nodes that the current step is waiting for."""
     if status.masters_behind:
         return f"masters {', '.join(status.masters_behind)}"
     if status.secrets_behind:
@@ -39,25 +49,30 @@ def _behind(status: SecurityStatus) -> str:
     return f"nodes {', '.join(status.nodes_behind)}" if status.nodes_behind else "the next step"
 
 
-async def _wait(
+async def _wait_for_status(
     session: Session,
-    ask: Callable[[], Awaitable[SecurityStatus]],
+    fetch_status: Callable[[], Awaitable[SecurityStatus]],
     is_done: Callable[[SecurityStatus], bool],
     remedy: str,
 ) -> None:
-    """Asks for the cluster's status until `is_done` holds, and says what it is waiting for.
+    """Polls the cluster's status until `is_done` holds, and prints what it is waiting for.
 
     Raises: OrchestraError after --timeout, with `remedy` in its message.
     """
-    began = time.monotonic()
+    started_at = time.monotonic()
     backoff = Backoff(20, 1000)
-    told = ""
-    while not is_done(status := await ask()):
-        waited = time.monotonic() - began
-        if waited > session.options.timeout:
-            raise OrchestraError(f"timed out waiting for {_behind(status)}: {remedy}")
-        if waited > _QUIET_SECONDS and _behind(status) != told:
-            session.say(f"Waiting for {(told := _behind(status))}...")
+    last_printed = ""
+    while True:
+        status = await fetch_status()
+        if is_done(status):
+            return
+        pending = _describe_pending(status)
+        waited_seconds = time.monotonic() - started_at
+        if waited_seconds > session.options.timeout:
+            raise OrchestraError(f"timed out waiting for {pending}: {remedy}")
+        if waited_seconds > _QUIET_SECONDS and pending != last_printed:
+            last_printed = pending
+            session.say(f"Waiting for {pending}...")
         await asyncio.sleep(backoff.next_ms() / 1000)
 
 
@@ -71,12 +86,13 @@ async def _secure(session: Session) -> int:
         session.say("The cluster is secure already.")
         return 0
     remedy = "start them with this version of Orchestra, and run this again"
-    await _wait(
+    # Each call of `secure` requests the next stage. With `close=False` it stops before the last one.
+    await _wait_for_status(
         session, lambda: session.client.secure(close=False), lambda status: status.stage >= MOVING, remedy
     )
-    session.say("The masters speak TLS. Agents are moving over, and Secrets are being encrypted.")
+    session.say("The masters now use TLS. Agents are switching to it, and Secrets are being encrypted.")
     session.say("Pods that call the API need a role, and get their token when they next start.")
-    await _keep_access(session)
+    await _ensure_caller_has_credentials(session)
     if session.options.prepare:
         session.say(
             "The cluster is still open. Give people and programs their credentials, then run: orchestra "
@@ -84,21 +100,22 @@ async def _secure(session: Session) -> int:
         )
         return 0
     remedy += "; with --force, nodes that are behind are shut out until they get a join string"
-    await _wait(
+    await _wait_for_status(
         session,
         lambda: session.client.secure(force=session.options.force),
         lambda status: status.stage == SECURE,
         remedy,
     )
     session.say(
-        "The cluster is secure. While it was open, anybody could get credentials: check that you know these."
+        "The cluster is secure. While it was open, anyone could get credentials: check that you know these."
     )
-    found = await session.client.list_credentials()
-    for title, types in (("Nodes", (Credential.NODE,)), ("Users", (Credential.USER,))):
-        session.say(
-            f"  {title}: {', '.join(sorted(each.name for each in found if each.type in types)) or '<none>'}"
-        )
-    tokens = [each.id for each in found if each.type in (Credential.AGENT_TOKEN, Credential.MASTER_TOKEN)]
+    credentials = await session.client.list_credentials()
+    for title, credential_type in (("Nodes", Credential.NODE), ("Users", Credential.USER)):
+        names = sorted(each.name for each in credentials if each.type == credential_type)
+        session.say(f"  {title}: {', '.join(names) or '<none>'}")
+    tokens = [
+        each.id for each in credentials if each.type in (Credential.AGENT_TOKEN, Credential.MASTER_TOKEN)
+    ]
     session.say(f"  Join tokens: {', '.join(tokens) or '<none>'}")
     session.say(
         "A restore of later backups needs the .keys file that `orchestra snapshot save` writes beside them."
@@ -106,27 +123,31 @@ async def _secure(session: Session) -> int:
     return 0
 
 
-async def _keep_access(session: Session) -> None:
-    """Gives the caller credentials, so that closing the cluster does not shut it out."""
+async def _ensure_caller_has_credentials(session: Session) -> None:
+    """Creates an administrator for the caller and saves its token, so that the caller is not locked out."""
     settings = session.settings
     is_one_machine = "," not in settings.server or all(map(is_loopback, settings.server.split(",")))
+    # The system user that runs a master needs no credentials on the master's own machine.
     is_owner = is_one_machine and (await session.client.security_status()).caller_is_local
+    # UNSECURED is the identity of a caller without credentials in an open cluster.
     if is_owner or (await session.client.whoami()).name != UNSECURED.name:
         return
     config = load_config()
     user = f"admin-{os.urandom(3).hex()}"
-    # Fails before there is a user whose token nobody has.
+    # If the file cannot be written, fail now, and not after creating a user whose token would be lost.
     save_config(config)
-    made = await session.client.create_user(user, [SUPERUSERS])
+    new_user = await session.client.create_user(user, [SUPERUSERS])
+    # The token goes into the first context that names this server, or else into a new context.
     names = (session.options.context, config.current, *config.contexts)
     name = next(
         (each for each in names if config.contexts.get(each, Context()).server == settings.server), user
     )
     context = config.contexts.get(name, Context(settings.server))._replace(
-        authorities=made.certificate.authorities, token=made.token
+        authorities=new_user.certificate.authorities, token=new_user.token
     )
     save_config(config._replace(current=config.current or name, contexts={**config.contexts, name: context}))
     session.say(f'Your credentials, of the user {user}, are in the context "{name}" of {config.path}.')
+    # The session's next call reconnects with the new credentials.
     await session.close()
     session.credentials = of_context(context)
 
@@ -134,14 +155,21 @@ async def _keep_access(session: Session) -> None:
 async def _status(session: Session) -> int:
     session.take_no_words()
     status = await session.client.security_status()
-    lines = [f"State:\t{_STAGES[status.stage]}"]
-    for each in reversed(status.authorities):
-        state = "retired" if each.retired else "signs" if each == status.authorities[-1] else "trusted"
-        lines.append(f"Authority:\t{each.id[:8]} {state}, made {format_seconds(each.created_seconds)}")
+    lines = [f"State:\t{_STAGE_DESCRIPTIONS[status.stage]}"]
+    for authority in reversed(status.authorities):
+        if authority.retired:
+            state = "retired"
+        elif authority == status.authorities[-1]:
+            state = "signs"
+        else:
+            state = "trusted"
+        created = format_seconds(authority.created_seconds)
+        lines.append(f"Authority:\t{authority.id[:8]} {state}, made {created}")
     if status.stage >= MOVING:
-        rest = f", except for {status.secrets_behind}" if status.secrets_behind else ""
-        lines.append(f"Secrets:\tencrypted with key {status.secret_keys}{rest}")
-        lines += [f"Also encrypted:\t{', '.join(status.encrypted)}"] * bool(status.encrypted)
+        exceptions = f", except for {status.secrets_behind}" if status.secrets_behind else ""
+        lines.append(f"Secrets:\tencrypted with key {status.secret_keys}{exceptions}")
+        if status.encrypted:
+            lines.append(f"Also encrypted:\t{', '.join(status.encrypted)}")
     if status.stage != OPEN:
         lines.append(f"Masters behind:\t{', '.join(status.masters_behind) or '<none>'}")
         lines.append(f"Nodes behind:\t{', '.join(status.nodes_behind) or '<none>'}")
@@ -149,7 +177,7 @@ async def _status(session: Session) -> int:
     return 0
 
 
-async def _authority(session: Session) -> int:
+async def _print_authorities(session: Session) -> int:
     session.take_no_words()
     session.write((await session.client.authorities()).decode())
     return 0
@@ -161,8 +189,8 @@ async def _rotate_authority(session: Session) -> int:
     if not session.options.finish:
         status = await client.rotate_authority()
         session.say(
-            f"The authority {status.authorities[-1].id[:8]} signs from now on. Masters and nodes renew by "
-            "themselves."
+            f"The authority {status.authorities[-1].id[:8]} signs from now on. Masters and nodes renew their "
+            "certificates automatically."
         )
         session.say("To retire the old one: orchestra cluster rotate-authority --finish")
         return 0
@@ -172,7 +200,7 @@ async def _rotate_authority(session: Session) -> int:
         )
     if not session.options.force:
         remedy = "add --force if they are switched off: they renew when they come back"
-        await _wait(
+        await _wait_for_status(
             session,
             client.security_status,
             lambda status: not (status.masters_behind or status.nodes_behind),
@@ -185,19 +213,24 @@ async def _rotate_authority(session: Session) -> int:
 
 async def _rotate_secret_key(session: Session) -> int:
     session.take_no_words()
-    number = (await session.client.rotate_secret_key()).secret_keys
-    remedy = "the leader goes on by itself: see `orchestra cluster status`"
-    await _wait(session, session.client.security_status, lambda status: not status.secrets_behind, remedy)
-    session.say(f"All Secrets are encrypted with key {number}. Later backups need the new .keys file.")
+    key_number = (await session.client.rotate_secret_key()).secret_keys
+    remedy = "the leader continues in the background: see `orchestra cluster status`"
+    await _wait_for_status(
+        session, session.client.security_status, lambda status: not status.secrets_behind, remedy
+    )
+    session.say(f"All Secrets are encrypted with key {key_number}. Later backups need the new .keys file.")
     return 0
 
 
 async def _encrypt(session: Session) -> int:
     if not session.words:
         raise UsageError("name at least one RESOURCE, such as configmaps or widgets.example.com")
-    resources = [kind.resource if (kind := kind_named(word)) else word for word in session.words]
+    resources = []
+    for word in session.words:
+        kind = kind_named(word)
+        resources.append(kind.resource if kind else word)
     remedy = "start all masters with this version of Orchestra, and run this again"
-    await _wait(
+    await _wait_for_status(
         session,
         lambda: session.client.encrypt(resources),
         lambda status: not (status.masters_behind or status.secrets_behind),
@@ -210,33 +243,33 @@ async def _encrypt(session: Session) -> int:
 
 
 _TIMEOUT = Flag("timeout", "How long to wait for each step.", shape="duration", default=60.0)
-_FORCE = Flag("force", "Do not wait for nodes that are behind.", shape="bool")
+_FORCE = Flag("force", "Do not wait for nodes that lack the newest certificate authority.", shape="bool")
 _PREPARE = Flag(
     "prepare", "Stop before the last step, so that clients can get credentials first.", shape="bool"
 )
-_FINISH = Flag("finish", "The second step: retire the old authority.", shape="bool")
+_FINISH = Flag("finish", "Run the second step, which retires the old certificate authority.", shape="bool")
 
 COMMANDS = (
     Command(
-        "cluster", "Close an open cluster, and replace its keys.", "SUBCOMMAND [options]",
+        "cluster", "Secure an open (insecure) cluster, and rotate its keys.", "SUBCOMMAND [options]",
         examples="""
-        # Close a cluster that is open
+        # Turn on TLS and authentication in a cluster that was started without them
         orchestra cluster secure
         """,
         commands=(
-            Command("cluster authority", "Print the certificates that clients trust, as PEM.", "", (),
-                    "orchestra cluster authority", _authority),
-            Command("cluster encrypt", "Encrypt further resources like Secrets. This cannot be undone.",
+            Command("cluster authority", "Print the CA certificates that clients trust, as PEM.", "", (),
+                    "orchestra cluster authority", _print_authorities),
+            Command("cluster encrypt", "Encrypt more resources at rest, like Secrets. This cannot be undone.",
                     "RESOURCE... [options]", (_TIMEOUT,),
                     "orchestra cluster encrypt configmaps widgets.example.com '*.example.org'", _encrypt),
-            Command("cluster rotate-authority", "Replace the cluster's authority, in two steps.",
+            Command("cluster rotate-authority", "Replace the cluster's certificate authority, in two steps.",
                     "[--finish] [options]", (_FINISH, _FORCE, _TIMEOUT),
                     "orchestra cluster rotate-authority --finish", _rotate_authority),
             Command("cluster rotate-secret-key", "Encrypt all Secrets with a new key.", "[options]",
                     (_TIMEOUT,), "orchestra cluster rotate-secret-key", _rotate_secret_key),
-            Command("cluster secure", "Move an open cluster to TLS and credentials while it runs.",
+            Command("cluster secure", "Turn on TLS and authentication in a running open cluster.",
                     "[options]", (_PREPARE, _FORCE, _TIMEOUT), "orchestra cluster secure --prepare", _secure),
-            Command("cluster status", "Show whether the cluster is secure, and who lacks its newest keys.",
+            Command("cluster status", "Show whether the cluster is secure, and which machines lack new keys.",
                     "", (), "orchestra cluster status", _status),
         ),
     ),

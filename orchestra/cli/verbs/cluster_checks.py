@@ -1,4 +1,10 @@
-"""Asks a cluster what `orchestra.objects.findings.cluster` needs to judge it."""
+"""The part of `orchestra doctor` that examines the cluster: it fetches state through the API for the checks.
+
+The checks themselves are pure functions in `objects/findings` and `hosts/doctor`. Each returns "findings": a
+problem with its remedy. A "master" is a control plane server, and a "member" is a master in the Raft group. A
+master's "actors" are its long-running tasks, a "detour" is a connected node that cannot reach one of the
+masters, and the "edge" is the nodes' proxy for Ingresses and Gateways.
+"""
 
 import asyncio
 import contextlib
@@ -11,7 +17,7 @@ from orchestra.base.errors import ApiError, Forbidden, NotFound, NotSupported, O
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.errors import is_unreached
 from orchestra.cli.session import Session
-from orchestra.cli.verbs.member import members_at, members_seen
+from orchestra.cli.verbs.member import fetch_members_from, fetch_members_with_health
 from orchestra.cli.why.problems import problem_findings
 from orchestra.client import Client
 from orchestra.client.waiting.routes import why_unreached
@@ -37,65 +43,74 @@ from orchestra.pb.trust_v1_pb2 import SECURE
 
 T = TypeVar("T")
 
-_MASTER_SECONDS: Final = 10
-_OPEN: Final = Finding(
-    "the cluster is open: everybody who reaches a master can run programs on every node",
+_MASTER_TIMEOUT_SECONDS: Final = 10
+_INSECURE_CLUSTER: Final = Finding(
+    "the cluster is open: anyone who can reach a master can run programs on every node",
     "run `orchestra cluster secure`",
-    False,
+    is_fatal=False,
 )
 
 
 class ClusterChecks:
-    """One examination of a cluster.
-
-    After `run`, `findings` has what is wrong, `skipped` says what could not be examined and why, and `clock`
-    is how far a master's clock is from ours. `has_routes` says whether Orchestra serves any Ingress.
-    """
+    """One examination of a cluster. The public attributes hold the results after `run`."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
         self._members: Sequence[api.ClusterMember] = ()
+        # False if the user has named no cluster, and no master answers on this machine.
         self.exists = True
+        # Whether Orchestra's own ingress controller serves any Ingress.
         self.has_routes = False
         self.findings: list[Finding] = []
+        # A text for each part that could not be examined, with the reason.
         self.skipped: list[str] = []
+        # How far a master's clock is ahead of this machine's, or None if the examination ended early.
         self.clock: ClockOffset | None = None
 
     async def run(self) -> None:
+        """Runs all checks. An error of the API becomes a finding, and is not raised."""
         session = self._session
-        began = time.monotonic()
+        started_at = time.monotonic()
         try:
             version = (await session.client.version()).version
-            members = await self._ask("the masters", members_seen(session))
-            listed = members.members if members else ()
-            self._members = listed
-            views = await self._views(listed)
-            self.findings += masters.master_findings(listed, views)
+            members = await self._fetch_or_skip("the masters", fetch_members_with_health(session))
+            members_list = members.members if members else ()
+            self._members = members_list
+            views = await self._fetch_views(members_list)
+            self.findings += masters.master_findings(members_list, views)
             self.findings += masters.link_findings(views)
-            if listed and not any(each.leader for each in listed):
+            if members_list and not any(each.leader for each in members_list):
                 self.skipped.append("nodes and pods (no master leads)")
                 return
-            # A single master has just answered.
-            others = await asyncio.gather(*map(self._version, listed if len(listed) > 1 else ()))
-            await self._contents(dict(filter(None, others)) or {session.settings.server: version})
+            # A single master has already reported its version above.
+            versions = (
+                await asyncio.gather(*map(self._fetch_version, members_list)) if len(members_list) > 1 else []
+            )
+            await self._check_cluster_state(
+                dict(filter(None, versions)) or {session.settings.server: version}
+            )
         except OrchestraError as error:
-            self._failed(error)
+            self._record_failure(error)
             return
-        ahead = session.now_ns() / NS_PER_SECOND - time.time()
-        blur = time.monotonic() - began + 1
-        self.clock = ClockOffset(ahead - blur, ahead + blur)
+        offset_seconds = session.now_ns() / NS_PER_SECOND - time.time()
+        # The master's clock was read at some moment during the calls above. One more second is a margin.
+        uncertainty_seconds = time.monotonic() - started_at + 1
+        self.clock = ClockOffset(offset_seconds - uncertainty_seconds, offset_seconds + uncertainty_seconds)
 
-    async def _views(self, members: Sequence[api.ClusterMember]) -> masters.Views:
-        """Asks each master of a group how it sees the members."""
+    async def _fetch_views(self, members: Sequence[api.ClusterMember]) -> masters.Views:
+        """Asks each of several masters for its own list of the members. Returns the lists by member ID."""
         asked = [member for member in members if member.api_address and len(members) > 1]
-        answers = await asyncio.gather(*(members_at(self._session, each.api_address) for each in asked))
+        answers = await asyncio.gather(
+            *(fetch_members_from(self._session, each.api_address) for each in asked)
+        )
         return {
             member.id: answer.members
             for member, answer in zip(asked, answers, strict=True)
             if answer and answer.members
         }
 
-    def _failed(self, error: OrchestraError) -> None:
+    def _record_failure(self, error: OrchestraError) -> None:
+        """Records the error that has ended the examination."""
         if is_unreached(error) and not self._session.settings.server_named:
             self.exists = False
             self.skipped.append("a cluster (no --server or context names one, and none answers here)")
@@ -105,34 +120,38 @@ class ClusterChecks:
             remedy = (
                 "get credentials with `orchestra user create` on a master, and `orchestra config import` them"
             )
-        # A user who has named no cluster needs no access to the one that happens to run here.
+        # The finding is fatal only if the user has named a cluster. Otherwise they may not need access to the
+        # cluster that happens to run on this machine.
         self.findings.append(Finding(str(error), remedy, self._session.settings.server_named))
 
-    async def _contents(self, versions: dict[str, str]) -> None:
+    async def _check_cluster_state(self, versions: dict[str, str]) -> None:
+        """Runs the checks that need a leader. `versions` maps each master's name to its Orchestra version."""
         client = self._session.client
-        if status := await self._ask("the master's parts", client.status(try_masters=True)):
+        if status := await self._fetch_or_skip("the master's parts", client.status(try_masters=True)):
             self.findings += cluster.actor_findings(status)
             self.findings += masters.detour_findings(status.detours, self._members)
-        nodes = await self._ask("the nodes", client.list(NODE))
+        nodes = await self._fetch_or_skip("the nodes", client.list(NODE))
         if nodes is not None:
             self.findings += cluster.node_findings(nodes.items)
         self.findings += version_findings(__version__, versions, nodes.items if nodes else ())
-        if found := await self._ask(
+        if problems := await self._fetch_or_skip(
             "applications and sites", problem_findings(self._session, self.skipped.append)
         ):
-            self.findings += found
-        if volumes := await self._ask("the volumes", client.list(PERSISTENT_VOLUME)):
+            self.findings += problems
+        if volumes := await self._fetch_or_skip("the volumes", client.list(PERSISTENT_VOLUME)):
             self.findings += volume_findings(volumes.items)
-        if extensions := await self._ask("webhooks and APIServices", client.check_extensions()):
+        if extensions := await self._fetch_or_skip("webhooks and APIServices", client.check_extensions()):
             self.findings += (Finding(each.problem, each.remedy, each.fatal) for each in extensions.faults)
-        # Masters of 0.4.0 know neither Ingresses nor policies.
+        # Masters of Orchestra 0.4.0 serve neither Ingresses nor NetworkPolicies.
         with contextlib.suppress(NotFound):
-            await self._ask("routes and network policies", self._edge(nodes.items if nodes else ()))
-        security = await self._ask("the cluster's security", client.security_status())
+            await self._fetch_or_skip(
+                "routes and network policies", self._check_routes_and_policies(nodes.items if nodes else ())
+            )
+        security = await self._fetch_or_skip("the cluster's security", client.security_status())
         if security and security.stage != SECURE:
-            self.findings.append(_OPEN)
+            self.findings.append(_INSECURE_CLUSTER)
 
-    async def _edge(self, nodes: Sequence[core.Node]) -> None:
+    async def _check_routes_and_policies(self, nodes: Sequence[core.Node]) -> None:
         client = self._session.client
         if (await client.list(NETWORK_POLICY, "", limit=1)).items:
             self.findings += edge.policy_findings(nodes)
@@ -141,28 +160,31 @@ class ClusterChecks:
         self.has_routes = bool(ingresses)
         events = await client.list(EVENT, "", fields="involvedObject.kind=Node")
         self.findings += edge.proxy_findings(nodes, events.items)
-        if served := next(filter(addresses_of, ingresses), None):
-            address = addresses_of(served)[0]
-            ports = [port_of(served, has_tls=each) for each in (False, True)]
+        # The proxy's HTTP and HTTPS ports are probed at the first address of any Ingress that has one.
+        if published := next(filter(addresses_of, ingresses), None):
+            address = addresses_of(published)[0]
+            ports = [port_of(published, has_tls=each) for each in (False, True)]
             failures = await asyncio.gather(*(why_unreached(address, port) for port in ports))
             self.findings += edge.unreachable_port_findings(dict(zip(ports, failures, strict=True)))
 
-    async def _ask(self, what: str, request: Awaitable[T]) -> T | None:
+    async def _fetch_or_skip(self, subject: str, request: Awaitable[T]) -> T | None:
+        """Returns a request's result. If it is forbidden or unsupported, records `subject` as skipped."""
         try:
             return await request
         except Unauthorized:
             raise
         except Forbidden:
-            self.skipped.append(f"{what} (your role does not allow it)")
+            self.skipped.append(f"{subject} (your role does not allow it)")
         except NotSupported:
-            self.skipped.append(f"{what} (this master does not tell)")
+            self.skipped.append(f"{subject} (this master does not report that)")
         return None
 
-    async def _version(self, member: api.ClusterMember) -> tuple[str, str] | None:
+    async def _fetch_version(self, member: api.ClusterMember) -> tuple[str, str] | None:
+        """Returns a master's name and Orchestra version, or None if the master does not answer."""
         if not member.api_address or (member.HasField("active") and not member.active):
             return None
         credentials = self._session.credentials
-        client = Client(member.api_address, credentials=credentials, deadline_seconds=_MASTER_SECONDS)
+        client = Client(member.api_address, credentials=credentials, deadline_seconds=_MASTER_TIMEOUT_SECONDS)
         try:
             return member.name, (await client.version()).version
         except ApiError as error:

@@ -1,4 +1,8 @@
-"""`orchestra cluster-info` prints the masters, how many nodes are ready, the ranges and the store's size."""
+"""Implements `orchestra cluster-info`, which prints a summary of the cluster.
+
+It shows the masters (control plane servers, which are the "members" of one Raft group), how many nodes are
+ready, the size of the key-value store, and the cluster's address ranges.
+"""
 
 import asyncio
 from collections.abc import Sequence
@@ -8,7 +12,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.command import Command
 from orchestra.cli.printing.members import UNREACHABLE, ordered
 from orchestra.cli.session import Session
-from orchestra.cli.verbs.member import members_seen
+from orchestra.cli.verbs.member import fetch_members_with_health
 from orchestra.objects.kinds import NODE, SERVICE, SERVICE_CIDR
 from orchestra.objects.network.ranges import KUBERNETES, joined, ranges_of
 from orchestra.objects.printers.ages import duration
@@ -16,60 +20,63 @@ from orchestra.objects.strategies.node import node_status
 from orchestra.pb import api_v1_pb2 as api
 
 
-def _size(count: int) -> str:
+def _format_bytes(size: int) -> str:
     for unit in ("B", "KiB", "MiB"):
-        if count < 1024:
-            return f"{count} {unit}"
-        count //= 1024
-    return f"{count} GiB"
+        if size < 1024:
+            return f"{size} {unit}"
+        size //= 1024
+    return f"{size} GiB"
 
 
-def actor_lines(status: api.ClusterStatusResponse) -> list[str]:
-    """A line for each part of the master that has failed or was restarted."""
+def _failed_actor_lines(status: api.ClusterStatusResponse) -> list[str]:
+    """Returns a line for each actor (a supervised task in the master) that has failed or was restarted."""
     lines = []
     for actor in status.actors:
         if not actor.running or actor.restarts:
-            how = "is not running" if not actor.running else "is running"
-            again = f", restarted {actor.restarts} times" if actor.restarts else ""
-            why = f": {actor.last_error}" if actor.last_error else ""
-            lines.append(f"{actor.name} {how}{again}{why}")
+            state = "is running" if actor.running else "is not running"
+            restarts = f", restarted {actor.restarts} times" if actor.restarts else ""
+            detail = f": {actor.last_error}" if actor.last_error else ""
+            lines.append(f"{actor.name} {state}{restarts}{detail}")
     return lines
 
 
 def master_lines(members: Sequence[api.ClusterMember]) -> list[str]:
-    """A line for each master."""
+    """Returns a line with the state of each master, and a further line if there is no leader."""
     lines = []
     for member in members:
-        named = f"Orchestra master {member.name or member.id}"
-        where = member.api_address or "an unknown address"
+        title = f"Orchestra master {member.name or member.id}"
+        address = member.api_address or "an unknown address"
         if not member.started:
-            lines.append(f"{named} has not been started yet")
+            lines.append(f"{title} has not been started yet")
         elif member.reason and member.reason != UNREACHABLE:
-            lines.append(f"{named} at {where} has a problem: {member.problem}")
+            lines.append(f"{title} at {address} has a problem: {member.problem}")
         elif member.HasField("active") and not member.active:
-            why = f" ({member.problem})" if member.problem else ""
-            lines.append(f"{named} at {where} does not answer{why}")
+            detail = f" ({member.problem})" if member.problem else ""
+            lines.append(f"{title} at {address} does not answer{detail}")
+        elif member.leader:
+            lines.append(f"{title} is running at {address} and leads")
+        elif member.learner:
+            lines.append(f"{title} is running at {address} as learner")
         else:
-            what = " and leads" if member.leader else " as learner" if member.learner else ""
-            lines.append(f"{named} is running at {where}{what}")
+            lines.append(f"{title} is running at {address}")
     if not any(member.leader for member in members):
         lines.append("No master leads: check that most of them run")
     return lines
 
 
-async def _members(session: Session) -> Sequence[api.ClusterMember]:
-    """The masters if there are several; none if the master cannot list them, as on an etcd cluster."""
+async def _list_masters(session: Session) -> Sequence[api.ClusterMember]:
+    """Returns the masters if there are several. Masters that store their data in etcd cannot be listed."""
     try:
-        members = (await members_seen(session)).members
+        members = (await fetch_members_with_health(session)).members
     except NotSupported:
         return ()
     return ordered(members) if len(members) > 1 else ()
 
 
 async def _network_lines(session: Session) -> list[str]:
-    """Describes the cluster's ranges. Returns no lines if the caller may not read them.
+    """Describes the address ranges, which the ServiceCIDR `kubernetes` stores, and the DNS domain.
 
-    There are no lines either if the master is of version 0.3.0, which stores no ranges.
+    It returns no lines if the caller may not read that object, or if the master runs 0.3.0, which lacks it.
     """
     try:
         ranges = ranges_of(await session.client.get(SERVICE_CIDR, "", KUBERNETES))
@@ -85,7 +92,7 @@ async def _network_lines(session: Session) -> list[str]:
 async def _cluster_info(session: Session) -> int:
     session.take_no_words()
     client = session.client
-    members = await _members(session)
+    members = await _list_masters(session)
     if members:
         session.write("".join(line + "\n" for line in master_lines(members)))
     status, nodes, services = await asyncio.gather(
@@ -94,20 +101,20 @@ async def _cluster_info(session: Session) -> int:
         client.list(SERVICE, "kube-system", labels="kubernetes.io/cluster-service=true"),
     )
     if not members:
-        where = status.leader_address or session.settings.server
-        session.say(f"Orchestra master {status.master} is running at {where}")
+        address = status.leader_address or session.settings.server
+        session.say(f"Orchestra master {status.master} is running at {address}")
     if cluster_address := (await client.version()).cluster_address:
         session.say(f"The cluster's address is {cluster_address}")
     for service in services.items:
         session.say(f"{service.metadata.name} is running in namespace {service.metadata.namespace}")
     ready = sum(node_status(node).startswith("Ready") for node in nodes.items)
-    up = duration(session.now_ns() // NS_PER_SECOND - status.started_seconds)
+    uptime = duration(session.now_ns() // NS_PER_SECOND - status.started_seconds)
     session.say(f"Nodes: {ready} of {len(nodes.items)} ready, {status.agents_connected} agents connected")
     session.say(
         f"Store: {status.objects} objects, revision {status.revision}; "
-        f"{_size(status.disk_bytes_written)} written in {up}"
+        f"{_format_bytes(status.disk_bytes_written)} written in {uptime}"
     )
-    for line in (*await _network_lines(session), *actor_lines(status)):
+    for line in (*await _network_lines(session), *_failed_actor_lines(status)):
         session.say(line)
     return 0
 

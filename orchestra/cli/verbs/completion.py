@@ -1,4 +1,10 @@
-"""`orchestra completion` prints scripts for the user's shell, which call `orchestra __complete`."""
+"""Implements shell completion: `orchestra completion SHELL`, and the hidden command `orchestra __complete`.
+
+`completion` prints a script for the user's shell. Whenever the user presses Tab, that script runs
+`orchestra __complete -- WORD...` with the words typed so far, the last of which is incomplete or empty.
+`__complete` prints one completion per line, optionally followed by a tab and a description. The single line
+`:files` tells the script to complete file names instead.
+"""
 
 import asyncio
 import os
@@ -11,8 +17,9 @@ from orchestra.cli.session import Session
 from orchestra.objects.kinds import KINDS, NAMESPACE, NODE, POD, Kind, kind_named
 from orchestra.objects.kinds.served import served_named
 
-# The user waits after pressing tab.
+# The time limit of each API request. It is short, because the user is waiting after pressing Tab.
 _DEADLINE_SECONDS = 1.0
+# Only this many objects are listed to complete a name.
 _NAMES_MAX = 500
 
 _BASH = r"""# bash completion for orchestra
@@ -116,130 +123,147 @@ Register-ArgumentCompleter -Native -CommandName orchestra -ScriptBlock {
 
 SCRIPTS = {"bash": _BASH, "zsh": _ZSH, "fish": _FISH, "powershell": _POWERSHELL}
 
-# Verbs whose arguments name resources. _FIXED has those that take only one kind.
+# Commands whose arguments are a resource type and names.
 _RESOURCE_VERBS = {"get", "describe", "delete", "edit", "label", "annotate", "patch", "scale", "wait",
                    "autoscale", "explain", "expose", "taint", "why",
                    "rollout status", "rollout history", "rollout undo", "rollout pause", "rollout resume",
                    "rollout restart",
                    "set env", "set image", "set resources", "set selector", "set serviceaccount"}  # fmt: skip
-_MEMBERS = {"member remove", "member promote", "member move-leader"}
-_FILES = {"snapshot save", "snapshot status", "snapshot restore", "snapshot list", "snapshot keys"}
+# Commands whose argument is the name of a member: a master (control plane server) in the Raft group.
+_MEMBER_COMMANDS = {"member remove", "member promote", "member move-leader"}
+# Commands and flags whose argument is a path.
+_FILE_COMMANDS = {"snapshot save", "snapshot status", "snapshot restore", "snapshot list", "snapshot keys"}
 _FILE_FLAGS = {"filename", "data-dir", "patch-file", "from-file", "from-env-file", "cert", "key"}
-_FIXED: dict[str, Kind] = {"logs": POD, "cordon": NODE, "uncordon": NODE, "drain": NODE}
+# Commands whose arguments are names of objects of one fixed kind.
+_KIND_BY_VERB: dict[str, Kind] = {"logs": POD, "cordon": NODE, "uncordon": NODE, "drain": NODE}
+_OUTPUT_FORMATS = ("json", "yaml", "name", "wide", "jsonpath=", "go-template=", "custom-columns=")
 
 
-async def _completion(session: Session) -> int:
+async def _print_script(session: Session) -> int:
     if len(session.words) != 1 or session.words[0] not in SCRIPTS:
         raise UsageError(f"name a shell: {', '.join(SCRIPTS)}")
     session.write(SCRIPTS[session.words[0]])
     return 0
 
 
-async def _complete(session: Session) -> int:
-    for line in await candidates(session, session.trailing or [""]):
+async def _print_completions(session: Session) -> int:
+    for line in await _completions_for(session, session.trailing or [""]):
         session.say(line)
     return 0
 
 
-async def candidates(session: Session, words: Sequence[str]) -> list[str]:
-    """Completions of the last word, each with an optional tab and description."""
+async def _completions_for(session: Session, words: Sequence[str]) -> list[str]:
+    """Returns the completions of the last word, each with an optional tab and description."""
     from orchestra.cli.main import VERBS, find_command
 
     *before, current = words
-    plain = [word for word in before if not word.startswith("-")]
-    if not plain:
+    arguments = [word for word in before if not word.startswith("-")]
+    if not arguments:
         if current.startswith("-"):
-            return _flags(GLOBALS, current)
+            return _complete_flag_names(GLOBALS, current)
         return [f"{verb}\t{summary}" for verb, (_, _, summary) in VERBS.items() if verb.startswith(current)]
     try:
         command, rest = find_command(before)
     except (OrchestraError, ImportError):
         return []
     flags = (*command.flags, *GLOBALS)
-    asked = _awaited(flags, before[-1] if before else "")
-    if asked is not None:
-        return await _values(session, asked, current, before)
+    value_flag = _flag_expecting_value(flags, before[-1] if before else "")
+    if value_flag is not None:
+        return await _complete_flag_value(session, value_flag, current)
     if current.startswith("--") and "=" in current:
         name, _, value = current.partition("=")
         flag = next((flag for flag in flags if f"--{flag.name}" == name), None)
-        return [f"{name}={v}" for v in await _values(session, flag, value, before)] if flag else []
+        return [f"{name}={each}" for each in await _complete_flag_value(session, flag, value)] if flag else []
     if current.startswith("-"):
-        return _flags(flags, current)
+        return _complete_flag_names(flags, current)
     if command.commands:
-        words_there = [sub.name.rsplit(" ", 1)[-1] for sub in command.commands]
-        return [word for word in words_there if word.startswith(current)]
+        subcommands = [sub.name.rsplit(" ", 1)[-1] for sub in command.commands]
+        return [word for word in subcommands if word.startswith(current)]
     try:
         parsed = parse(flags, rest)
     except UsageError:
         return []
     if command.name == "completion":
         return [name for name in SCRIPTS if name.startswith(current)]
-    if command.name in _MEMBERS:
-        return await _members(session, current) if not parsed.words else []
-    if command.name in _FILES:
+    if command.name in _MEMBER_COMMANDS:
+        return await _complete_member_names(session, current) if not parsed.words else []
+    if command.name in _FILE_COMMANDS:
         return [":files"]
-    return await _resources(session, command.name, parsed.words, current, parsed.options)
+    return await _complete_resources(session, command.name, parsed.words, current, parsed.options)
 
 
-def _awaited(flags: Sequence[Flag], word: str) -> Flag | None:
-    """The flag that `word` is, if its value is the next word."""
+def _takes_value(flag: Flag) -> bool:
+    """Whether a flag requires a value. `bare` is the default of a flag that may be given without one."""
+    return flag.shape not in ("bool", "level") and flag.bare is None
+
+
+def _flag_expecting_value(flags: Sequence[Flag], word: str) -> Flag | None:
+    """Returns the flag that `word` names if the next word is that flag's value, and otherwise None."""
     for flag in flags:
-        takes = flag.shape not in ("bool", "level") and flag.bare is None
-        if takes and word in (f"--{flag.name}", f"-{flag.short}" if flag.short else ""):
+        if _takes_value(flag) and word in (f"--{flag.name}", f"-{flag.short}" if flag.short else ""):
             return flag
     return None
 
 
-def _flags(flags: Sequence[Flag], current: str) -> list[str]:
-    found = []
+def _complete_flag_names(flags: Sequence[Flag], current: str) -> list[str]:
+    completions = []
     for flag in flags:
-        equals = "" if flag.shape in ("bool", "level") or flag.bare is not None else "="
+        equals = "=" if _takes_value(flag) else ""
         if f"--{flag.name}".startswith(current):
-            found.append(f"--{flag.name}{equals}\t{flag.help}")
-    return sorted(found)
+            completions.append(f"--{flag.name}{equals}\t{flag.help}")
+    return sorted(completions)
 
 
-async def _values(session: Session, flag: Flag, current: str, before: Sequence[str]) -> list[str]:
-    """Completions of a flag's value."""
+async def _complete_flag_value(session: Session, flag: Flag, current: str) -> list[str]:
     if flag.name in _FILE_FLAGS:
         return [":files"]
     if flag.name == "namespace":
-        return await _names(session, NAMESPACE, current, "")
+        return await _complete_object_names(session, NAMESPACE, current, "")
     if flag.name == "context":
         from orchestra.client.contexts import load_config
 
         return [name for name in load_config(os.environ).contexts if name.startswith(current)]
-    fixed = flag.choices or (("json", "yaml", "name", "wide", "jsonpath=", "go-template=", "custom-columns=")
-                             if flag.name == "output" else ())  # fmt: skip
-    return [value for value in fixed if value.startswith(current)]
+    choices = flag.choices
+    if not choices and flag.name == "output":
+        choices = _OUTPUT_FORMATS
+    return [value for value in choices if value.startswith(current)]
 
 
-async def _resources(
+async def _complete_resources(
     session: Session, verb: str, words: Sequence[str], current: str, options: object
 ) -> list[str]:
+    """Completes a resource type, a name, or TYPE/NAME. `words` are the arguments before `current`."""
     namespace = str(getattr(options, "namespace", "") or session.settings.namespace)
-    if verb in _FIXED:
+    if verb in _KIND_BY_VERB:
         if "/" not in current:
-            return await _names(session, _FIXED[verb], current, namespace)
+            return await _complete_object_names(session, _KIND_BY_VERB[verb], current, namespace)
     elif verb not in _RESOURCE_VERBS:
         return []
     if "/" in current:
         word, _, prefix = current.partition("/")
-        kind = await _kind(session, word)
-        return [f"{word}/{name}" for name in await _names(session, kind, prefix, namespace)] if kind else []
+        kind = await _resolve_kind(session, word)
+        return (
+            [f"{word}/{name}" for name in await _complete_object_names(session, kind, prefix, namespace)]
+            if kind
+            else []
+        )
     if not words:
         head, comma, last = current.rpartition(",")
         custom = dict.fromkeys(kind.resource for kind in await _custom_kinds(session))
         names = [*(kind.plural for kind in KINDS), *custom]
         return [head + comma + name for name in names if name.startswith(last)]
-    kind = await _kind(session, words[0])
+    kind = await _resolve_kind(session, words[0])
     if kind is None or verb == "explain":
         return []
-    return [name for name in await _names(session, kind, current, namespace) if name not in words[1:]]
+    return [
+        name
+        for name in await _complete_object_names(session, kind, current, namespace)
+        if name not in words[1:]
+    ]
 
 
 async def _custom_kinds(session: Session) -> Sequence[Kind]:
-    """The cluster's custom kinds; none if the server does not answer in time."""
+    """Returns the kinds of the cluster's CustomResourceDefinitions, or none if the server is too slow."""
     try:
         async with asyncio.timeout(_DEADLINE_SECONDS):
             return await session.custom_kinds()
@@ -247,12 +271,12 @@ async def _custom_kinds(session: Session) -> Sequence[Kind]:
         return ()
 
 
-async def _kind(session: Session, word: str) -> Kind | None:
+async def _resolve_kind(session: Session, word: str) -> Kind | None:
     return kind_named(word) or served_named(await _custom_kinds(session), word)
 
 
-async def _members(session: Session, prefix: str) -> list[str]:
-    """Names of masters with the prefix."""
+async def _complete_member_names(session: Session, prefix: str) -> list[str]:
+    """Returns the names of the masters that begin with `prefix`."""
     try:
         answer = await session.client.members(timeout=_DEADLINE_SECONDS)
     except OrchestraError:
@@ -260,8 +284,8 @@ async def _members(session: Session, prefix: str) -> list[str]:
     return sorted(member.name for member in answer.members if member.name.startswith(prefix))
 
 
-async def _names(session: Session, kind: Kind, prefix: str, namespace: str) -> list[str]:
-    """Names of objects with the prefix; none if the server does not answer in time."""
+async def _complete_object_names(session: Session, kind: Kind, prefix: str, namespace: str) -> list[str]:
+    """Returns the names of the objects that begin with `prefix`, or none if the server is too slow."""
     try:
         async with asyncio.timeout(_DEADLINE_SECONDS):
             answer = await session.client.list(
@@ -284,13 +308,13 @@ COMMANDS = (
         # In PowerShell, or permanently in its $PROFILE
         orchestra completion powershell | Out-String | Invoke-Expression
         """,
-        _completion,
+        _print_script,
     ),
     Command(
         "__complete",
         "Print completions, for the completion scripts.",
         "-- WORD...",
-        run=_complete,
+        run=_print_completions,
         takes_command=True,
     ),
 )

@@ -1,4 +1,9 @@
-"""`orchestra config` shows and changes the contexts of the configuration file."""
+"""Implements `orchestra config`, which shows and changes the command line's configuration file.
+
+The file is Orchestra's counterpart of a kubeconfig. Each of its "contexts" holds the addresses of a cluster's
+masters (control plane servers), a default namespace, the user's credentials, and the cluster's "authorities":
+the CA certificates that the client trusts.
+"""
 
 import os
 
@@ -15,13 +20,13 @@ from orchestra.client.contexts import Config, Context, load_config
 from orchestra.client.credentials import of_context
 
 
-def _one_name(session: Session) -> str:
+def _context_name_argument(session: Session) -> str:
     if len(session.words) != 1:
         raise UsageError("exactly one context NAME is required")
     return session.words[0]
 
 
-def _known(config: Config, name: str) -> None:
+def _check_context_exists(config: Config, name: str) -> None:
     if name not in config.contexts:
         known = ", ".join(config.contexts) or "none"
         raise OrchestraError(f'no context exists with the name: "{name}" (there is: {known})')
@@ -31,7 +36,7 @@ async def _get_contexts(session: Session) -> int:
     config = load_config(os.environ)
     names = session.words or sorted(config.contexts)
     for name in names:
-        _known(config, name)
+        _check_context_exists(config, name)
     if session.options.output == "name":
         session.write("".join(name + "\n" for name in names))
         return 0
@@ -59,9 +64,9 @@ async def _current_context(session: Session) -> int:
 
 
 async def _use_context(session: Session) -> int:
-    name = _one_name(session)
+    name = _context_name_argument(session)
     config = load_config(os.environ)
-    _known(config, name)
+    _check_context_exists(config, name)
     save_config(config._replace(current=name))
     session.say(f'Switched to context "{name}".')
     return 0
@@ -76,80 +81,85 @@ async def _set_context(session: Session) -> int:
         if not name:
             raise OrchestraError("no current context is set")
     else:
-        name = _one_name(session)
+        name = _context_name_argument(session)
     server = session.options.server if "server" in session.given else None
     namespace = session.options.namespace if "namespace" in session.given else None
     existed = name in config.contexts
     config = with_context(config, name, server, namespace)
     context = config.contexts[name]
-    _save(
-        config,
-        name,
-        Context(context.server, context.namespace, *with_flags(of_context(context), session.options)[:4]),
-    )
+    credentials = with_flags(of_context(context), session.options)
+    # The first four fields are the authorities, the client certificate, its key and the token. The other
+    # fields, such as the user of --as, are not stored.
+    _save_context(config, name, Context(context.server, context.namespace, *credentials[:4]))
     session.say(f'Context "{name}" {"modified" if existed else "created"}.')
     return 0
 
 
-def _save(config: Config, name: str, context: Context) -> None:
+def _save_context(config: Config, name: str, context: Context) -> None:
     save_config(config._replace(contexts={**config.contexts, name: context}))
 
 
-async def _import(session: Session) -> int:
+async def _import_contexts(session: Session) -> int:
     path = session.one_word("FILE")
     config = load_config()
-    found = load_config({"ORCHESTRA_CONFIG": STANDARD_INPUT if path == "-" else path or "/"})
-    if not found.contexts:
+    # `load_config` takes the path from this variable. An empty path would mean the default file, so it is
+    # replaced by "/", which cannot be read.
+    file_config = load_config({"ORCHESTRA_CONFIG": STANDARD_INPUT if path == "-" else path or "/"})
+    if not file_config.contexts:
         raise OrchestraError(
             f"{path}: does not exist, or has no context: name a file from `orchestra user create`"
         )
-    if session.options.name and len(found.contexts) > 1:
-        raise UsageError(f"--name is for a file with one context, and {path} has {len(found.contexts)}")
-    new = {session.options.name or name: context for name, context in found.contexts.items()}
-    for name, context in new.items():
+    if session.options.name and len(file_config.contexts) > 1:
+        raise UsageError(f"--name is for a file with one context, and {path} has {len(file_config.contexts)}")
+    imported = {session.options.name or name: context for name, context in file_config.contexts.items()}
+    for name, context in imported.items():
         if config.contexts.get(name, context) != context and not session.options.overwrite:
             raise OrchestraError(f'another context is named "{name}": add --name NAME, or --overwrite')
-    current = config.current or next(iter(new))
-    save_config(config._replace(current=current, contexts={**config.contexts, **new}))
-    for name in new:
-        use = ", and in use." if name == current else f". To use it: orchestra config use-context {name}"
-        session.say(f'Context "{name}" imported{use}')
+    current = config.current or next(iter(imported))
+    save_config(config._replace(current=current, contexts={**config.contexts, **imported}))
+    for name in imported:
+        advice = ", and in use." if name == current else f". To use it: orchestra config use-context {name}"
+        session.say(f'Context "{name}" imported{advice}')
     return 0
 
 
 async def _rename_context(session: Session) -> int:
     if len(session.words) != 2 or not session.words[1]:
         raise UsageError("the context's NAME and its NEW_NAME are required")
-    (old, new), config = session.words, load_config()
-    _known(config, old)
-    if new in config.contexts:
-        raise OrchestraError(f'cannot rename the context "{old}": the context "{new}" already exists')
-    contexts = {new if name == old else name: context for name, context in config.contexts.items()}
-    save_config(Config(config.path, new if config.current == old else config.current, contexts))
-    session.say(f'Context "{old}" renamed to "{new}".')
+    old_name, new_name = session.words
+    config = load_config()
+    _check_context_exists(config, old_name)
+    if new_name in config.contexts:
+        raise OrchestraError(
+            f'cannot rename the context "{old_name}": the context "{new_name}" already exists'
+        )
+    contexts = {new_name if name == old_name else name: context for name, context in config.contexts.items()}
+    save_config(Config(config.path, new_name if config.current == old_name else config.current, contexts))
+    session.say(f'Context "{old_name}" renamed to "{new_name}".')
     return 0
 
 
-async def _refresh(session: Session) -> int:
+async def _refresh_authorities(session: Session) -> int:
     session.take_no_words()
     config = load_config()
     name = session.options.context or config.current
     context = config.contexts.get(name, Context())
     if not context.authorities:
         raise OrchestraError("the context has no authority to refresh: see `orchestra config get-contexts`")
-    # Only a master that the context trusts may name its next authority.
+    # Flags and variables are ignored: the new CA certificates must come from a master that the context's
+    # own CA certificates verify.
     session.credentials = of_context(context)
-    _save(config, name, context._replace(authorities=await session.client.authorities()))
+    _save_context(config, name, context._replace(authorities=await session.client.authorities()))
     session.say(f'Context "{name}" trusts the cluster\'s current authority.')
     return 0
 
 
 async def _delete_context(session: Session) -> int:
-    name = _one_name(session)
+    name = _context_name_argument(session)
     config = load_config(os.environ)
-    _known(config, name)
-    left = {known: context for known, context in config.contexts.items() if known != name}
-    save_config(config._replace(contexts=left, current="" if config.current == name else config.current))
+    _check_context_exists(config, name)
+    remaining = {known: context for known, context in config.contexts.items() if known != name}
+    save_config(config._replace(contexts=remaining, current="" if config.current == name else config.current))
     session.say(f"deleted context {name} from {config.path}")
     return 0
 
@@ -164,23 +174,23 @@ async def _view(session: Session) -> int:
     session.take_no_words()
     config = load_config(os.environ)
     data = config_content(config, hides_secrets=not session.options.raw)
-    form = session.options.output or "yaml"
-    if form not in STRUCTURED:
+    output_format = session.options.output or "yaml"
+    if output_format not in STRUCTURED:
         raise UsageError("--output must be 'yaml' or 'json'")
-    session.write(STRUCTURED[form](data))
+    session.write(STRUCTURED[output_format](data))
     return 0
 
 
 _KUBECONFIG_FLAGS = (
     Flag("kubeconfig", "The file, or - for standard output (default: $KUBECONFIG or ~/.kube/config)."),
-    Flag("name", "The name of the cluster, the user and the context there."),
-    Flag("overwrite", "Replace entries of that name which another program has written.", shape="bool"),
+    Flag("name", "The name of the cluster, the user and the context in the kubeconfig."),
+    Flag("overwrite", "Replace entries with that name even if another program wrote them.", shape="bool"),
     Flag(
         "master",
         "The masters' addresses as kubectl reaches them (HOST:PORT,...; default: the cluster's address).",
         shape="list",
     ),
-    Flag("direct", "Name only the first master, so that the file needs no plugin.", shape="bool"),
+    Flag("direct", "Name only the first master, so that the file needs no credential plugin.", shape="bool"),
 )
 
 COMMANDS = (
@@ -202,11 +212,11 @@ COMMANDS = (
             Command("config import", "Add the context of a file from `orchestra user create`.", "(FILE | -)",
                     (Flag("name", "The name for the context (default: the file's)."),
                      Flag("overwrite", "Replace a context of the same name.", shape="bool")),
-                    "orchestra config import ada.yaml --name home", _import),
-            Command("config kubeconfig", "Let kubectl, helm and k9s use this cluster.", "[options]",
+                    "orchestra config import ada.yaml --name home", _import_contexts),
+            Command("config kubeconfig", "Write a kubeconfig for kubectl, helm and k9s.", "[options]",
                     _KUBECONFIG_FLAGS, "orchestra config kubeconfig", _kubeconfig),
-            Command("config refresh", "Trust only the cluster's current authority.", "", (),
-                    "orchestra config refresh", _refresh),
+            Command("config refresh", "Trust only the cluster's current certificate authority.", "", (),
+                    "orchestra config refresh", _refresh_authorities),
             Command("config rename-context", "Rename a context.", "NAME NEW_NAME", (),
                     "orchestra config rename-context ada home", _rename_context),
             Command("config set-context", "Set a context's server, namespace and credentials.",

@@ -1,4 +1,7 @@
-"""`orchestra cordon` and `uncordon` mark nodes as unschedulable and schedulable."""
+"""Implements `orchestra cordon` and `uncordon`, which mark nodes as unschedulable or schedulable again.
+
+They work like kubectl's. `orchestra drain` and `orchestra node reboot` reuse functions of this module.
+"""
 
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, cast
@@ -15,8 +18,11 @@ if TYPE_CHECKING:
     from orchestra.pb import core
 
 
-async def nodes_named(session: Session, verb: str) -> "Found[core.Node]":
-    """Gets the nodes that the line names. Raises: UsageError if it names none."""
+async def find_nodes(session: Session, verb: str) -> "Found[core.Node]":
+    """Fetches the nodes that the arguments or --selector name. `verb` is only for the error message.
+
+    Raises: UsageError if neither is given.
+    """
     if not session.words and not session.options.selector:
         raise UsageError(f"one or more nodes must be specified: {verb} NODE")
     names = [name.removeprefix("node/").removeprefix("nodes/") for name in session.words]
@@ -24,40 +30,42 @@ async def nodes_named(session: Session, verb: str) -> "Found[core.Node]":
     return cast("Found[core.Node]", await find(session))
 
 
-async def mark(session: Session, changes: Changes, node: "core.Node", *, unschedulable: bool) -> None:
-    """Marks one node, and prints the change."""
-    done = "cordoned" if unschedulable else "uncordoned"
+async def set_unschedulable(
+    session: Session, changes: Changes, node: "core.Node", *, unschedulable: bool
+) -> None:
+    """Sets or clears a node's `spec.unschedulable`, and prints the change."""
+    outcome = "cordoned" if unschedulable else "uncordoned"
     if node.spec.unschedulable == unschedulable:
-        changes.report(node, f"already {done}")
+        changes.report(node, f"already {outcome}")
         return
-    answer = node
+    updated = node
     if not changes.client_only:
         patch = {"spec": {"unschedulable": True if unschedulable else None}}
-        answer = await session.client.patch(NODE, "", node.metadata.name, patch, dry_run=changes.server_only)
-    changes.report(answer, done)
+        updated = await session.client.patch(NODE, "", node.metadata.name, patch, dry_run=changes.server_only)
+    changes.report(updated, outcome)
 
 
-def _verb(word: str, unschedulable: bool) -> Callable[[Session], Coroutine[Any, Any, int]]:
+def _make_handler(verb_name: str, unschedulable: bool) -> Callable[[Session], Coroutine[Any, Any, int]]:
     async def run(session: Session) -> int:
         changes = Changes(session)
-        found = await nodes_named(session, word)
+        found = await find_nodes(session, verb_name)
         for node in found.objects:
-            await mark(session, changes, node, unschedulable=unschedulable)
+            await set_unschedulable(session, changes, node, unschedulable=unschedulable)
         found.raise_failures()
         return 0
 
     return run
 
 
-def _command(word: str, unschedulable: bool) -> Command:
+def _make_command(verb_name: str, unschedulable: bool) -> Command:
     return Command(
-        word,
-        f"Mark nodes as {'un' if unschedulable else ''}schedulable. Pods that run there stay.",
+        verb_name,
+        f"Mark nodes as {'un' if unschedulable else ''}schedulable. Pods that already run on them stay.",
         "NODE... [options]",
         (DRY_RUN, SELECTOR),
-        f"orchestra {word} n1",
-        _verb(word, unschedulable),
+        f"orchestra {verb_name} n1",
+        _make_handler(verb_name, unschedulable),
     )
 
 
-COMMANDS = (_command("cordon", True), _command("uncordon", False))
+COMMANDS = (_make_command("cordon", True), _make_command("uncordon", False))

@@ -1,4 +1,8 @@
-"""`orchestra cp` copies files and directories to and from containers with the container's tar."""
+"""Implements `orchestra cp`, which copies files and directories to and from containers.
+
+Like `kubectl cp`, it runs `tar` in the container through exec. The local archive code blocks, so it runs in a
+thread. An "exchange" is the client's bidirectional stream to a command in a container.
+"""
 
 import asyncio
 import os
@@ -31,26 +35,26 @@ class CopyPath(NamedTuple):
 
 
 def parse_path(word: str) -> CopyPath:
-    """Parses `/tmp/a`, `web-1:/tmp/a` or `space/web-1:/tmp/a`. Raises: UsageError."""
-    before, colon, path = word.partition(":")
-    # On Windows, a pod whose name is one letter needs its namespace before it.
-    is_of_windows = IS_WINDOWS and (len(before) == 1 or "\\" in before)
-    if not colon or before.startswith((".", "/")) or is_of_windows or os.path.exists(word):
+    """Parses `/tmp/a`, `web-1:/tmp/a` or `NAMESPACE/web-1:/tmp/a`. Raises: UsageError."""
+    prefix, colon, path = word.partition(":")
+    # On Windows, `C:` is a drive. So a pod with a one-letter name must be written with its namespace there.
+    is_windows_path = IS_WINDOWS and (len(prefix) == 1 or "\\" in prefix)
+    if not colon or prefix.startswith((".", "/")) or is_windows_path or os.path.exists(word):
         return CopyPath(word)
-    namespace, slash, pod = before.rpartition("/")
+    namespace, slash, pod = prefix.rpartition("/")
     if not pod or not path or "/" in namespace or (slash and not namespace):
         raise UsageError(f'invalid path "{word}": expected [[NAMESPACE/]POD:]PATH')
     return CopyPath(path, pod, namespace)
 
 
-class _Over(OrchestraError):
-    """The tar in the container has ended before all data was sent."""
+class _CommandExited(OrchestraError):
+    """The command in the container has exited before all of its input was sent."""
 
 
 def _lacks_only_owners(errors: str) -> bool:
-    """Whether GNU tar has unpacked all files, and has failed only to give them their owners.
+    """Whether GNU tar's standard error shows that it unpacked all files, and only failed to set their owners.
 
-    The container may have no such user id, as on an ordinary user's node, or lack the capability CHOWN.
+    That happens if the container has no such user ID, as on a rootless node, or lacks the capability CHOWN.
     """
     *problems, last = errors.split("\n")
     return (
@@ -60,37 +64,39 @@ def _lacks_only_owners(errors: str) -> bool:
     )
 
 
-class _Pipe:
-    """A blocking file interface to an exchange, for code in a thread."""
+class _BlockingStream:
+    """A blocking, file-like interface to an exchange. Call `read` and `write` only from another thread."""
 
     def __init__(self, exchange: Exchange) -> None:
         self._exchange = exchange
         self._loop = asyncio.get_running_loop()
-        self._rest = b""
+        self._unread = b""
+        # What the command has written to its standard error.
         self.errors = bytearray()
 
     def write(self, data: bytes) -> int:
         if self._exchange.exit_code is not None:
-            raise _Over
+            raise _CommandExited
         asyncio.run_coroutine_threadsafe(self._exchange.send(data), self._loop).result()
         return len(data)
 
     def read(self, size: int) -> bytes:
-        if not self._rest:
-            self._rest = asyncio.run_coroutine_threadsafe(self._next(), self._loop).result()
-        data, self._rest = self._rest[:size], self._rest[size:]
+        if not self._unread:
+            self._unread = asyncio.run_coroutine_threadsafe(self._read_next_chunk(), self._loop).result()
+        data, self._unread = self._unread[:size], self._unread[size:]
         return data
 
-    async def _next(self) -> bytes:
-        async for piece in self._exchange:
-            self.errors += piece.stderr
-            if piece.data:
-                return piece.data
+    async def _read_next_chunk(self) -> bytes:
+        """Returns the next chunk of the command's standard output, or b"" at its end."""
+        async for chunk in self._exchange:
+            self.errors += chunk.stderr
+            if chunk.data:
+                return chunk.data
         return b""
 
     async def finish(self) -> None:
-        """Reads to the end. Raises: OrchestraError if the command in the container failed."""
-        while await self._next():
+        """Discards the remaining output. Raises: OrchestraError if the command in the container failed."""
+        while await self._read_next_chunk():
             pass
         output = self.errors.decode(errors="replace").strip()
         if self._exchange.exit_code and not _lacks_only_owners(output):
@@ -99,7 +105,7 @@ class _Pipe:
             )
 
 
-class _Container:
+class _ContainerCommands:
     """Runs the commands that cp needs in a container."""
 
     def __init__(self, session: Session, pod: core.Pod, container: str) -> None:
@@ -108,7 +114,7 @@ class _Container:
         self._container = container
 
     def tar(self, *words: str, stdin: bool = False) -> Exchange:
-        """Runs tar. GNU tar keeps holes of sparse files."""
+        """Runs tar. GNU tar then keeps the holes of sparse files, and writes its errors in English."""
         return self._exec("env", "TAR_OPTIONS=--sparse", "LC_MESSAGES=C", "tar", *words, stdin=stdin)
 
     def _exec(self, *words: str, stdin: bool = False) -> Exchange:
@@ -118,81 +124,82 @@ class _Container:
         )
 
     async def test(self, *words: str) -> bool:
-        """The result of `test` in the container."""
+        """Runs `test` with these arguments in the container, and returns whether it succeeded."""
         async with self._exec("test", *words) as command:
             return (await command.communicate()).exit_code == 0
 
     def overwrite(self, path: str) -> Exchange:
-        """Writes standard input to an existing file."""
+        """Starts a command that writes its standard input to a file, which may be a device or a pipe."""
         return self._exec("sh", "-c", 'cat > "$1"', "sh", path, stdin=True)
 
     async def real_path(self, path: str) -> str:
-        """Resolves links in the container. Each file of a ConfigMap volume is one."""
+        """Resolves symbolic links in the container. Every file of a ConfigMap volume is such a link."""
         async with self._exec("readlink", "-f", path) as command:
-            ended = await command.communicate()
-        return path if ended.exit_code else ended.stdout.decode(errors="surrogateescape").removesuffix("\n")
+            result = await command.communicate()
+        return path if result.exit_code else result.stdout.decode(errors="surrogateescape").removesuffix("\n")
 
-    async def knows_holes(self) -> bool:
-        """Whether the container has GNU tar."""
+    async def has_gnu_tar(self) -> bool:
+        """Whether the container has GNU tar, which alone can unpack the sparse files that we send."""
         async with self._exec("tar", "--version") as command:
             return b"GNU tar" in (await command.communicate()).stdout
 
 
-async def _upload(session: Session, source: Path, container: _Container, path: str) -> None:
+async def _upload(session: Session, source: Path, container: _ContainerCommands, path: str) -> None:
     if not source.exists():
         if source.is_symlink():
             raise OrchestraError(f"{source} is a link to {source.readlink()}, which does not exist")
         raise OrchestraError(f"{source} doesn't exist in local filesystem")
     if path.endswith("/") or await container.test("-d", path):
         path = posixpath.join(path, source.resolve().name if source.name in ("", "..") else source.name)
-    # tar would replace a link, a device or a pipe by the file.
-    real, special, holes = await asyncio.gather(
+    # tar would replace a symbolic link, a device or a pipe with a regular file. So links are resolved first,
+    # and special files are written with `cat`.
+    real_target, is_special_file, has_gnu_tar = await asyncio.gather(
         container.real_path(path),
         container.test("-e", path, "-a", "!", "-f", path, "-a", "!", "-d", path),
-        container.knows_holes(),
+        container.has_gnu_tar(),
     )
-    # A link that is named on the line stands for its target.
+    # If the source argument itself is a symbolic link, its target is copied.
     source = source.resolve() if source.is_file() or source.is_dir() else source
-    if special or not (source.is_file() or source.is_dir()):
+    if is_special_file or not (source.is_file() or source.is_dir()):
         if source.is_dir():
             raise OrchestraError(
                 f"{path} is not a directory in the container: only a file can be copied to it"
             )
-        await _send(container.overwrite(real), lambda pipe: _pour(source, pipe))
+        await _run_with_input(container.overwrite(real_target), lambda stream: _write_file_to(source, stream))
         return
-    folder, name = posixpath.split(posixpath.normpath(real))
+    folder, name = posixpath.split(posixpath.normpath(real_target))
     words = ["--no-same-permissions", "--no-same-owner", "-m"] if session.options.no_preserve else ["-p"]
     unpacking = container.tar(*words, "-xf", "-", "-C", folder or ".", stdin=True)
-    warn = _warner(session)
-    await _send(unpacking, lambda pipe: pack(source, name, pipe, warn, holes=holes))
+    warn = _thread_safe_warn(session)
+    await _run_with_input(unpacking, lambda stream: pack(source, name, stream, warn, holes=has_gnu_tar))
 
 
-def _pour(source: Path, pipe: _Pipe) -> None:
+def _write_file_to(source: Path, stream: _BlockingStream) -> None:
     with source.open("rb") as file:
         while data := file.read(BLOCK_BYTES):
-            pipe.write(data)
+            stream.write(data)
 
 
-async def _send(command: Exchange, give: Callable[[_Pipe], None]) -> None:
-    """Runs a command in the container. `give` writes its standard input, in a thread."""
+async def _run_with_input(command: Exchange, write_input: Callable[[_BlockingStream], None]) -> None:
+    """Runs a command in the container, while `write_input` writes its standard input from a thread."""
     async with command as exchange:
-        pipe = _Pipe(exchange)
-        packing = asyncio.ensure_future(in_daemon_thread(lambda: give(pipe)))
-        finishing = asyncio.ensure_future(pipe.finish())
+        stream = _BlockingStream(exchange)
+        writing = asyncio.ensure_future(in_daemon_thread(lambda: write_input(stream)))
+        finishing = asyncio.ensure_future(stream.finish())
         try:
             try:
-                await packing
-            except _Over:
+                await writing
+            except _CommandExited:
                 # finish() raises the error of the command.
                 pass
             await exchange.end()
             await finishing
         finally:
             finishing.cancel()
-            await asyncio.gather(packing, finishing, return_exceptions=True)
+            await asyncio.gather(writing, finishing, return_exceptions=True)
 
 
-async def _download(session: Session, container: _Container, path: str, target: Path) -> None:
+async def _download(session: Session, container: _ContainerCommands, path: str, target: Path) -> None:
     folder, name = posixpath.split(posixpath.normpath(path))
     name = name or "."
     if target.is_dir() and name not in (".", ".."):
@@ -202,25 +209,27 @@ async def _download(session: Session, container: _Container, path: str, target: 
     if name not in (".", ".."):
         folder, name = posixpath.split(await container.real_path(path))
     async with container.tar("-cf", "-", "-C", folder or ".", "--", name) as exchange:
-        pipe = _Pipe(exchange)
-        warn = _warner(session)
-        found = await in_daemon_thread(lambda: _unpack(pipe, name, target, warn))
-        await pipe.finish()
-    if not found:
+        stream = _BlockingStream(exchange)
+        warn = _thread_safe_warn(session)
+        entry_count = await in_daemon_thread(lambda: _unpack(stream, name, target, warn))
+        await stream.finish()
+    if not entry_count:
         raise OrchestraError(f"{path}: the container sent no data")
 
 
-def _unpack(pipe: _Pipe, name: str, target: Path, warn: Callable[[str], None]) -> int:
+def _unpack(stream: _BlockingStream, name: str, target: Path, warn: Callable[[str], None]) -> int:
+    """Unpacks the archive from the container, and returns the number of its entries."""
     import tarfile
 
     try:
-        return unpack(pipe, name, target, warn)
+        return unpack(stream, name, target, warn)
     except tarfile.ReadError:
         # The archive is incomplete: finish() raises the error of the container's tar.
         return 0
 
 
-def _warner(session: Session) -> Callable[[str], None]:
+def _thread_safe_warn(session: Session) -> Callable[[str], None]:
+    """Returns a function with which another thread can print a warning."""
     loop = asyncio.get_running_loop()
 
     def warn(line: str) -> None:
@@ -241,13 +250,14 @@ async def _cp(session: Session) -> int:
     try:
         pod, _ = await pod_named(session, remote.pod)
     except NotFound as error:
+        # A user who types `deploy/web:/tmp` means a workload, but `deploy` is parsed as a namespace.
         if kind_named(remote.namespace) is None:
             raise
         raise OrchestraError(
             f'{error.message}: "{remote.namespace}/{remote.pod}" is the pod "{remote.pod}" in the namespace '
             f'"{remote.namespace}"; name one pod'
         ) from None
-    container = _Container(session, pod, container_named(session, pod, session.options.container))
+    container = _ContainerCommands(session, pod, container_named(session, pod, session.options.container))
     try:
         if source.pod:
             await _download(session, container, source.path, Path(target.path))

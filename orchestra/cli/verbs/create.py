@@ -1,4 +1,9 @@
-"""`orchestra create` creates the objects of manifests, or one object from flags."""
+"""Implements `orchestra create`, which works like `kubectl create`.
+
+With -f it creates the objects in manifests. Its subcommands build one object from flags: those for
+Deployments, Namespaces and PriorityClasses are here, and the others are in the modules `create_*.py`.
+`Changes` prints the result for each object, and knows the --dry-run mode: `client_only` or `server_only`.
+"""
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, Reported, Unavailable, UsageError
 from orchestra.cli.command import Command
@@ -21,17 +26,17 @@ from orchestra.cli.resources.files import Loaded, namespaces_first, set_namespac
 from orchestra.cli.resources.finding import filenames
 from orchestra.cli.resources.verdicts import check_here, is_only_defined, judged
 from orchestra.cli.session import Session
-from orchestra.cli.verbs.create_access import ACCESS
-from orchestra.cli.verbs.create_config import CONFIG_MAP, SECRET
-from orchestra.cli.verbs.create_ingress import INGRESSES
-from orchestra.cli.verbs.create_job import JOBS
-from orchestra.cli.verbs.create_policy import POLICIES
-from orchestra.cli.verbs.create_service import SERVICE
+from orchestra.cli.verbs.create_access import ACCESS_COMMANDS
+from orchestra.cli.verbs.create_config import CONFIG_MAP_COMMANDS, SECRET_COMMAND
+from orchestra.cli.verbs.create_ingress import INGRESS_COMMANDS
+from orchestra.cli.verbs.create_job import JOB_COMMANDS
+from orchestra.cli.verbs.create_policy import POLICY_COMMANDS
+from orchestra.cli.verbs.create_service import SERVICE_COMMANDS
 from orchestra.objects.kinds import ApiObject
 from orchestra.pb import core, scheduling
 
 
-async def _create(session: Session) -> int:
+async def _create_from_files(session: Session) -> int:
     names = filenames(session)
     session.take_no_words()
     if not names:
@@ -41,31 +46,36 @@ async def _create(session: Session) -> int:
     if not loaded.objects and not loaded.problems:
         raise UsageError("no objects passed to create")
     set_namespaces(loaded.objects, session.settings.namespace, session.settings.namespace_given)
-    failed = list(loaded.problems)
-    session.warn_all((*loaded.warnings, *failed))
+    error_lines = list(loaded.problems)
+    session.warn_all((*loaded.warnings, *error_lines))
+    # A server-side dry run stores nothing. So an object is sent together with the earlier objects that it
+    # needs, such as its Namespace, and the server treats those as if they existed.
     planned = PlannedObjects()
     for obj in namespaces_first(loaded.objects):
         try:
-            made = await _one(session, changes, loaded, obj, planned.needed_by(obj))
+            created = await _create_object(session, changes, loaded, obj, planned.needed_by(obj))
             if changes.server_only:
-                planned.add(made)
-            changes.report(made, "created")
+                planned.add(created)
+            changes.report(created, "created")
         except (Unavailable, DeadlineExceeded):
             raise
         except (ApiError, Reported) as error:
             lines = sentences(error)
             session.warn_all(lines)
-            failed += lines
+            error_lines += lines
     changes.finish()
-    return 1 if failed else 0
+    return 1 if error_lines else 0
 
 
-async def _one(
+async def _create_object(
     session: Session, changes: Changes, loaded: Loaded, obj: ApiObject, planned: list[ApiObject]
 ) -> ApiObject:
+    """Creates one object of the manifests, and returns the result. A dry run may only validate it locally."""
+    # The server cannot dry-run a custom object whose CustomResourceDefinition exists only in the manifests.
     if changes.client_only or (changes.server_only and await is_only_defined(session, obj)):
         await check_here(session, loaded, obj)
         return obj
+    # The wrapper adds the file and the line to each of the server's validation errors.
     return await judged(
         session,
         loaded,
@@ -75,7 +85,7 @@ async def _one(
     )
 
 
-async def _deployment(session: Session) -> int:
+async def _create_deployment(session: Session) -> int:
     options = session.options
     changes = Changes(session)
     name = generated.one_name(session.words, "deployment")
@@ -96,44 +106,44 @@ async def _deployment(session: Session) -> int:
     return 0
 
 
-async def _namespace(session: Session) -> int:
+async def _create_namespace(session: Session) -> int:
     changes = Changes(session)
-    made = core.Namespace()
-    made.metadata.name = generated.one_name(session.words, "namespace")
-    await changes.create(made)
+    namespace = core.Namespace()
+    namespace.metadata.name = generated.one_name(session.words, "namespace")
+    await changes.create(namespace)
     changes.finish()
     return 0
 
 
-async def _priority_class(session: Session) -> int:
+async def _create_priority_class(session: Session) -> int:
     changes = Changes(session)
     options = session.options
-    made = scheduling.PriorityClass(value=options.value)
-    made.metadata.name = generated.one_name(session.words, "priorityclass")
+    priority_class = scheduling.PriorityClass(value=options.value)
+    priority_class.metadata.name = generated.one_name(session.words, "priorityclass")
     if options.global_default:
-        made.globalDefault = True
+        priority_class.globalDefault = True
     if options.description:
-        made.description = options.description
+        priority_class.description = options.description
     if options.preemption_policy:
-        made.preemptionPolicy = options.preemption_policy
-    await changes.create(made)
+        priority_class.preemptionPolicy = options.preemption_policy
+    await changes.create(priority_class)
     changes.finish()
     return 0
 
 
-_COMMON = (DRY_RUN, OUTPUT, MANAGED_FIELDS, FIELD_MANAGER, VALIDATE)
+_COMMON_FLAGS = (DRY_RUN, OUTPUT, MANAGED_FIELDS, FIELD_MANAGER, VALIDATE)
 _DEPLOYMENT_FLAGS = (
-    *_COMMON,
+    *_COMMON_FLAGS,
     Flag("image", "The image to run; each one gets a container of its own.", shape="list"),
     Flag("port", "The port that the container listens on."),
     Flag("replicas", "The number of pods.", "r", shape="int", default=1),
 )
 _PRIORITY_FLAGS = (
-    *_COMMON,
-    Flag("value", "The priority of its pods; higher ones are scheduled first.", shape="int"),
-    Flag("global-default", "Use this class for pods that name none.", shape="bool"),
-    Flag("description", "When to use it."),
-    Flag("preemption-policy", "PreemptLowerPriority or Never."),
+    *_COMMON_FLAGS,
+    Flag("value", "The priority of pods in this class. Higher priorities are scheduled first.", shape="int"),
+    Flag("global-default", "Use this class for pods that name no priority class.", shape="bool"),
+    Flag("description", "A text that tells users when to use this class."),
+    Flag("preemption-policy", "Whether these pods may preempt others: PreemptLowerPriority or Never."),
 )
 _DEPLOYMENT_EXAMPLE = "orchestra create deployment web --replicas=3 -- python3 server.py"
 
@@ -142,7 +152,7 @@ COMMANDS = (
         "create",
         "Create a resource from a file, from standard input, or from flags.",
         "(-f FILE | SUBCOMMAND) [options]",
-        (*_COMMON, FILENAME, RECURSIVE),
+        (*_COMMON_FLAGS, FILENAME, RECURSIVE),
         """
         # Objects of a file, which must not exist yet
         orchestra create -f web.yaml
@@ -152,22 +162,49 @@ COMMANDS = (
         orchestra create configmap web --from-file=conf/
         orchestra create secret generic db --from-file=password
         """,
-        _create,
+        _create_from_files,
         tuple(
-            Command(f"create {word}", "Create a deployment.", "NAME [options] -- [COMMAND] [ARG...]",
-                    _DEPLOYMENT_FLAGS, _DEPLOYMENT_EXAMPLE, _deployment, takes_command=True)
+            Command(
+                f"create {word}",
+                "Create a deployment.",
+                "NAME [options] -- [COMMAND] [ARG...]",
+                _DEPLOYMENT_FLAGS,
+                _DEPLOYMENT_EXAMPLE,
+                _create_deployment,
+                takes_command=True,
+            )
             for word in ("deployment", "deploy")
         )
         + tuple(
-            Command(f"create {word}", "Create a namespace.", "NAME [options]", _COMMON,
-                    "orchestra create namespace shop", _namespace)
+            Command(
+                f"create {word}",
+                "Create a namespace.",
+                "NAME [options]",
+                _COMMON_FLAGS,
+                "orchestra create namespace shop",
+                _create_namespace,
+            )
             for word in ("namespace", "ns")
         )
         + tuple(
-            Command(f"create {word}", "Create a priority class.", "NAME --value=NUMBER [options]",
-                    _PRIORITY_FLAGS, "orchestra create priorityclass high --value=1000", _priority_class)
+            Command(
+                f"create {word}",
+                "Create a priority class.",
+                "NAME --value=NUMBER [options]",
+                _PRIORITY_FLAGS,
+                "orchestra create priorityclass high --value=1000",
+                _create_priority_class,
+            )
             for word in ("priorityclass", "pc")
         )
-        + (*CONFIG_MAP, SECRET, *SERVICE, *INGRESSES, *ACCESS, *JOBS, *POLICIES),
+        + (
+            *CONFIG_MAP_COMMANDS,
+            SECRET_COMMAND,
+            *SERVICE_COMMANDS,
+            *INGRESS_COMMANDS,
+            *ACCESS_COMMANDS,
+            *JOB_COMMANDS,
+            *POLICY_COMMANDS,
+        ),
     ),
-)  # fmt: skip
+)

@@ -1,4 +1,7 @@
-"""The subcommands of `orchestra create` for service accounts, tokens, roles and their bindings."""
+"""The subcommands of `orchestra create` for ServiceAccounts, their tokens, and RBAC roles and bindings.
+
+They take the same flags as kubectl's. `create.py` registers them.
+"""
 
 import math
 from functools import partial
@@ -25,21 +28,23 @@ if TYPE_CHECKING:
     from orchestra.pb import rbac
 
 
-async def _create(kind: Kind[Any], session: Session) -> int:
+async def _create_object(kind: Kind[Any], session: Session) -> int:
     changes = Changes(session)
-    made = kind.new()
-    made.metadata.name = session.one_word("NAME")
+    obj = kind.new()
+    obj.metadata.name = session.one_word("NAME")
     if kind in (ROLE, CLUSTER_ROLE):
-        await _fill_role(made, session)
+        await _fill_role(obj, session)
     elif kind is not SERVICE_ACCOUNT:
-        _fill_binding(made, session)
-    await changes.create(made)
+        _fill_binding(obj, session)
+    await changes.create(obj)
     changes.finish()
     return 0
 
 
 async def _fill_role(role: "RoleLike", session: Session) -> None:
+    """Adds the rules from the flags to a Role or a ClusterRole: one rule for each API group."""
     options = session.options
+    # Only `create clusterrole` has these two flags.
     paths = getattr(options, "non_resource_url", [])
     if labels := getattr(options, "aggregation_rule", ""):
         if options.verb or options.resource or paths:
@@ -50,14 +55,15 @@ async def _fill_role(role: "RoleLike", session: Session) -> None:
         return
     if not options.verb or not (options.resource or paths):
         raise UsageError("at least one --verb and one --resource must be specified")
-    by_group: dict[str, list[str]] = {}
+    resources_by_group: dict[str, list[str]] = {}
     for word in options.resource:
-        name, slash, part = word.partition("/")
+        name, slash, subresource = word.partition("/")
         if "." not in name and name not in ("*", "users", "groups"):
+            # Expands a short name, such as `deploy` to `deployments.apps`.
             name = (await with_custom_kinds(session, partial(kind_word, name))).resource
         plural, _, group = name.partition(".")
-        by_group.setdefault(group, []).append(plural + slash + part)
-    for group, resources in sorted(by_group.items()):
+        resources_by_group.setdefault(group, []).append(plural + slash + subresource)
+    for group, resources in sorted(resources_by_group.items()):
         role.rules.add(
             verbs=options.verb, apiGroups=[group], resources=resources, resourceNames=options.resource_name
         )
@@ -66,7 +72,9 @@ async def _fill_role(role: "RoleLike", session: Session) -> None:
 
 
 def _fill_binding(binding: "RoleBindingLike", session: Session) -> None:
+    """Sets the role and the subjects of a RoleBinding or a ClusterRoleBinding from the flags."""
     options = session.options
+    # Only `create rolebinding` has --role.
     role = getattr(session.options, "role", "")
     if bool(role) == bool(options.clusterrole):
         raise UsageError(
@@ -87,7 +95,7 @@ def _fill_binding(binding: "RoleBindingLike", session: Session) -> None:
         binding.subjects.add(kind=SERVICE_ACCOUNT.kind, namespace=namespace, name=name)
 
 
-async def _token(session: Session) -> int:
+async def _create_token(session: Session) -> int:
     options = session.options
     name = session.one_word("SERVICEACCOUNT")
     seconds = math.ceil(options.duration)
@@ -100,31 +108,44 @@ async def _token(session: Session) -> int:
     return 0
 
 
-_RULE = (
+_ROLE_FLAGS = (
     Flag("verb", "The verbs that the role allows.", shape="list"),
-    Flag("resource", "Its resources, as pods, pods/log or keys.orchestra.dev.", shape="list"),
-    Flag("resource-name", "Only the object with this name; may be repeated.", shape="array"),
+    Flag(
+        "resource",
+        "The resources that it covers, such as pods, pods/log or keys.orchestra.dev.",
+        shape="list",
+    ),
+    Flag("resource-name", "Restrict the role to the object with this name; may be repeated.", shape="array"),
 )
-_CLUSTER_RULE = (
-    *_RULE,
+_CLUSTER_ROLE_FLAGS = (
+    *_ROLE_FLAGS,
     Flag("non-resource-url", "Paths that the role allows, such as /version.", shape="list"),
-    Flag("aggregation-rule", "Collect the rules of the ClusterRoles with these labels (k=v,...)."),
+    Flag("aggregation-rule", "Aggregate the rules of the ClusterRoles with these labels (k=v,...)."),
 )
-_SUBJECTS = (
+_BINDING_FLAGS = (
     Flag("clusterrole", "The ClusterRole to grant, such as view, edit or admin."),
-    Flag("user", "A user that gets it; may be repeated.", shape="array"),
-    Flag("group", "A group that gets it; may be repeated.", shape="array"),
-    Flag("serviceaccount", "A ServiceAccount that gets it (NAMESPACE:NAME); may be repeated.", shape="array"),
+    Flag("user", "A user to grant the role to; may be repeated.", shape="array"),
+    Flag("group", "A group to grant the role to; may be repeated.", shape="array"),
+    Flag(
+        "serviceaccount",
+        "A ServiceAccount to grant the role to (NAMESPACE:NAME); may be repeated.",
+        shape="array",
+    ),
 )
+# For each subcommand: the kind that it creates, its own flags, and the arguments of its example.
 _KINDS = (
     (SERVICE_ACCOUNT, (), "deployer"),
-    (ROLE, _RULE, "pod-reader --verb=get,list,watch --resource=pods"),
-    (CLUSTER_ROLE, _CLUSTER_RULE, "node-reader --verb=get,list --resource=nodes"),
-    (ROLE_BINDING, (*_SUBJECTS, Flag("role", "The Role to grant.")), "dev --clusterrole=edit --group=dev"),
-    (CLUSTER_ROLE_BINDING, _SUBJECTS, "ada --clusterrole=view --user=ada"),
+    (ROLE, _ROLE_FLAGS, "pod-reader --verb=get,list,watch --resource=pods"),
+    (CLUSTER_ROLE, _CLUSTER_ROLE_FLAGS, "node-reader --verb=get,list --resource=nodes"),
+    (
+        ROLE_BINDING,
+        (*_BINDING_FLAGS, Flag("role", "The Role to grant.")),
+        "dev --clusterrole=edit --group=dev",
+    ),
+    (CLUSTER_ROLE_BINDING, _BINDING_FLAGS, "ada --clusterrole=view --user=ada"),
 )
 
-ACCESS = (
+ACCESS_COMMANDS = (
     *(
         Command(
             f"create {word}",
@@ -132,24 +153,26 @@ ACCESS = (
             "NAME [options]",
             (DRY_RUN, OUTPUT, MANAGED_FIELDS, FIELD_MANAGER, VALIDATE, *flags),
             f"orchestra create {word} {example}",
-            partial(_create, kind),
+            partial(_create_object, kind),
         )
         for kind, flags, example in _KINDS
         for word in (kind.singular, *kind.short_names)
     ),
     Command(
         "create token",
-        "Print a token of a ServiceAccount. For a new machine, see `orchestra token create`.",
+        "Print a new token for a ServiceAccount. To add a machine, see `orchestra token create`.",
         "SERVICEACCOUNT [options]",
         (
-            Flag("duration", "How long it lasts (0: an hour).", shape="duration"),
+            Flag("duration", "How long the token is valid. 0 means one hour.", shape="duration"),
             Flag(
-                "audience", "The service that it is for, in place of the API; may be repeated.", shape="array"
+                "audience", "The token's audience (default: the API server); may be repeated.", shape="array"
             ),
             Flag("bound-object-kind", "The kind of --bound-object-name.", default="Pod", choices=("Pod",)),
-            Flag("bound-object-name", "A pod with which it ends."),
+            Flag(
+                "bound-object-name", "Bind the token to this pod, so that it expires when the pod is deleted."
+            ),
         ),
         "orchestra create token deployer --duration 24h",
-        _token,
+        _create_token,
     ),
 )

@@ -1,4 +1,7 @@
-"""`orchestra create configmap` and `create secret` make these objects from literals and files."""
+"""Implements `orchestra create configmap` and `create secret`, which build objects from literals and files.
+
+They take the same flags as kubectl's. `create.py` registers them.
+"""
 
 import ssl
 
@@ -14,19 +17,23 @@ _DOCKER_SERVER = "https://index.docker.io/v1/"
 _DOCKER_KEY = ".dockerconfigjson"
 
 
-async def _made(session: Session, made: core.ConfigMap | core.Secret) -> int:
+async def _create_object(session: Session, obj: core.ConfigMap | core.Secret) -> int:
     if session.options.append_hash:
-        made.metadata.name += f"-{sources.content_hash(made)}"
+        obj.metadata.name += f"-{sources.content_hash(obj)}"
     changes = Changes(session)
-    await changes.create(made)
+    await changes.create(obj)
     changes.finish()
     return 0
 
 
-def _gathered(session: Session, of: str) -> dict[str, bytes]:
+def _read_data(session: Session, kind_name: str) -> dict[str, bytes]:
+    """Returns the keys and values of --from-literal, --from-file and --from-env-file.
+
+    `kind_name` is "ConfigMap" or "Secret".
+    """
     options = session.options
     return sources.gather(
-        of,
+        kind_name,
         options.from_literal,
         options.from_file,
         options.from_env_file,
@@ -35,43 +42,51 @@ def _gathered(session: Session, of: str) -> dict[str, bytes]:
     )
 
 
-async def _config_map(session: Session) -> int:
-    return await _made(session, sources.config_map(session.one_word("NAME"), _gathered(session, "ConfigMap")))
+async def _create_config_map(session: Session) -> int:
+    return await _create_object(
+        session, sources.config_map(session.one_word("NAME"), _read_data(session, "ConfigMap"))
+    )
 
 
-async def _generic(session: Session) -> int:
-    values = _gathered(session, "Secret")
-    return await _made(session, sources.secret(session.one_word("NAME"), session.options.type, values))
+async def _create_generic_secret(session: Session) -> int:
+    values = _read_data(session, "Secret")
+    return await _create_object(
+        session, sources.secret(session.one_word("NAME"), session.options.type, values)
+    )
 
 
-async def _tls(session: Session) -> int:
-    cert = session.options.cert
-    key = session.options.key
-    if not cert or not key:
+async def _create_tls_secret(session: Session) -> int:
+    cert_path = session.options.cert
+    key_path = session.options.key
+    if not cert_path or not key_path:
         raise UsageError("key and cert must be specified")
-    values = {"tls.crt": sources.read(cert), "tls.key": sources.read(key)}
-    check_pair(cert, key)
-    return await _made(session, sources.secret(session.one_word("NAME"), "kubernetes.io/tls", values))
+    values = {"tls.crt": sources.read(cert_path), "tls.key": sources.read(key_path)}
+    _check_key_pair(cert_path, key_path)
+    return await _create_object(
+        session, sources.secret(session.one_word("NAME"), "kubernetes.io/tls", values)
+    )
 
 
-def check_pair(cert: str, key: str) -> None:
-    """Checks that a certificate and a key belong together.
+def _check_key_pair(cert_path: str, key_path: str) -> None:
+    """Checks that two PEM files hold a certificate and its unencrypted private key. Raises: UsageError."""
 
-    Raises: UsageError.
-    """
-
-    def no_password() -> str:
-        raise UsageError(f"the key in {key} is encrypted: a secret needs it in plain PEM")
+    # OpenSSL calls this to get the password of an encrypted key. Without it, OpenSSL would prompt for one.
+    def reject_encrypted_key() -> str:
+        raise UsageError(f"the key in {key_path} is encrypted: a secret needs it in plain PEM")
 
     try:
-        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(cert, key, no_password)
+        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(cert_path, key_path, reject_encrypted_key)
     except ssl.SSLError as error:
         if "MISMATCH" in str(error):
-            raise UsageError(f"the private key in {key} does not match the certificate in {cert}") from None
-        raise UsageError(f"{cert} and {key} are not a certificate and its private key, both in PEM") from None
+            raise UsageError(
+                f"the private key in {key_path} does not match the certificate in {cert_path}"
+            ) from None
+        raise UsageError(
+            f"{cert_path} and {key_path} are not a certificate and its private key, both in PEM"
+        ) from None
 
 
-async def _docker(session: Session) -> int:
+async def _create_docker_registry_secret(session: Session) -> int:
     options = session.options
     if options.from_file:
         values = sources.gather("Secret", (), options.from_file, (), {}, session.warn)
@@ -89,12 +104,12 @@ async def _docker(session: Session) -> int:
             "either --from-file or the combination of --docker-username, --docker-password and "
             "--docker-server is required"
         )
-    return await _made(
+    return await _create_object(
         session, sources.secret(session.one_word("NAME"), "kubernetes.io/dockerconfigjson", values)
     )
 
 
-_COMMON = (
+_COMMON_FLAGS = (
     DRY_RUN,
     OUTPUT,
     MANAGED_FIELDS,
@@ -105,19 +120,19 @@ _COMMON = (
 _FROM_FILE = Flag(
     "from-file", "A file (its name is the key), KEY=FILE, or a folder with files.", shape="list"
 )
-_SOURCES = (
-    *_COMMON,
+_DATA_FLAGS = (
+    *_COMMON_FLAGS,
     _FROM_FILE,
     Flag("from-literal", "A key with its value (KEY=VALUE).", shape="array"),
     Flag("from-env-file", "A file with a line KEY=VALUE for each key.", shape="list"),
 )
 
-CONFIG_MAP = tuple(
+CONFIG_MAP_COMMANDS = tuple(
     Command(
         f"create {word}",
         "Create a configmap from files or literals.",
         "NAME [--from-file=[KEY=]SOURCE] [--from-literal=KEY=VALUE] [--from-env-file=FILE] [options]",
-        _SOURCES,
+        _DATA_FLAGS,
         """
         # From the files of a folder, a file with another key, and two literals
         orchestra create configmap web --from-file=conf/
@@ -126,12 +141,12 @@ CONFIG_MAP = tuple(
         # Only print a manifest
         orchestra create configmap web --from-file=conf/ --dry-run=client -o yaml
         """,
-        _config_map,
+        _create_config_map,
     )
     for word in ("configmap", "cm")
 )
 
-SECRET = Command(
+SECRET_COMMAND = Command(
     "create secret",
     "Create a secret from files or literals.",
     "(generic | tls | docker-registry) NAME [options]",
@@ -140,32 +155,32 @@ SECRET = Command(
             "create secret generic",
             "Create a secret from files or literals.",
             "NAME [--type=TYPE] [--from-file=[KEY=]SOURCE] [--from-literal=KEY=VALUE] [options]",
-            (*_SOURCES, Flag("type", "The type of the secret, such as Opaque.")),
+            (*_DATA_FLAGS, Flag("type", "The type of the secret, such as Opaque.")),
             """
             # From files: literals would be stored in the shell's history
             orchestra create secret generic db --from-file=password=./password
             orchestra create secret generic db --from-env-file=db.env
             """,
-            _generic,
+            _create_generic_secret,
         ),
         Command(
             "create secret tls",
             "Create a TLS secret from a certificate and its private key.",
             "NAME --cert=FILE --key=FILE [options]",
             (
-                *_COMMON,
-                Flag("cert", "The certificate, in PEM."),
-                Flag("key", "Its private key, in PEM, not encrypted."),
+                *_COMMON_FLAGS,
+                Flag("cert", "The file with the certificate, in PEM."),
+                Flag("key", "The file with the unencrypted private key, in PEM."),
             ),
             "orchestra create secret tls web --cert=web.crt --key=web.key",
-            _tls,
+            _create_tls_secret,
         ),
         Command(
             "create secret docker-registry",
             "Create a secret for an image registry.",
             "NAME --docker-username=NAME --docker-password=PASSWORD [--docker-server=URL] [options]",
             (
-                *_COMMON,
+                *_COMMON_FLAGS,
                 _FROM_FILE,
                 Flag("docker-username", "The user name at the registry."),
                 Flag("docker-password", "The password at the registry."),
@@ -173,7 +188,7 @@ SECRET = Command(
                 Flag("docker-server", "The registry's URL.", default=_DOCKER_SERVER),
             ),
             "orchestra create secret docker-registry hub --from-file=.dockerconfigjson=config.json",
-            _docker,
+            _create_docker_registry_secret,
         ),
     ),
 )

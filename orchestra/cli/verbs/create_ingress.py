@@ -1,4 +1,7 @@
-"""`orchestra create ingress` creates an Ingress from rules in kubectl's notation."""
+"""Implements `orchestra create ingress`, which builds an Ingress from rules in kubectl's notation.
+
+`create.py` registers the command.
+"""
 
 import re
 from collections.abc import Sequence
@@ -13,11 +16,12 @@ from orchestra.cli.session import Session
 from orchestra.objects.network.exposing import paths_of
 from orchestra.pb import networking
 
-_FORM: Final = "host/path=svcname:svcport[,tls[=secret]]"
-_RULE: Final = re.compile(r"([\w*.-]*)(/[^=,]*)=([\w-]+:[\w-]+)(,tls(?:=([\w.-]*))?)?")
+_RULE_SYNTAX: Final = "host/path=svcname:svcport[,tls[=secret]]"
+# The groups are the host, the path, SERVICE:PORT, the whole `,tls` suffix, and the name of the TLS Secret.
+_RULE_PATTERN: Final = re.compile(r"([\w*.-]*)(/[^=,]*)=([\w-]+:[\w-]+)(,tls(?:=([\w.-]*))?)?")
 
 
-def _backend(text: str) -> networking.IngressBackend:
+def _parse_backend(text: str) -> networking.IngressBackend:
     backend = networking.IngressBackend()
     backend.service.name, port = text.split(":")
     if port.isdecimal():
@@ -27,48 +31,54 @@ def _backend(text: str) -> networking.IngressBackend:
     return backend
 
 
-def ingress(name: str, rules: Sequence[str], default_backend: str = "") -> networking.Ingress:
+def build_ingress(name: str, rules: Sequence[str], default_backend: str = "") -> networking.Ingress:
     """Builds an Ingress. Each rule has the form `HOST/PATH=SERVICE:PORT[,tls[=SECRET]]`.
 
     Raises: UsageError.
     """
     if not rules and not default_backend:
         raise UsageError("not enough information provided: give --rule or --default-backend")
-    made = networking.Ingress()
-    made.metadata.name = name
+    ingress = networking.Ingress()
+    ingress.metadata.name = name
     if default_backend:
         if default_backend.count(":") != 1:
             raise UsageError("default-backend should be in format servicename:serviceport")
-        made.spec.defaultBackend.CopyFrom(_backend(default_backend))
-    secrets: dict[str, str] = {}
+        ingress.spec.defaultBackend.CopyFrom(_parse_backend(default_backend))
+    # The hosts with TLS. The name of the Secret is "" if the rule gives none.
+    secret_by_host: dict[str, str] = {}
     for rule in rules:
-        if not (found := _RULE.fullmatch(rule)):
-            raise UsageError(f"rule {rule[:200]} is invalid and should be in format {_FORM}")
-        host, path, backend, has_tls, secret = found.groups("")
-        kind = "Prefix" if path.endswith("*") else "Exact"
-        paths_of(made, host).add(path=path.removesuffix("*"), pathType=kind, backend=_backend(backend))
+        if not (parsed := _RULE_PATTERN.fullmatch(rule)):
+            raise UsageError(f"rule {rule[:200]} is invalid and should be in format {_RULE_SYNTAX}")
+        host, path, backend, has_tls, secret = parsed.groups("")
+        path_type = "Prefix" if path.endswith("*") else "Exact"
+        paths_of(ingress, host).add(
+            path=path.removesuffix("*"), pathType=path_type, backend=_parse_backend(backend)
+        )
         if has_tls:
-            secrets.setdefault(host, secret)
-    for secret in dict.fromkeys(secrets.values()):
-        hosts = [host for host, own in secrets.items() if host and own == secret]
+            secret_by_host.setdefault(host, secret)
+    # Hosts that share a Secret share one entry of `spec.tls`.
+    for secret in dict.fromkeys(secret_by_host.values()):
+        hosts = [host for host, host_secret in secret_by_host.items() if host and host_secret == secret]
         if hosts or secret:
-            made.spec.tls.add(hosts=hosts, secretName=secret or None)
-    return made
+            ingress.spec.tls.add(hosts=hosts, secretName=secret or None)
+    return ingress
 
 
-async def _create(session: Session) -> int:
+async def _create_ingress(session: Session) -> int:
     options = session.options
     changes = Changes(session)
-    made = ingress(generated.one_name(session.words, "ingress"), options.rule, options.default_backend)
-    made.metadata.annotations.update(generated.annotations(options.annotation))
-    if named := getattr(options, "class"):
-        made.spec.ingressClassName = named
-    await changes.create(made)
+    ingress = build_ingress(
+        generated.one_name(session.words, "ingress"), options.rule, options.default_backend
+    )
+    ingress.metadata.annotations.update(generated.annotations(options.annotation))
+    if class_name := getattr(options, "class"):
+        ingress.spec.ingressClassName = class_name
+    await changes.create(ingress)
     changes.finish()
     return 0
 
 
-INGRESSES = tuple(
+INGRESS_COMMANDS = tuple(
     Command(
         f"create {noun}",
         "Create an ingress.",
@@ -83,14 +93,16 @@ INGRESSES = tuple(
             Flag("class", "The ingress class (default: the cluster's default class)."),
             Flag("default-backend", "The SERVICE:PORT for requests that no rule matches."),
             Flag(
-                "rule", "HOST/PATH=SERVICE:PORT[,tls[=SECRET]]. A final * makes PATH a prefix.", shape="array"
+                "rule",
+                "A rule as HOST/PATH=SERVICE:PORT[,tls[=SECRET]]. A final * makes PATH a prefix.",
+                shape="array",
             ),
         ),
         """
         orchestra create ingress web --rule='web.example.org/*=web:80'
         orchestra create ingress shop --rule='shop.example.org/api*=api:http,tls=shop-tls'
         """,
-        _create,
+        _create_ingress,
     )
     for noun in ("ingress", "ing")
 )

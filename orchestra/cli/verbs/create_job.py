@@ -1,4 +1,8 @@
-"""`orchestra create job` and `create cronjob` make these objects from flags."""
+"""Implements `orchestra create job` and `create cronjob`, which build these objects from flags.
+
+Unlike with kubectl, --image is optional: without an image, the command runs from the node's own file system.
+`create.py` registers the commands.
+"""
 
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
@@ -11,7 +15,7 @@ from orchestra.objects.workloads.jobs import job_from
 from orchestra.pb import batch
 
 
-def _spec(session: Session, name: str, restart_policy: str) -> batch.JobSpec:
+def _job_spec_from_flags(session: Session, name: str, restart_policy: str) -> batch.JobSpec:
     image = session.options.image
     command = session.trailing or []
     if not image and not command:
@@ -24,7 +28,8 @@ def _spec(session: Session, name: str, restart_policy: str) -> batch.JobSpec:
     return spec
 
 
-async def _from_cron_job(session: Session, name: str, source: str) -> batch.Job:
+async def _job_from_cron_job(session: Session, name: str, source: str) -> batch.Job:
+    """Builds a Job from the template of the CronJob that `source` names as `cronjob/NAME`."""
     if session.options.image or session.trailing:
         raise UsageError("--from takes the whole job from the cronjob: give neither --image nor a command")
     kind, _, cron_name = source.partition("/")
@@ -35,56 +40,62 @@ async def _from_cron_job(session: Session, name: str, source: str) -> batch.Job:
     return job
 
 
-async def _job(session: Session) -> int:
+async def _create_job(session: Session) -> int:
     changes = Changes(session)
     name = generated.one_name(session.words, "job")
     if source := getattr(session.options, "from"):
-        job = await _from_cron_job(session, name, source)
+        job = await _job_from_cron_job(session, name, source)
     else:
-        job = batch.Job(spec=_spec(session, name, "Never"))
+        job = batch.Job(spec=_job_spec_from_flags(session, name, "Never"))
         job.metadata.name = name
     await changes.create(job)
     changes.finish()
     return 0
 
 
-async def _cron_job(session: Session) -> int:
+async def _create_cron_job(session: Session) -> int:
     changes = Changes(session)
     options = session.options
-    made = batch.CronJob()
-    made.metadata.name = generated.one_name(session.words, "cronjob")
+    cron_job = batch.CronJob()
+    cron_job.metadata.name = generated.one_name(session.words, "cronjob")
     if not options.schedule:
         raise UsageError("--schedule is required, such as --schedule='30 2 * * *'")
     if options.restart not in ("OnFailure", "Never"):
         raise UsageError(f'invalid --restart "{options.restart}": expected OnFailure or Never')
-    made.spec.schedule = options.schedule
+    cron_job.spec.schedule = options.schedule
     if options.time_zone:
-        made.spec.timeZone = options.time_zone
-    made.spec.jobTemplate.spec.CopyFrom(_spec(session, made.metadata.name, options.restart))
-    await changes.create(made)
+        cron_job.spec.timeZone = options.time_zone
+    cron_job.spec.jobTemplate.spec.CopyFrom(
+        _job_spec_from_flags(session, cron_job.metadata.name, options.restart)
+    )
+    await changes.create(cron_job)
     changes.finish()
     return 0
 
 
-_COMMON = (DRY_RUN, OUTPUT, MANAGED_FIELDS, FIELD_MANAGER, VALIDATE, Flag("image", "The image to run."))
+_COMMON_FLAGS = (DRY_RUN, OUTPUT, MANAGED_FIELDS, FIELD_MANAGER, VALIDATE, Flag("image", "The image to run."))
 _CRON_FLAGS = (
-    *_COMMON,
-    Flag("restart", "OnFailure retries in the same pod, Never in a new one.", default="OnFailure"),
-    Flag("schedule", "Five cron fields, a name such as @daily, or @every DURATION."),
-    Flag("time-zone", "The zone of the schedule, such as Europe/Berlin; UTC without it."),
+    *_COMMON_FLAGS,
+    Flag(
+        "restart",
+        "The restart policy: OnFailure retries in the same pod, and Never retries in a new pod.",
+        default="OnFailure",
+    ),
+    Flag("schedule", "When to run: five cron fields, a name such as @daily, or @every DURATION."),
+    Flag("time-zone", "The time zone of the schedule, such as Europe/Berlin (default: UTC)."),
 )
 
-JOBS = (
+JOB_COMMANDS = (
     Command(
         "create job",
         "Create a job.",
         "NAME [--from=cronjob/NAME] [options] -- [COMMAND] [ARG...]",
-        (*_COMMON, Flag("from", "The cronjob whose job to run at once: cronjob/NAME.")),
+        (*_COMMON_FLAGS, Flag("from", "Run the job of this cronjob now (cronjob/NAME).")),
         """
         orchestra create job migrate -- python3 migrate.py
         orchestra create job backup-now --from=cronjob/backup
         """,
-        _job,
+        _create_job,
         takes_command=True,
     ),
     *(
@@ -94,7 +105,7 @@ JOBS = (
             "NAME --schedule=SCHEDULE [options] -- [COMMAND] [ARG...]",
             _CRON_FLAGS,
             "orchestra create cronjob backup --schedule='30 2 * * *' -- /opt/backup.sh",
-            _cron_job,
+            _create_cron_job,
             takes_command=True,
         )
         for word in ("cronjob", "cj")

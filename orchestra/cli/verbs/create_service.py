@@ -1,4 +1,7 @@
-"""`orchestra create service` creates a service for the pods with the label app=NAME."""
+"""Implements `orchestra create service`, which creates a Service for the pods with the label `app=NAME`.
+
+It takes the same flags as kubectl's. `create.py` registers the commands.
+"""
 
 from functools import partial
 
@@ -12,45 +15,47 @@ from orchestra.objects import intstr
 from orchestra.pb import core
 
 
-def service(name: str, type_: str, ports: list[str]) -> core.Service:
+def _build_service(name: str, service_type: str, ports: list[str]) -> core.Service:
     """Builds a Service. Each of `ports` has the form `80`, `80:8080` or `80:http`.
 
     Raises: UsageError for an invalid port.
     """
-    made = core.Service()
-    made.metadata.name = name
-    made.metadata.labels["app"] = made.spec.selector["app"] = name
-    made.spec.type = type_
+    service = core.Service()
+    service.metadata.name = name
+    service.metadata.labels["app"] = service.spec.selector["app"] = name
+    service.spec.type = service_type
     for pair in ports:
         port, _, target = pair.partition(":")
-        made.spec.ports.add(
+        target = target or port
+        service.spec.ports.add(
             name=pair.replace(":", "-"),
             port=port_number(port),
             protocol="TCP",
-            targetPort=intstr.of(port_number(target or port) if (target or port).isdecimal() else target),
+            targetPort=intstr.of(port_number(target) if target.isdecimal() else target),
         )
-    return made
+    return service
 
 
-async def _create(type_: str, session: Session) -> int:
+async def _create_service(service_type: str, session: Session) -> int:
     options = session.options
     name = session.one_word("NAME")
-    headless = getattr(options, "clusterip", "") == "None"
-    if not options.tcp and not headless and type_ != "ExternalName":
+    # Each of --clusterip and --node-port exists for only one type of Service.
+    is_headless = getattr(options, "clusterip", "") == "None"
+    if not options.tcp and not is_headless and service_type != "ExternalName":
         raise UsageError("at least one tcp port specifier must be provided")
-    made = service(name, type_, options.tcp)
+    service = _build_service(name, service_type, options.tcp)
     if getattr(options, "clusterip", ""):
-        made.spec.clusterIP = options.clusterip
+        service.spec.clusterIP = options.clusterip
     if getattr(options, "node_port", 0):
-        if len(made.spec.ports) != 1:
+        if len(service.spec.ports) != 1:
             raise UsageError("--node-port goes with one --tcp only")
-        made.spec.ports[0].nodePort = options.node_port
-    if type_ == "ExternalName":
+        service.spec.ports[0].nodePort = options.node_port
+    if service_type == "ExternalName":
         if not options.external_name:
             raise UsageError("--external-name is required: the DNS name that the service is an alias of")
-        made.spec.externalName = options.external_name
+        service.spec.externalName = options.external_name
     changes = Changes(session)
-    await changes.create(made)
+    await changes.create(service)
     changes.finish()
     return 0
 
@@ -61,16 +66,19 @@ _FLAGS = (
     MANAGED_FIELDS,
     FIELD_MANAGER,
     VALIDATE,
-    Flag("tcp", "A port, with the pods' port if it differs (80:8080, 80:http).", shape="list"),
+    Flag(
+        "tcp", "A TCP port, followed by the pods' target port if it differs (80:8080, 80:http).", shape="list"
+    ),
 )
-_KINDS = (
+# For each subcommand: its name, the Service's type, and the flag that only this subcommand has.
+_SERVICE_TYPES = (
     ("clusterip", "ClusterIP", Flag("clusterip", "The cluster IP; None makes a headless service.")),
     ("nodeport", "NodePort", Flag("node-port", "The port on every node.", shape="int")),
     ("loadbalancer", "LoadBalancer", None),
     ("externalname", "ExternalName", Flag("external-name", "The DNS name that the service is an alias of.")),
 )
 
-SERVICE = tuple(
+SERVICE_COMMANDS = tuple(
     Command(
         f"create {noun}",
         "Create a service.",
@@ -78,14 +86,14 @@ SERVICE = tuple(
         commands=tuple(
             Command(
                 f"create {noun} {word}",
-                f"Create a service of type {type_}.",
+                f"Create a service of type {service_type}.",
                 "NAME [--tcp=PORT:TARGET] [options]",
-                (*_FLAGS, *([own] if own is not None else [])),
+                (*_FLAGS, *([extra_flag] if extra_flag is not None else [])),
                 f"orchestra create service {word} web "
                 + ("--external-name=example.com" if word == "externalname" else "--tcp=80:8080"),
-                partial(_create, type_),
+                partial(_create_service, service_type),
             )
-            for word, type_, own in _KINDS
+            for word, service_type, extra_flag in _SERVICE_TYPES
         ),
     )
     for noun in ("service", "svc")

@@ -1,4 +1,10 @@
-"""`orchestra token`, `user` and `revoke` let machines and people in, and shut them out."""
+"""Implements `orchestra token`, `user` and `revoke`, which issue and revoke access for machines and people.
+
+A "join token" lets a new machine join the cluster, in the role of a master (control plane server) or an agent
+(node), like a bootstrap token of kubeadm. A "join string" is such a token together with the public key of the
+cluster's certificate authority and the masters' addresses. A user's credentials are printed as a
+configuration file with one context, which that user imports.
+"""
 
 import math
 from collections.abc import Sequence
@@ -19,17 +25,18 @@ from orchestra.objects.printers.ages import duration
 from orchestra.pb.trust_v1_pb2 import Credential
 from orchestra.security.auth.tokens import is_join_string, parse_join_string, token_id
 
-_ROLES = {Credential.AGENT_TOKEN: "agent", Credential.MASTER_TOKEN: "master"}
-_HOLDERS = ("node", "master", "user", "token")
+_ROLE_BY_TOKEN_TYPE = {Credential.AGENT_TOKEN: "agent", Credential.MASTER_TOKEN: "master"}
+_REVOCABLE_TYPES = ("node", "master", "user", "token")
 
 
 def _ttl_seconds(session: Session) -> int:
     if session.options.ttl < 0:
-        raise UsageError("--ttl must not be negative; 0 means no end")
+        raise UsageError("--ttl must not be negative; 0 means no expiry")
     return math.ceil(float(session.options.ttl))
 
 
-def _masters(session: Session) -> tuple[str, ...]:
+def _master_addresses(session: Session) -> tuple[str, ...]:
+    """Returns the validated addresses of --master."""
     from orchestra.aio.rpc.channel import check_address
 
     return tuple(map(check_address, session.options.master))
@@ -38,61 +45,72 @@ def _masters(session: Session) -> tuple[str, ...]:
 async def _create_token(session: Session) -> int:
     session.take_no_words()
     options = session.options
-    masters = _masters(session)
+    masters = _master_addresses(session)
     ttl = _ttl_seconds(session)
     if options.uses < 0:
         raise UsageError("--uses must not be negative; 0 means any number")
-    made = await session.client.create_join_token(
+    created = await session.client.create_join_token(
         master=options.role == "master", ttl_seconds=ttl, uses=options.uses, description=options.description
     )
-    join = parse_join_string(made.join_string)
-    join = join._replace(masters=masters or join.masters)
-    session.say(join.text())
+    join_string = parse_join_string(created.join_string)
+    join_string = join_string._replace(masters=masters or join_string.masters)
+    session.say(join_string.text())
     if session.out.isatty():
         within = f" within {duration(ttl)}" if ttl else ""
         session.warn(f"\nOn the new machine, run{within}: orchestra {options.role} --join STRING")
-        if all(map(is_loopback, join.masters)):
+        if all(map(is_loopback, join_string.masters)):
             session.warn(
                 "Only this machine reaches the master: for others, start it with --listen 0.0.0.0:7070"
             )
     return 0
 
 
-async def _listed(session: Session, types: Sequence[int]) -> list[tuple[Credential, str, str]]:
-    """Each credential, with the cells EXPIRES and AGE."""
+async def _list_credentials(session: Session, types: Sequence[int]) -> list[tuple[Credential, str, str]]:
+    """Returns the credentials of these types, oldest first, each with its texts for EXPIRES and AGE."""
     session.take_no_words()
-    found = [each for each in await session.client.list_credentials() if each.type in types]
+    credentials = [each for each in await session.client.list_credentials() if each.type in types]
     now = session.now_ns() // NS_PER_SECOND
     rows = []
-    for each in sorted(found, key=lambda each: (each.created_seconds, each.name)):
-        left = each.expires_seconds - now
-        expires = "never" if not each.expires_seconds else f"in {duration(left)}" if left > 0 else "expired"
+    for each in sorted(credentials, key=lambda each: (each.created_seconds, each.name)):
+        if not each.expires_seconds:
+            expires = "never"
+        elif each.expires_seconds > now:
+            expires = f"in {duration(each.expires_seconds - now)}"
+        else:
+            expires = "expired"
         rows.append((each, expires, duration(now - each.created_seconds)))
     return rows
 
 
-def _print(session: Session, what: str, header: str, rows: Sequence[Sequence[str]]) -> int:
+def _print_table(session: Session, plural: str, header: str, rows: Sequence[Sequence[str]]) -> int:
     if rows:
         session.write(plain_table(header.split(), rows, headers=not session.options.no_headers))
     else:
-        session.warn(f"No {what} found")
+        session.warn(f"No {plural} found")
     return 0
 
 
 async def _list_tokens(session: Session) -> int:
     rows = [
-        [each.id, _ROLES[each.type], f"{each.uses}/{each.uses_max or 'any'}", expires, age, each.name]
-        for each, expires, age in await _listed(session, tuple(_ROLES))
+        [
+            each.id,
+            _ROLE_BY_TOKEN_TYPE[each.type],
+            f"{each.uses}/{each.uses_max or 'any'}",
+            expires,
+            age,
+            each.name,
+        ]
+        for each, expires, age in await _list_credentials(session, tuple(_ROLE_BY_TOKEN_TYPE))
     ]
-    return _print(session, "join tokens", "ID ROLE USES EXPIRES AGE DESCRIPTION", rows)
+    return _print_table(session, "join tokens", "ID ROLE USES EXPIRES AGE DESCRIPTION", rows)
 
 
 async def _list_users(session: Session) -> int:
     rows = [
         [each.name, ",".join(each.groups) or "<none>", expires, age]
-        for each, expires, age in await _listed(session, (Credential.USER,))
+        for each, expires, age in await _list_credentials(session, (Credential.USER,))
     ]
-    return _print(session, "users", "NAME GROUPS EXPIRES AGE", rows)
+    return _print_table(session, "users", "NAME GROUPS EXPIRES AGE", rows)
 
 
 async def _create_user(session: Session) -> int:
@@ -101,7 +119,7 @@ async def _create_user(session: Session) -> int:
 
     options = session.options
     name = session.one_word("NAME")
-    masters = _masters(session)
+    masters = _master_addresses(session)
     ttl = _ttl_seconds(session)
     folder = Path(options.certificate_dir) if options.certificate_dir else None
     if folder is not None:
@@ -109,16 +127,18 @@ async def _create_user(session: Session) -> int:
         if (folder / "client.key").exists():
             raise OrchestraError(f"{folder}: has a client.key already: name another --certificate-dir")
     key = new_key()
-    made = await session.client.create_user(
+    created = await session.client.create_user(
         name, options.groups, ttl_seconds=ttl, public_key=public_key_of(key) if folder else b""
     )
-    authorities = made.certificate.authorities
-    context = Context(",".join(masters or made.masters), options.namespace, authorities, token=made.token)
+    authorities = created.certificate.authorities
+    context = Context(
+        ",".join(masters or created.masters), options.namespace, authorities, token=created.token
+    )
     session.write(config_text(Config("", name, {name: context})))
     if folder is not None:
         for file, data in (
             ("ca.crt", authorities),
-            ("client.crt", made.certificate.certificate),
+            ("client.crt", created.certificate.certificate),
             ("client.key", key),
         ):
             replace_file(SystemDisk(), folder / file, data)
@@ -130,53 +150,63 @@ async def _create_user(session: Session) -> int:
     return 0
 
 
-async def _revoke(holder: Any, session: Session) -> int:
+async def _revoke(subject_type: Any, session: Session) -> int:
+    """Revokes the credentials of the named nodes, masters, users or tokens.
+
+    `subject_type` is "token" or "user" for `token revoke` and `user revoke`. It is "" for `orchestra revoke`,
+    whose arguments include the type, as TYPE/NAME or as TYPE NAME...
+    """
     words = session.words
-    if holder and not words:
-        raise UsageError(f"name the {holder} to revoke: see `orchestra {holder} list`")
-    if not holder:
-        holder, *words = words[0].split("/", 1) if len(words) == 1 else words or [""]
-        holder = holder.lower().removesuffix("s")
-    if holder not in _HOLDERS or not words or not all(words):
+    if subject_type and not words:
+        raise UsageError(f"name the {subject_type} to revoke: see `orchestra {subject_type} list`")
+    if not subject_type:
+        if len(words) == 1:
+            words = words[0].split("/", 1)
+        subject_type, *words = words or [""]
+        subject_type = subject_type.lower().removesuffix("s")
+    if subject_type not in _REVOCABLE_TYPES or not words or not all(words):
         raise UsageError("name what to revoke: node/NAME, master/NAME, user/NAME or token/ID")
     for name in words:
-        if holder == "token":
+        if subject_type == "token":
+            # The user may paste the ID, the whole token, or the whole join string.
             name = token_id(parse_join_string(name).token if is_join_string(name) else name) or name
-        revoked = await session.client.revoke(holder, name)
-        session.say(f"{holder}/{name} revoked")
+        revoked = await session.client.revoke(subject_type, name)
+        session.say(f"{subject_type}/{name} revoked")
+        # Revoking a machine also revokes the join token with which it joined.
         for each in revoked:
-            if each.type in _ROLES and holder != "token":
+            if each.type in _ROLE_BY_TOKEN_TYPE and subject_type != "token":
                 session.say(f"token/{each.id} revoked")
-    if holder == "master":
+    if subject_type == "master":
         session.say(
-            "The authority and the key for Secrets are replaced. Users run `orchestra config refresh`. "
-            "That machine has a copy of every Secret: change what is in them."
+            "The certificate authority and the key for Secrets are replaced. Users must run "
+            "`orchestra config refresh`. That machine has a copy of every Secret, so change their values."
         )
     return 0
 
 
 _MASTER = Flag(
     "master",
-    "The masters' addresses as the holder reaches them (HOST:PORT,...; default: the advertised ones).",
+    "The addresses at which the new machine or user reaches the masters (HOST:PORT,...; default: the "
+    "advertised ones).",
     shape="list",
 )
 _TOKEN_FLAGS = (
-    Flag("ttl", "How long machines can join with it; 0 for no end.", shape="duration", default=86400.0),
-    Flag("uses", "How many machines can join with it; 0 for any number.", shape="int"),
-    Flag("role", "What they join as.", default="agent", choices=("agent", "master")),
-    Flag("description", "What it is for, for `orchestra token list`."),
+    Flag("ttl", "How long the token is valid. 0 means no expiry.", shape="duration", default=86400.0),
+    Flag("uses", "How many machines can join with the token. 0 means any number.", shape="int"),
+    Flag("role", "The role in which machines join.", default="agent", choices=("agent", "master")),
+    Flag("description", "A note on the token's purpose, which `orchestra token list` shows."),
     _MASTER,
 )
 _USER_FLAGS = (
     Flag("groups", "The user's groups. Members of system:masters may do everything.", shape="list"),
-    Flag("ttl", "How long the credentials last; 0 for no end.", shape="duration"),
-    Flag("certificate-dir", "Also write ca.crt, client.crt and client.key there, for etcdctl and the like."),
+    Flag("ttl", "How long the credentials are valid. 0 means no expiry.", shape="duration"),
+    Flag("certificate-dir", "Also write ca.crt, client.crt and client.key to this folder, as for etcdctl."),
     _MASTER,
 )
 
 COMMANDS = (
     Command(
-        "token", "Create, list and revoke the join strings that let machines in.", "SUBCOMMAND [options]",
+        "token", "Create, list and revoke the tokens with which machines join.", "SUBCOMMAND [options]",
         examples="""
         # Prints the string for: orchestra agent --join STRING
         orchestra token create
@@ -186,7 +216,7 @@ COMMANDS = (
                     _TOKEN_FLAGS, "orchestra token create --role master --uses 1 --ttl 1h", _create_token),
             Command("token list", "List the join tokens.", "[options]", (NO_HEADERS,),
                     "orchestra token list", _list_tokens),
-            Command("token revoke", "End join tokens. Machines that have joined stay.", "ID...", (),
+            Command("token revoke", "Revoke join tokens. Machines that have joined stay.", "ID...", (),
                     "orchestra token revoke k3vq7x2a", partial(_revoke, "token")),
         ),
     ),
@@ -202,17 +232,17 @@ COMMANDS = (
                     "NAME [options]", _USER_FLAGS, "orchestra user create ada --groups dev", _create_user),
             Command("user list", "List the users.", "[options]", (NO_HEADERS,),
                     "orchestra user list", _list_users),
-            Command("user revoke", "End users' credentials, and their open calls.", "NAME...", (),
+            Command("user revoke", "Revoke users' credentials, and close their open calls.", "NAME...", (),
                     "orchestra user revoke ada", partial(_revoke, "user")),
         ),
     ),
     Command(
-        "revoke", "Shut a lost or stolen machine out at once; also a user, or a join token.",
+        "revoke", "Immediately revoke the access of a lost or stolen machine, a user, or a join token.",
         "(node/NAME | master/NAME | user/NAME | token/ID)", (),
         """
-        # Its pods move to other nodes. The join token that let it in ends too
+        # Its pods move to other nodes. The token with which it joined is revoked too
         orchestra revoke node/pi-garden
-        # Removes the member, and replaces every key that it had
+        # Removes the master from the cluster, and replaces every key that it had
         orchestra revoke master/m3
         """,
         partial(_revoke, ""),

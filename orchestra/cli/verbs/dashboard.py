@@ -1,4 +1,10 @@
-"""`orchestra dashboard` signs a browser in to the masters' dashboard, and leads it there."""
+"""Implements `orchestra dashboard`, which opens the cluster's web dashboard in a browser.
+
+The masters (control plane servers) serve the dashboard. The command asks a master for a browser session, and
+prints a link with the session's single-use sign-in code. A browser does not trust the cluster's certificate
+authority, so the link leads to a relay on 127.0.0.1, which this command runs and which connects to a ready
+master over TLS. With --url, the link leads to the user's own reverse proxy instead, and no relay is needed.
+"""
 
 import asyncio
 import os
@@ -16,23 +22,26 @@ from orchestra.cli.dashboard import HOST, OPEN_PATH, BrowserRelay, sign_in_link
 from orchestra.cli.flags import Flag
 from orchestra.cli.relay import untrusted
 from orchestra.cli.session import Session
-from orchestra.cli.verbs.master_addresses import masters_of
+from orchestra.cli.verbs.master_addresses import reachable_master_addresses
 from orchestra.security.auth.model import UNSECURED
 
-_SIGN_OUT_SECONDS: Final = 3.0
-_ONCE: Final = "The link signs one browser in as {user}, within 15 minutes."
+_SIGN_OUT_TIMEOUT_SECONDS: Final = 3.0
+_LINK_NOTICE: Final = "The link signs one browser in as {user}, within 15 minutes."
 
 
-def _page_at(url: str) -> str:
-    """Returns the page's address behind a proxy. Raises: UsageError."""
+def _validated_page_url(url: str) -> str:
+    """Checks that --url cannot leak the session on the network, and returns it with a final slash.
+
+    Raises: UsageError.
+    """
     try:
         parts = urlsplit(url)
-        is_private = parts.scheme == "https" or (
+        is_secure = parts.scheme == "https" or (
             parts.scheme == "http" and is_loopback(host_port(parts.hostname or "", 80))
         )
     except ValueError:
-        is_private = False
-    if not is_private or not parts.hostname or parts.query or parts.fragment:
+        is_secure = False
+    if not is_secure or not parts.hostname or parts.query or parts.fragment:
         raise UsageError(
             "--url takes the dashboard's address with https://, such as https://example.com/dashboard/"
         )
@@ -49,15 +58,18 @@ async def _dashboard(session: Session) -> int:
         raise UsageError("--port must be between 0 (any that is free) and 65535")
     if 0 < options.ttl < 60:
         raise UsageError("--ttl must be at least 1m")
-    page = options.url and _page_at(options.url)
+    page_url = _validated_page_url(options.url) if options.url else ""
     user = (await client.whoami()).name
     settings = session.settings
-    namespace = settings.namespace * (settings.namespace_given or not await client.can_i("list", "pods"))
-    if page:
-        session.say(sign_in_link(page, (await client.create_session(int(options.ttl))).code, namespace))
-        session.warn(_ONCE.format(user=user))
+    # The page opens on all namespaces (""), unless the user names one or may not list pods in all of them.
+    is_restricted = settings.namespace_given or not await client.can_i("list", "pods")
+    namespace = settings.namespace if is_restricted else ""
+    if page_url:
+        session.say(sign_in_link(page_url, (await client.create_session(int(options.ttl))).code, namespace))
+        session.warn(_LINK_NOTICE.format(user=user))
         return 0
-    masters = await masters_of(session)
+    masters = await reachable_master_addresses(session)
+    # UNSECURED is the identity of a caller in a cluster without TLS, which has no CA certificates.
     authorities = b"" if user == UNSECURED.name else await client.authorities()
     try:
         listener = socket.create_server((HOST, options.port))
@@ -66,23 +78,27 @@ async def _dashboard(session: Session) -> int:
     task = asyncio.current_task()
     assert task is not None
     with listener:
-        offer = await client.create_session(int(options.ttl))
+        browser_session = await client.create_session(int(options.ttl))
         origin = f"http://{HOST}:{listener.getsockname()[1]}"
-        link = sign_in_link(f"{origin}/dashboard/", offer.code, namespace)
+        link = sign_in_link(f"{origin}/dashboard/", browser_session.code, namespace)
         try:
+            # A master trusts processes of its own system user. `untrusted` exempts this one, since any local
+            # user can connect through the relay.
             with untrusted(), on_signals(("SIGTERM", "SIGHUP"), task.cancel):
-                relay = BrowserRelay(masters, authorities, link * IS_LINUX)
+                # On Linux, every user can read the browser's arguments. So the browser gets OPEN_PATH instead
+                # of the secret link, and the relay redirects it to the link once.
+                relay = BrowserRelay(masters, authorities, link if IS_LINUX else "")
                 session.say(link)
-                session.warn(f"{_ONCE.format(user=user)} Ctrl-C signs it out.")
+                session.warn(f"{_LINK_NOTICE.format(user=user)} Ctrl-C signs it out.")
                 await first_of(
-                    relay.serve(listener), _open(session, origin + OPEN_PATH if IS_LINUX else link)
+                    relay.serve(listener), _open_browser(session, origin + OPEN_PATH if IS_LINUX else link)
                 )
         finally:
-            await _sign_out(session, offer.id)
+            await _sign_out(session, browser_session.id)
     return 0
 
 
-async def _open(session: Session, address: str) -> None:
+async def _open_browser(session: Session, address: str) -> None:
     """Opens a browser if the machine has a screen, and then waits until it is cancelled."""
     has_screen = not IS_LINUX or any(map(os.environ.get, ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER")))
     if session.options.browser and has_screen:
@@ -93,10 +109,13 @@ async def _open(session: Session, address: str) -> None:
     await asyncio.Event().wait()
 
 
-async def _sign_out(session: Session, id_: str) -> None:
-    """Ends the session before the port is free, because whoever takes it next would be sent the token."""
+async def _sign_out(session: Session, browser_session_id: str) -> None:
+    """Ends the browser's session while the relay still holds its port.
+
+    Otherwise the browser would send its valid token to the next process that listens on that port.
+    """
     try:
-        await session.client.end_session(id_, timeout=_SIGN_OUT_SECONDS)
+        await session.client.end_session(browser_session_id, timeout=_SIGN_OUT_TIMEOUT_SECONDS)
     except ApiError as error:
         session.warn(f"warning: the browser is still signed in, so close its pages: {error}")
 
@@ -104,17 +123,24 @@ async def _sign_out(session: Session, id_: str) -> None:
 COMMANDS = (
     Command(
         "dashboard",
-        "Open the cluster's dashboard in a browser, with your own rights. The command leads the browser to a "
-        "master that works, and runs until Ctrl-C, which signs the browser out.",
+        "Open the cluster's dashboard in a browser, with your own permissions. The command relays the "
+        "browser's requests to a working master until you press Ctrl-C, which signs the browser out.",
         "[options]",
         (
             Flag(
                 "browser", "Open a browser. Otherwise the link is only printed.", shape="bool", default=True
             ),
-            Flag("master", "The masters' addresses, if this machine reaches them by others.", shape="list"),
-            Flag("port", "The port on 127.0.0.1 (default: any that is free).", shape="int"),
+            Flag(
+                "master",
+                "The addresses at which this machine reaches the masters (default: the advertised ones).",
+                shape="list",
+            ),
+            Flag("port", "The port to listen on at 127.0.0.1 (default: any free port).", shape="int"),
             Flag("ttl", "How long the session lasts, up to 720h.", shape="duration", default=12 * 3600.0),
-            Flag("url", "Only print a link for the dashboard at this address of a reverse proxy."),
+            Flag(
+                "url",
+                "The dashboard's URL behind your reverse proxy. The command then only prints a sign-in link.",
+            ),
         ),
         """
         orchestra dashboard

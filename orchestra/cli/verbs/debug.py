@@ -1,4 +1,7 @@
-"""`orchestra debug` adds an ephemeral container to a running pod, or runs a pod with access to a node."""
+"""Implements `orchestra debug`, which works like `kubectl debug`.
+
+It adds an ephemeral container to a running pod, or creates a pod with access to a node, and can attach to it.
+"""
 
 import secrets
 from contextlib import suppress
@@ -10,31 +13,32 @@ from orchestra.cli.pods.pod_arguments import pod_named
 from orchestra.cli.resources import generated
 from orchestra.cli.resources.arguments import select
 from orchestra.cli.session import Session
-from orchestra.cli.verbs.attaching import attach_when_running
+from orchestra.cli.verbs.attach import attach_when_running
 from orchestra.objects.codec import to_json
 from orchestra.objects.kinds import NODE, POD
 from orchestra.pb import core
 
 _SHELL = "sh"
-_LETTERS = "bcdfghjklmnpqrstvwxz2456789"
+# The characters that Kubernetes uses in generated names.
+_SUFFIX_ALPHABET = "bcdfghjklmnpqrstvwxz2456789"
 
 
-def _suffix() -> str:
-    return "".join(secrets.choice(_LETTERS) for _ in range(5))
+def _random_suffix() -> str:
+    return "".join(secrets.choice(_SUFFIX_ALPHABET) for _ in range(5))
 
 
-def _container(session: Session, name: str) -> core.Container:
-    """The container that the flags describe; it runs a shell by default."""
+def _container_from_flags(session: Session, name: str) -> core.Container:
+    """Builds the debug container. Without an image and a command, it runs the node's shell."""
     options = session.options
     words = session.trailing or ([] if options.image else [_SHELL])
-    made = generated.container(
+    container = generated.container(
         name, image=options.image, command=words, env=generated.environment(options.env)
     )
     if options.stdin:
-        made.stdin = True
+        container.stdin = True
     if options.tty:
-        made.tty = True
-    return made
+        container.tty = True
+    return container
 
 
 async def _debug(session: Session) -> int:
@@ -44,57 +48,60 @@ async def _debug(session: Session) -> int:
     if options.tty and not options.stdin:
         raise UsageError("-i/--stdin is required for containers with -t/--tty=true")
     word = session.words[0]
-    if "/" in word and select([word]).targets[0][0] is NODE:
-        pod, name = await _on_node(session, select([word]).targets[0][1])
+    kind, node_name = select([word]).targets[0] if "/" in word else (None, "")
+    if kind is NODE:
+        pod, name = await _create_node_debug_pod(session, node_name)
     else:
-        pod, name = await _in_pod(session, word)
+        pod, name = await _add_ephemeral_container(session, word)
     if not options.stdin and not options.attach:
         return 0
-    code = await attach_when_running(
-        session, pod, name, stdin=options.stdin, tty=options.tty, seconds=options.pod_running_timeout
+    exit_code = await attach_when_running(
+        session, pod, name, stdin=options.stdin, tty=options.tty, timeout_seconds=options.pod_running_timeout
     )
-    return code or 0
+    return exit_code or 0
 
 
-async def _in_pod(session: Session, word: str) -> tuple[core.Pod, str]:
-    """Adds an ephemeral container to a pod."""
+async def _add_ephemeral_container(session: Session, word: str) -> tuple[core.Pod, str]:
+    """Adds an ephemeral container to the pod that `word` names. Returns the pod and the container's name."""
     options = session.options
     pod, _ = await pod_named(session, word)
     name = options.container
     if not name:
-        name = f"debugger-{_suffix()}"
+        name = f"debugger-{_random_suffix()}"
         session.hint(f"Defaulting debug container name to {name}.")
-    made = core.EphemeralContainer()
-    # The messages have the same fields with the same numbers.
-    made.ephemeralContainerCommon.MergeFromString(_container(session, name).SerializeToString())
+    container = core.EphemeralContainer()
+    # Container and EphemeralContainerCommon have the same protobuf fields with the same numbers.
+    container.ephemeralContainerCommon.MergeFromString(
+        _container_from_flags(session, name).SerializeToString()
+    )
     if options.target:
-        made.targetContainerName = options.target
-    patch = {"spec": {"ephemeralContainers": [to_json(made)]}}
+        container.targetContainerName = options.target
+    patch = {"spec": {"ephemeralContainers": [to_json(container)]}}
     metadata = pod.metadata
-    found: core.Pod = await session.client.patch(
+    patched = await session.client.patch(
         POD, metadata.namespace, metadata.name, patch, subresource="ephemeralcontainers"
     )
-    return found, name
+    return patched, name
 
 
-async def _on_node(session: Session, node: str) -> tuple[core.Pod, str]:
-    """Creates a pod that shares the node's namespaces and tolerates all taints."""
+async def _create_node_debug_pod(session: Session, node: str) -> tuple[core.Pod, str]:
+    """Creates a pod with the node's network, PID and IPC namespaces. Returns it and its container's name."""
     if session.options.target:
         raise UsageError("--target is a container of a pod: a node has none")
-    # Without the node the pod would stay pending. Creating the pod takes no right to read nodes.
+    # Fail early if the node does not exist, since the pod would stay pending. But a user who may create the
+    # pod need not be allowed to read nodes.
     with suppress(Forbidden):
         await session.client.get(NODE, "", node)
     name = session.options.container or "debugger"
-    only = _container(session, name)
-    only.volumeMounts.add(name="host-root", mountPath="/host")
-    pod = generated.pod(f"node-debugger-{node}-{_suffix()}", session.namespace, only, {}, "Never")
+    container = _container_from_flags(session, name)
+    container.volumeMounts.add(name="host-root", mountPath="/host")
+    pod = generated.pod(f"node-debugger-{node}-{_random_suffix()}", session.namespace, container, {}, "Never")
     pod.spec.nodeName = node
     pod.spec.hostNetwork = pod.spec.hostPID = pod.spec.hostIPC = True
     pod.spec.tolerations.add(operator="Exists")
     pod.spec.volumes.add(name="host-root").volumeSource.hostPath.path = "/"
     session.hint(f"Creating debugging pod {pod.metadata.name} with container {name} on node {node}.")
-    created: core.Pod = await session.client.create(pod)
-    return created, name
+    return await session.client.create(pod), name
 
 
 COMMANDS = (
@@ -114,7 +121,7 @@ COMMANDS = (
                 default=60.0,
             ),
             QUIET,
-            Flag("stdin", "Pass standard input on, and stay attached.", "i", shape="bool"),
+            Flag("stdin", "Pass standard input to the container, and stay attached.", "i", shape="bool"),
             Flag("target", "The container whose processes the new one can see."),
             Flag("tty", "Give the container a terminal.", "t", shape="bool"),
         ),

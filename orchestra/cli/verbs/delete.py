@@ -1,4 +1,8 @@
-"""`orchestra delete` deletes objects by file, name or label, and waits until they are gone."""
+"""Implements `orchestra delete`, which works like `kubectl delete`.
+
+It deletes objects by file, name or label, several at a time, and by default waits until they are gone.
+`Changes` prints the results, and knows the --dry-run mode: `client_only` or `server_only`.
+"""
 
 import asyncio
 
@@ -25,45 +29,46 @@ from orchestra.client.waiting.watches import gone
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ApiObject, kind_of
 from orchestra.objects.kinds.served import ParsedObject
 
-_CASCADES: dict[str, Propagation] = {
+_PROPAGATION_BY_CASCADE: dict[str, Propagation] = {
     "background": "Background",
     "foreground": "Foreground",
     "orphan": "Orphan",
+    # The values of older kubectl versions.
     "true": "Background",
     "false": "Orphan",
 }
-# Concurrent requests.
-_AT_ONCE = 16
+_CONCURRENT_REQUESTS_MAX = 16
 
 
 def _grace_seconds(session: Session) -> int | None:
-    """The grace period that the flags ask for; None: the object's own.
+    """Returns the grace period from the flags, or None to use each object's own.
 
     Raises: UsageError for flags that contradict each other.
     """
     options = session.options
     if options.now and "grace-period" in session.given:
         raise UsageError("--now and --grace-period cannot be specified together")
-    grace = 1 if options.now else int(options.grace_period)
-    if grace == 0 and not options.force:
+    grace_period = 1 if options.now else int(options.grace_period)
+    if grace_period == 0 and not options.force:
         # kubectl's rule: 0 means force, so without --force it becomes the shortest graceful stop.
-        grace = 1
-    if options.force and grace < 0:
-        grace = 0
-    if options.force and grace > 0:
+        grace_period = 1
+    if options.force and grace_period < 0:
+        grace_period = 0
+    if options.force and grace_period > 0:
         raise UsageError("--force and --grace-period greater than 0 cannot be specified together")
-    return grace if grace >= 0 else None
+    return grace_period if grace_period >= 0 else None
 
 
 async def _delete(session: Session) -> int:
     options = session.options
     changes = Changes(session)
-    cascade = _CASCADES.get(options.cascade)
+    cascade = _PROPAGATION_BY_CASCADE.get(options.cascade)
     if cascade is None:
         raise UsageError(
             f'invalid cascade value ({options.cascade}). Must be "background", "foreground", or "orphan"'
         )
-    grace = _grace_seconds(session)
+    grace_period = _grace_seconds(session)
+    # An object whose stored data is corrupt cannot be read, but must be deletable by name.
     found = await find(session, with_unreadable=True, custom=True)
     if options.ignore_not_found or options.all:
         found.ignore_missing()
@@ -75,55 +80,56 @@ async def _delete(session: Session) -> int:
             "Warning: Immediate deletion does not wait for confirmation that the running resource has been "
             "terminated. The resource may continue to run on the cluster indefinitely."
         )
-    bound = asyncio.Semaphore(_AT_ONCE)
+    request_slots = asyncio.Semaphore(_CONCURRENT_REQUESTS_MAX)
 
-    async def one(obj: ApiObject) -> bool:
-        """Deletes an object. Returns whether it is gone already."""
+    async def delete_in_order(obj: ApiObject) -> bool:
+        """Deletes an object. Returns whether it is gone already, and not just terminating."""
         if kind_of(obj) is CUSTOM_RESOURCE_DEFINITION:
-            # Its objects would go with it, and their own deletions would fail.
-            own = [
+            # Its custom objects go first. Otherwise they would vanish with it, and deleting them would fail.
+            custom_object_deletions = [
                 task
                 for each, task in pairs
                 if isinstance(each, ParsedObject) and each.custom_kind.resource == obj.metadata.name
             ]
-            await asyncio.gather(*own, return_exceptions=True)
-        async with bound:
-            return await _one(session, changes, obj, cascade, grace)
+            await asyncio.gather(*custom_object_deletions, return_exceptions=True)
+        async with request_slots:
+            return await _delete_object(session, changes, obj, cascade, grace_period)
 
-    deletions = [asyncio.ensure_future(one(obj)) for obj in found.objects]
+    deletions = [asyncio.ensure_future(delete_in_order(obj)) for obj in found.objects]
     pairs = list(zip(found.objects, deletions, strict=True))
 
-    async def report() -> None:
-        """Prints the deletions in the order of the line."""
+    async def print_deletions() -> None:
+        """Prints each successful deletion, in the order in which the objects were named."""
         for obj, deletion in pairs:
             await asyncio.wait((deletion,))
             if deletion.exception() is None:
-                _tell(session, changes, obj)
+                _print_deleted(session, changes, obj)
 
-    reported, *answers = await asyncio.gather(report(), *deletions, return_exceptions=True)
-    if isinstance(reported, BaseException):
-        raise reported
+    print_error, *results = await asyncio.gather(print_deletions(), *deletions, return_exceptions=True)
+    if isinstance(print_error, BaseException):
+        raise print_error
     failures = [*found.failures]
-    waited = []
-    for obj, answer in zip(found.objects, answers, strict=True):
-        if isinstance(answer, NotFound) and (options.ignore_not_found or options.all):
+    terminating = []
+    for obj, result in zip(found.objects, results, strict=True):
+        if isinstance(result, NotFound) and (options.ignore_not_found or options.all):
             continue
-        if isinstance(answer, ApiError):
-            failures.append(answer)
-        elif isinstance(answer, BaseException):
-            raise answer
-        elif not answer and not changes.server_only:
-            waited.append(obj)
-    if options.wait and waited:
-        await _wait(session, waited)
+        if isinstance(result, ApiError):
+            failures.append(result)
+        elif isinstance(result, BaseException):
+            raise result
+        elif not result and not changes.server_only:
+            terminating.append(obj)
+    if options.wait and terminating:
+        await _wait_until_gone(session, terminating)
     if failures:
         raise Reported([line for failure in failures for line in sentences(failure)])
     return 0
 
 
-async def _one(
-    session: Session, changes: Changes, obj: ApiObject, cascade: Propagation, grace: int | None
+async def _delete_object(
+    session: Session, changes: Changes, obj: ApiObject, cascade: Propagation, grace_period: int | None
 ) -> bool:
+    """Sends the deletion of one object. Returns whether there is nothing left to wait for."""
     if changes.client_only:
         return True
     kind = kind_of(obj)
@@ -132,14 +138,14 @@ async def _one(
         scope(kind, obj.metadata.namespace),
         obj.metadata.name,
         propagation=cascade,
-        grace_seconds=grace,
+        grace_seconds=grace_period,
         uid=obj.metadata.uid or None,
         dry_run=changes.server_only,
     )
     return removed
 
 
-def _tell(session: Session, changes: Changes, obj: ApiObject) -> None:
+def _print_deleted(session: Session, changes: Changes, obj: ApiObject) -> None:
     if session.options.output == "name":
         session.say(object_name(obj))
     else:
@@ -147,10 +153,10 @@ def _tell(session: Session, changes: Changes, obj: ApiObject) -> None:
         changes.line(f'{qualified(kind_of(obj))} "{obj.metadata.name}" {force}deleted')
 
 
-async def _wait(session: Session, objects: list[ApiObject]) -> None:
-    seconds = session.options.timeout or None
+async def _wait_until_gone(session: Session, objects: list[ApiObject]) -> None:
+    timeout_seconds = session.options.timeout or None
     try:
-        async with asyncio.timeout(seconds):
+        async with asyncio.timeout(timeout_seconds):
             await asyncio.gather(*(gone(session.client, obj) for obj in objects))
     except TimeoutError:
         raise OrchestraError(
@@ -180,7 +186,7 @@ COMMANDS = (
             ),
             Flag(
                 "grace-period",
-                "Seconds that the processes have to end; negative: the object's own setting.",
+                "How many seconds the processes get to stop. If negative, it is the object's own setting.",
                 shape="int",
                 default=-1,
                 bits=64,
@@ -190,7 +196,7 @@ COMMANDS = (
             OUTPUT,
             RECURSIVE,
             SELECTOR,
-            Flag("timeout", "How long to wait; 0: without a limit.", shape="duration"),
+            Flag("timeout", "How long to wait. 0 means no limit.", shape="duration"),
             Flag("wait", "Wait until the objects are gone.", shape="bool", default=True),
         ),
         """

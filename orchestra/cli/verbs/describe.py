@@ -1,4 +1,10 @@
-"""`orchestra describe` prints an object, the objects related to it, and its events."""
+"""Implements `orchestra describe`, which prints objects with their related objects and events, like kubectl.
+
+This module fetches the data. Each kind's printer chooses the related objects and formats the text.
+
+To start faster, describing a single object runs as a "short read": on a blocking socket, without importing
+asyncio. If that turns out not to be enough, the whole command is run again on an event loop.
+"""
 
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, cast
@@ -27,8 +33,8 @@ from orchestra.pb import core
 _WORKLOADS = (DEPLOYMENT, STATEFUL_SET, DAEMON_SET, REPLICA_SET, JOB)
 
 
-async def _events(session: Session, obj: ApiObject) -> list[core.Event] | None:
-    """The object's events, None if they are not wanted."""
+async def _fetch_events(session: Session, obj: ApiObject) -> list[core.Event] | None:
+    """Returns the object's events, or None if --show-events=false or the kind's description has none."""
     metadata = obj.metadata
     kind = kind_of(obj)
     if not session.options.show_events or printer_of(kind).describes_events == "never":
@@ -43,37 +49,43 @@ async def _events(session: Session, obj: ApiObject) -> list[core.Event] | None:
         return []
 
 
-async def _related(session: Session, obj: ApiObject) -> Sequence[ApiObject]:
-    wanted = printer_of(kind_of(obj)).related(obj)
+async def _fetch_related(session: Session, obj: ApiObject) -> Sequence[ApiObject]:
+    """Lists the other objects that the description shows, such as the pods on a node."""
+    queries = printer_of(kind_of(obj)).related(obj)
     answers = await session.gather(
         session.client.list(each.kind, each.namespace, labels=each.labels, fields=each.fields)
-        for each in (wanted if isinstance(wanted, list) else [wanted])
+        for each in (queries if isinstance(queries, list) else [queries])
         if each is not None
     )
     return [item for answer in answers for item in answer.items]
 
 
-async def _text(session: Session, obj: ApiObject) -> str:
-    reads: tuple[Callable[[Session, ApiObject], Coroutine[Any, Any, Any]], ...] = (_events, _related)
+async def _describe_object(session: Session, obj: ApiObject) -> str:
+    reads: tuple[Callable[[Session, ApiObject], Coroutine[Any, Any, Any]], ...] = (
+        _fetch_events,
+        _fetch_related,
+    )
     events, related = await session.gather(read(session, obj) for read in reads)
     return describe(obj, related, events, session.now_ns())
 
 
-async def _hint(session: Session, obj: ApiObject) -> list[str]:
-    """Returns the short form of `why` for a pod without a node, or for a workload that has such a pod."""
+async def _scheduling_hint(session: Session, obj: ApiObject) -> list[str]:
+    """Returns a summary of `orchestra why` for an unscheduled pod, or for a workload that has such a pod."""
     kind = kind_of(obj)
-    if cast("core.Pod", obj).spec.nodeName if kind is POD else kind not in _WORKLOADS:
+    may_be_unscheduled = not cast("core.Pod", obj).spec.nodeName if kind is POD else kind in _WORKLOADS
+    if not may_be_unscheduled:
         return []
     from orchestra.cli.why import hints
 
     if not await hints.unplaced_pods(session, obj):
         return []
+    # A short read ends here, and the command starts again on an event loop.
     session.need_event_loop()
     return await hints.short_form(session, obj)
 
 
-async def _by_prefix(session: Session, selection: Selection, found: Found) -> Found:
-    """Adds the objects whose names begin with a name that was not found."""
+async def _add_prefix_matches(session: Session, selection: Selection, found: Found) -> Found:
+    """Replaces each name that was not found by the objects whose names begin with it, as kubectl does."""
     result = Found(found.objects)
     for failure in found.failures:
         if not isinstance(failure, NotFound):
@@ -92,9 +104,9 @@ async def _by_prefix(session: Session, selection: Selection, found: Found) -> Fo
 
 
 def _is_short_read(session: Session) -> bool:
-    """Whether the line names a single object, so that all reads come before the first output.
+    """Whether the arguments name a single object, so that all requests come before the first output.
 
-    With several objects, a read that fails after some output could not be repeated.
+    With several objects, the command could not start again after some of them were printed.
     """
     kind, *names = session.words or [""]
     return not filenames(session) and "," not in kind and (len(names) == 1 or (not names and "/" in kind))
@@ -107,23 +119,24 @@ async def _describe(session: Session) -> int:
     check_words(session, selection, need_names=False)
     if filenames(session) or selection.targets:
         found = await find(session, need_names=False, custom=True)
-        found = await _by_prefix(session, selection, found)
+        found = await _add_prefix_matches(session, selection, found)
     else:
         found = await list_all(session, selection.kinds, session.namespace)
         if not found.objects:
-            where = f" in {session.settings.namespace} namespace."
-            named = session.namespace and any(kind.namespaced for kind in selection.kinds)
-            session.warn("No resources found" + (where if named else ""))
-    hint = await _hint(session, found.objects[0]) if len(found.objects) == 1 else []
-    printed = False
+            suffix = f" in {session.settings.namespace} namespace."
+            is_namespaced = session.namespace and any(kind.namespaced for kind in selection.kinds)
+            session.warn("No resources found" + (suffix if is_namespaced else ""))
+    hint = await _scheduling_hint(session, found.objects[0]) if len(found.objects) == 1 else []
+    has_printed = False
     for obj in found.objects:
         try:
-            text = await _text(session, obj)
+            text = await _describe_object(session, obj)
         except NotFound:
             continue
-        session.write(("\n\n" if printed else "") + text)
-        printed = True
-    session.warn_all(["", *hint] if hint else [])
+        session.write(("\n\n" if has_printed else "") + text)
+        has_printed = True
+    if hint:
+        session.warn_all(["", *hint])
     found.raise_failures()
     return 0
 

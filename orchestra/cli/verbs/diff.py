@@ -1,7 +1,8 @@
-"""`orchestra diff` shows what apply would change.
+"""Implements `orchestra diff`, which shows what `orchestra apply` would change, like `kubectl diff`.
 
-Exits with 1 if there are differences and with 2 on errors. Values of Secrets are masked; changed ones are
-marked.
+It compares each "live" object, as it is stored, with the "merged" object that a server-side dry run of apply
+returns. The exit code is 1 if there are differences, and 2 after an error. The values of Secrets are masked,
+but the output shows which of them would change.
 """
 
 import asyncio
@@ -32,11 +33,11 @@ from orchestra.cli.session import Session
 from orchestra.objects.kinds import SECRET, ApiObject, kind_of
 from orchestra.objects.syntax.yaml_writer import yaml_text
 
-DIFFERENT = 1
-FAILED = 2
-_READS_MAX = 5
+_EXIT_DIFFERENT = 1
+_EXIT_FAILED = 2
+_ATTEMPTS_MAX = 5
 _LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
-_PROGRAM = ("ORCHESTRA_EXTERNAL_DIFF", "KUBECTL_EXTERNAL_DIFF")
+_EXTERNAL_DIFF_VARIABLES = ("ORCHESTRA_EXTERNAL_DIFF", "KUBECTL_EXTERNAL_DIFF")
 
 
 def file_name(obj: ApiObject) -> str:
@@ -46,8 +47,10 @@ def file_name(obj: ApiObject) -> str:
     return ".".join(filter(None, parts))
 
 
-def compared(live: ApiObject | None, merged: ApiObject, *, managed_fields: bool = False) -> tuple[str, str]:
-    """Both states as YAML without apply's own annotation; "" if the object does not exist yet."""
+def comparable_yaml(
+    live: ApiObject | None, merged: ApiObject, *, managed_fields: bool = False
+) -> tuple[str, str]:
+    """Returns both objects as YAML, without the last-applied annotation. A missing live object becomes ""."""
     before = manifest(live, managed_fields=managed_fields) if live is not None else None
     after = manifest(merged, managed_fields=managed_fields)
     for data in (before, after):
@@ -56,11 +59,11 @@ def compared(live: ApiObject | None, merged: ApiObject, *, managed_fields: bool 
         if data is not None and not annotations:
             data["metadata"].pop("annotations", None)
     if kind_of(merged) is SECRET:
-        _mask((before or {}).get("data", {}), after.get("data", {}))
+        _mask_secret_data((before or {}).get("data", {}), after.get("data", {}))
     return yaml_text(before) if before is not None else "", yaml_text(after)
 
 
-def _mask(before: dict[str, Any], after: dict[str, Any]) -> None:
+def _mask_secret_data(before: dict[str, Any], after: dict[str, Any]) -> None:
     for key in {*before, *after}:
         changed = key in before and key in after and before[key] != after[key]
         if key in before:
@@ -75,49 +78,56 @@ async def _diff(session: Session) -> int:
     except UsageError:
         raise
     except OrchestraError as error:
-        # 1 means that there are differences.
+        # The usual exit code of an error, 1, would mean that there are differences.
         session.warn_all(session.sentences(error))
-        return FAILED
+        return _EXIT_FAILED
 
 
 async def _compare(session: Session) -> int:
     applier = await Applier.read(session)
     session.warn_all(applier.loaded.problems)
     failed = bool(applier.loaded.problems)
-    pairs = []
+    # For each object that would change: its file name, its live YAML and its merged YAML.
+    differences = []
     for obj in applier.objects:
         try:
-            live, merged = await _states(session, applier, obj)
+            live, merged = await _fetch_live_and_merged(session, applier, obj)
         except (Unavailable, DeadlineExceeded):
             raise
         except (ApiError, Reported) as error:
             session.warn_all(refusal(error))
             failed = True
             continue
-        before, after = compared(live, merged, managed_fields=session.options.show_managed_fields)
+        before, after = comparable_yaml(live, merged, managed_fields=session.options.show_managed_fields)
         if before != after:
-            pairs.append((file_name(merged), before, after))
-    program = next((os.environ[name] for name in _PROGRAM if os.environ.get(name, "").strip()), "")
-    if pairs and program:
-        await _run(session, command_words(program), pairs)
-    for name, before, after in () if program else pairs:
-        session.say(f"diff -u -N LIVE/{name} MERGED/{name}")
-        lines = difflib.unified_diff(
-            before.splitlines(), after.splitlines(), f"LIVE/{name}", f"MERGED/{name}", lineterm=""
-        )
-        session.write("".join(line + "\n" for line in lines))
-    return FAILED if failed else DIFFERENT if pairs else 0
+            differences.append((file_name(merged), before, after))
+    program = next(
+        (os.environ[name] for name in _EXTERNAL_DIFF_VARIABLES if os.environ.get(name, "").strip()), ""
+    )
+    if differences and program:
+        await _run_external_diff(session, command_words(program), differences)
+    else:
+        for name, before, after in differences:
+            session.say(f"diff -u -N LIVE/{name} MERGED/{name}")
+            lines = difflib.unified_diff(
+                before.splitlines(), after.splitlines(), f"LIVE/{name}", f"MERGED/{name}", lineterm=""
+            )
+            session.write("".join(line + "\n" for line in lines))
+    if failed:
+        return _EXIT_FAILED
+    return _EXIT_DIFFERENT if differences else 0
 
 
-async def _states(session: Session, applier: Applier, obj: ApiObject) -> tuple[ApiObject | None, ApiObject]:
-    """The live object, None if there is none, and the object as apply would leave it.
+async def _fetch_live_and_merged(
+    session: Session, applier: Applier, obj: ApiObject
+) -> tuple[ApiObject | None, ApiObject]:
+    """Returns the live object, or None if it does not exist, and the object as apply would leave it.
 
-    It reads again when another client has changed the object between the two requests.
-    Bound: _READS_MAX times.
+    If another client changes the object between the two requests, it retries a few times.
     """
     kind = kind_of(obj)
     live: ApiObject | None
-    for _ in range(_READS_MAX):
+    for _ in range(_ATTEMPTS_MAX):
         try:
             live = await session.client.get(kind, scope(kind, obj.metadata.namespace), obj.metadata.name)
         except NotFound:
@@ -128,14 +138,16 @@ async def _states(session: Session, applier: Applier, obj: ApiObject) -> tuple[A
     return live, merged
 
 
-async def _run(session: Session, program: Sequence[str], pairs: Sequence[tuple[str, str, str]]) -> None:
-    """Runs the user's diff program on two folders."""
+async def _run_external_diff(
+    session: Session, program: Sequence[str], differences: Sequence[tuple[str, str, str]]
+) -> None:
+    """Writes the live and the merged objects into two folders, and runs the user's diff program on them."""
     with tempfile.TemporaryDirectory(prefix="orchestra-diff-") as folder:
         live = Path(folder, "LIVE")
         merged = Path(folder, "MERGED")
         for side in (live, merged):
             side.mkdir()
-        for name, before, after in pairs:
+        for name, before, after in differences:
             if before:
                 (live / file_name_for(name)).write_text(before, encoding="utf-8")
             (merged / file_name_for(name)).write_text(after, encoding="utf-8")

@@ -1,4 +1,10 @@
-"""`orchestra doctor` finds faults of this machine and of the cluster, and says how to mend each."""
+"""Implements `orchestra doctor`, which finds problems of this machine and the cluster, with remedies.
+
+This module runs the checks, applies the fixes for --fix, and prints the report. The machine's checks are in
+`hosts/doctor`, and `ClusterChecks` runs those of the cluster. Each check returns "findings": a problem with
+its remedy, and sometimes a script that fixes it. A machine's "purpose" is the roles that it is checked for,
+"master" (control plane) and "agent" (node), with their flags.
+"""
 
 import os
 from dataclasses import field, replace
@@ -26,11 +32,14 @@ from orchestra.objects.findings.finding import Finding, worst_first
 
 
 @dataclass
-class _Report:
+class _DoctorReport:
+    # The roles that this machine was checked for. It has none if it is only a client.
     roles: list[str]
     machine: list[Finding]
     cluster: list[Finding]
+    # A text for each part that could not be checked, with the reason.
     skipped: list[str]
+    # The problems that --fix has fixed.
     fixed: list[str] = field(default_factory=list)
 
     @property
@@ -38,7 +47,7 @@ class _Report:
         return not any(each.is_fatal for each in (*self.machine, *self.cluster))
 
 
-def _machine(purpose: MachinePurpose, cluster: ClusterChecks) -> list[Finding]:
+def _machine_findings(purpose: MachinePurpose, cluster: ClusterChecks) -> list[Finding]:
     facts = local_facts(purpose)
     found = host_findings(facts, purpose)
     found += rootless_findings(purpose)
@@ -48,7 +57,7 @@ def _machine(purpose: MachinePurpose, cluster: ClusterChecks) -> list[Finding]:
     return found
 
 
-def _fix(session: Session, findings: list[Finding]) -> tuple[list[str], bool]:
+def _apply_fixes(session: Session, findings: list[Finding]) -> tuple[list[str], bool]:
     """Applies the fixes of findings. Returns the problems that were fixed, and whether all fixes have run."""
     fixable = [each for each in findings if each.fix]
     fixed = []
@@ -64,7 +73,7 @@ def _fix(session: Session, findings: list[Finding]) -> tuple[list[str], bool]:
     return fixed, len(fixed) == len(fixable)
 
 
-def _data(report: _Report) -> dict[str, object]:
+def _report_as_data(report: _DoctorReport) -> dict[str, object]:
     findings = [
         {
             "scope": scope,
@@ -87,7 +96,7 @@ def _data(report: _Report) -> dict[str, object]:
     }
 
 
-def _section(title: str, findings: list[Finding], offers_fix: bool) -> list[str]:
+def _section_lines(title: str, findings: list[Finding], offers_fix: bool) -> list[str]:
     lines = [f"{title}:" if findings else f"{title}: no fault found"]
     for each in findings:
         lines.append(f"  {'FATAL  ' if each.is_fatal else 'warning'}  {each.problem}")
@@ -98,13 +107,13 @@ def _section(title: str, findings: list[Finding], offers_fix: bool) -> list[str]
     return lines
 
 
-def _text(session: Session, report: _Report, has_cluster: bool) -> str:
+def _report_as_text(session: Session, report: _DoctorReport, has_cluster: bool) -> str:
     lines = [f"Applied the fix for: {problem}" for problem in report.fixed]
     title = f"This machine, as {' and '.join(report.roles) or 'client'}"
     if IS_LINUX:
-        lines += _section(title, report.machine, not session.options.fix)
+        lines += _section_lines(title, report.machine, not session.options.fix)
     if has_cluster:
-        lines += _section(f"The cluster at {session.settings.server}", report.cluster, False)
+        lines += _section_lines(f"The cluster at {session.settings.server}", report.cluster, False)
     return "\n".join([*lines, *(f"Not checked: {what}" for what in report.skipped)])
 
 
@@ -123,33 +132,34 @@ async def _doctor(session: Session) -> int:
     cluster = ClusterChecks(session)
     await cluster.run()
     if IS_LINUX:
-        report, all_fixed = _with_machine(session, cluster)
+        report, all_fixed = _examine_machine(session, cluster)
     else:
         skipped = f"this computer (it runs {NAME}, and masters and agents need Linux)"
-        report = _Report([], [], worst_first(cluster.findings), [skipped, *cluster.skipped])
+        report = _DoctorReport([], [], worst_first(cluster.findings), [skipped, *cluster.skipped])
         all_fixed = True
     if options.output:
-        session.write(STRUCTURED[options.output](_data(report)))
+        session.write(STRUCTURED[options.output](_report_as_data(report)))
     else:
-        session.say(_text(session, report, cluster.exists))
+        session.say(_report_as_text(session, report, cluster.exists))
     return 0 if report.is_ok and all_fixed else 1
 
 
-def _with_machine(session: Session, cluster: ClusterChecks) -> tuple[_Report, bool]:
-    """Examines this machine, and mends it with --fix. Returns the report, and whether all fixes have run."""
+def _examine_machine(session: Session, cluster: ClusterChecks) -> tuple[_DoctorReport, bool]:
+    """Examines this machine, and repairs it with --fix. Returns the report, and whether all fixes ran."""
     options = session.options
-    purpose, set_up = local_purpose()
-    # A machine that only calls a cluster elsewhere need not be fit to be part of it.
-    default = () if session.settings.server_named else ROLES
-    purpose = replace(purpose, roles=frozenset(options.role or purpose.roles or default))
-    found = _machine(purpose, cluster)
-    fixed, all_fixed = _fix(session, found) if options.fix else ([], True)
+    purpose, setup_findings = local_purpose()
+    # If no role is installed here: a client of a named cluster is checked for no role, and any other machine
+    # for both, since it may be about to join a cluster.
+    default_roles = () if session.settings.server_named else ROLES
+    purpose = replace(purpose, roles=frozenset(options.role or purpose.roles or default_roles))
+    found = _machine_findings(purpose, cluster)
+    fixed, all_fixed = _apply_fixes(session, found) if options.fix else ([], True)
     if fixed:
-        found = _machine(purpose, cluster)
+        found = _machine_findings(purpose, cluster)
     skipped = ["the firewall and /etc/orchestra (they need root)"] if purpose.roles and os.geteuid() else []
-    report = _Report(
+    report = _DoctorReport(
         sorted(purpose.roles, reverse=True),
-        worst_first([*set_up, *found]),
+        worst_first([*setup_findings, *found]),
         worst_first(cluster.findings),
         [*skipped, *cluster.skipped],
         fixed,
@@ -160,17 +170,17 @@ def _with_machine(session: Session, cluster: ClusterChecks) -> tuple[_Report, bo
 COMMANDS = (
     Command(
         "doctor",
-        "Find faults of this machine and of the cluster, and say how to mend each. "
-        "Exits with 1 if one is fatal.",
+        "Find problems of this machine and of the cluster, and suggest a remedy for each. "
+        "The exit code is 1 if a problem is fatal.",
         "[options]",
         (
             Flag(
-                "fix", "Mend what is safe to mend on this machine. Needs root; never reboots.", shape="bool"
+                "fix", "Apply the safe fixes on this machine. It needs root, and never reboots.", shape="bool"
             ),
             Flag(
                 "role", "Check this machine as master, agent or both (default: what it runs).", shape="list"
             ),
-            Flag("output", "json or yaml.", "o"),
+            Flag("output", "The output format: json or yaml.", "o"),
         ),
         "orchestra doctor\nsudo orchestra doctor --role=agent --fix\norchestra doctor -o json",
         _doctor,

@@ -1,18 +1,22 @@
-"""`orchestra drain` marks nodes as unschedulable and evicts their pods, for maintenance."""
+"""Implements `orchestra drain`, which cordons nodes and evicts their pods, for maintenance.
+
+It works like `kubectl drain`, and also waits until the evicted pods' replacements are ready on other nodes.
+The eviction logic is in `client/waiting/draining.py`.
+"""
 
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, Flag
 from orchestra.cli.resources.changes import Changes
 from orchestra.cli.session import Session
-from orchestra.cli.verbs.cordon import mark, nodes_named
+from orchestra.cli.verbs.cordon import find_nodes, set_unschedulable
 from orchestra.client.waiting.draining import DrainOptions, drain
 
-_PATIENCE_SECONDS = 60.0
+_REPLACEMENT_WAIT_SECONDS = 60.0
 
 
-def _patience_seconds(session: Session) -> float | None:
-    """Returns how long the drain waits for replacements; None means that only --timeout limits it.
+def _replacement_wait_seconds(session: Session) -> float | None:
+    """Returns how long to wait for the replacement pods. None means that only --timeout limits the wait.
 
     Without --wait-for-replacements the wait is short, so that it neither hangs a script nor uses up
     --timeout.
@@ -20,11 +24,12 @@ def _patience_seconds(session: Session) -> float | None:
     flags = session.options
     if "wait-for-replacements" in session.given:
         return None if flags.wait_for_replacements else 0
-    return min(_PATIENCE_SECONDS, flags.timeout / 2 or _PATIENCE_SECONDS)
+    return min(_REPLACEMENT_WAIT_SECONDS, flags.timeout / 2 or _REPLACEMENT_WAIT_SECONDS)
 
 
-def _options(session: Session, changes: Changes) -> DrainOptions:
+def _drain_options(session: Session) -> DrainOptions:
     flags = session.options
+    # A terminating pod is not waited for if its deletion is overdue by more than this.
     overdue_ns = flags.skip_wait_for_delete_timeout * NS_PER_SECOND
     return DrainOptions(
         force=flags.force,
@@ -35,22 +40,20 @@ def _options(session: Session, changes: Changes) -> DrainOptions:
         grace_seconds=flags.grace_period if flags.grace_period >= 0 else None,
         timeout_seconds=flags.timeout or None,
         skip_deleted_before_ns=session.now_ns() - overdue_ns if overdue_ns > 0 else 0,
-        dry_run="client" if changes.client_only else "server" if changes.server_only else "",
-        patience_seconds=_patience_seconds(session),
+        dry_run="" if flags.dry_run == "none" else flags.dry_run,
+        patience_seconds=_replacement_wait_seconds(session),
     )
 
 
 async def _drain(session: Session) -> int:
     changes = Changes(session)
-    found = await nodes_named(session, "drain")
+    found = await find_nodes(session, "drain")
     found.raise_failures()
-    # All first, so that no pod moves to a node that is drained next.
+    # All nodes are cordoned first, so that no pod moves to a node that is drained next.
     for node in found.objects:
-        await mark(session, changes, node, unschedulable=True)
+        await set_unschedulable(session, changes, node, unschedulable=True)
     for node in found.objects:
-        await drain(
-            session.client, node.metadata.name, _options(session, changes), changes.line, session.warn
-        )
+        await drain(session.client, node.metadata.name, _drain_options(session), changes.line, session.warn)
         changes.line(f"node/{node.metadata.name} drained")
     return 0
 
@@ -65,34 +68,40 @@ COMMANDS = (
         (
             Flag(
                 "delete-emptydir-data",
-                "Also delete pods with emptyDir volumes, and the data in these.",
+                "Also delete pods with emptyDir volumes, whose data is lost.",
                 shape="bool",
             ),
-            Flag("disable-eviction", "Delete the pods without regard to budgets.", shape="bool"),
+            Flag(
+                "disable-eviction",
+                "Delete the pods directly, which ignores disruption budgets.",
+                shape="bool",
+            ),
             DRY_RUN,
             Flag("force", "Also delete pods without a controller, which are not replaced.", shape="bool"),
             Flag(
                 "grace-period",
-                "Seconds that pods have to end; negative: their own setting.",
+                "How many seconds each pod gets to stop. A negative value means the pod's own setting.",
                 shape="int",
                 default=-1,
                 bits=64,
             ),
             Flag(
-                "ignore-daemonsets", "Go on although pods of DaemonSets are there. They stay.", shape="bool"
+                "ignore-daemonsets",
+                "Continue even if the node has DaemonSet pods. They keep running.",
+                shape="bool",
             ),
             Flag("pod-selector", "Delete only pods whose labels match."),
-            Flag("selector", "The nodes whose labels match.", "l"),
+            Flag("selector", "Drain the nodes whose labels match.", "l"),
             Flag(
                 "skip-wait-for-delete-timeout",
-                "Do not wait for pods that should have been gone this many seconds ago; 0: wait for all.",
+                "Do not wait for pods that should have been gone this many seconds ago. 0 waits for all.",
                 shape="int",
             ),
-            Flag("timeout", "How long to wait for each node; 0: without a limit.", shape="duration"),
+            Flag("timeout", "How long to wait for each node. 0 means no limit.", shape="duration"),
             Flag(
                 "wait-for-replacements",
-                "true: fail unless replacements are ready within --timeout; false: do not wait for them. "
-                "Without the flag: wait up to a minute. Pods with nowhere to go are never waited for.",
+                "If true, fail unless the replacement pods are ready within --timeout. If false, do not wait "
+                "for them. Without the flag, wait up to a minute. Pods that fit no node are not waited for.",
                 shape="bool",
             ),
         ),

@@ -1,6 +1,6 @@
-"""`orchestra edit` opens objects in the user's editor and sends the changes as a patch.
+"""Implements `orchestra edit`, which opens objects in the user's editor, and sends the changes as a patch.
 
-After a mistake it opens the editor again, with the error as a comment at the top.
+Like `kubectl edit`, it reopens the editor after an invalid edit, with the errors as comments at the top.
 """
 
 import asyncio
@@ -49,33 +49,33 @@ _FILE_BYTES_MAX = 8 << 20
 
 
 def editor_command(environment: dict[str, str]) -> list[str]:
-    """The editor and its arguments.
+    """Returns the editor's command with its arguments, from the environment variables.
 
     Raises: UsageError if none is set and no common one is installed.
     """
     for name in ("ORCHESTRA_EDITOR", "KUBE_EDITOR", "VISUAL", "EDITOR"):
         if environment.get(name, "").strip():
             return command_words(environment[name])
-    for usual in ("notepad",) if IS_WINDOWS else ("vi", "vim", "nano"):
-        if shutil.which(usual):
-            return [usual]
+    for program in ("notepad",) if IS_WINDOWS else ("vi", "vim", "nano"):
+        if shutil.which(program):
+            return [program]
     raise UsageError("no editor: set EDITOR")
 
 
-def with_header(body: str, mistakes: list[str]) -> str:
-    """The text for the editor: instructions, errors and the object."""
-    errors = "".join(f"# {line}\n" for mistake in mistakes for line in mistake.split("\n"))
+def with_header(body: str, errors_found: list[str]) -> str:
+    """Returns the text for the editor: the instructions and the errors as comments, and then the object."""
+    errors = "".join(f"# {line}\n" for mistake in errors_found for line in mistake.split("\n"))
     return _HEADER + (errors + "#\n" if errors else "") + body
 
 
-def body_of(text: str) -> str:
-    """The text without the comments at the top."""
+def without_header(text: str) -> str:
+    """Returns the text without the comment lines at its top."""
     lines = text.split("\n")
-    first = next((at for at, line in enumerate(lines) if not line.startswith("#")), len(lines))
+    first = next((index for index, line in enumerate(lines) if not line.startswith("#")), len(lines))
     return "\n".join(lines[first:])
 
 
-async def _open(path: Path) -> None:
+async def _run_editor(path: Path) -> None:
     command = editor_command(dict(os.environ))
     try:
         process = await asyncio.create_subprocess_exec(*command, str(path))
@@ -84,12 +84,12 @@ async def _open(path: Path) -> None:
     # No time limit: the editor is interactive.
     code = await process.wait()
     if code:
-        ended = f"exit code {code}" if code > 0 else f"killed by signal {-code}"
-        raise OrchestraError(f"there was a problem with the editor {shlex.join(command)} ({ended})")
+        reason = f"exit code {code}" if code > 0 else f"killed by signal {-code}"
+        raise OrchestraError(f"there was a problem with the editor {shlex.join(command)} ({reason})")
 
 
-def _read(path: Path) -> str:
-    """The text that the editor saved.
+def _read_saved_file(path: Path) -> str:
+    """Returns the text that the editor has saved.
 
     Raises: Reported for an unknown encoding; a copy of the file is kept.
     """
@@ -98,17 +98,21 @@ def _read(path: Path) -> str:
     try:
         return decode_text(data).replace("\r\n", "\n")
     except Unreadable as problem:
-        raise Reported([f"error: {path.name}:{problem.line}: {problem.message}",
-                        f'A copy of your changes has been stored to "{_keep(path)}"']) from None  # fmt: skip
+        raise Reported(
+            [
+                f"error: {path.name}:{problem.line}: {problem.message}",
+                f'A copy of your changes has been stored to "{_save_copy(path)}"',
+            ]
+        ) from None
 
 
-def _parse(body: str, obj: ApiObject, where: str) -> tuple[ManifestObject | None, list[str]]:
-    """The edited object, or its mistakes."""
+def _parse_edited(body: str, obj: ApiObject, file_name: str) -> tuple[ManifestObject | None, list[str]]:
+    """Parses the edited text of `obj`. Returns the new object and no errors, or None and the errors."""
     kind = kind_of(obj)
-    result = load_documents(body.encode(), where, custom=not kind.is_built_in)
-    mistakes = [str(problem) for problem in result.problems]
-    if mistakes:
-        return None, mistakes
+    result = load_documents(body.encode(), file_name, custom=not kind.is_built_in)
+    errors_found = [str(problem) for problem in result.problems]
+    if errors_found:
+        return None, errors_found
     if len(result.objects) != 1:
         return None, [f"there must be exactly one object, found {len(result.objects)}"]
     found = result.objects[0]
@@ -117,64 +121,69 @@ def _parse(body: str, obj: ApiObject, where: str) -> tuple[ManifestObject | None
         if isinstance(kind, CustomKind) and isinstance(found.obj, dict)
         else found.obj
     )
-    for what, before, after in (
+    for field, before, after in (
         ("kind", kind.kind, found.data["kind"]),
         ("apiVersion", kind.api_version, kind.api_version if kind.is_built_in else found.data["apiVersion"]),
         ("metadata.name", obj.metadata.name, edited.metadata.name),
         ("metadata.namespace", obj.metadata.namespace, edited.metadata.namespace),
     ):
         if before != after:
-            return None, [f"{what}: at least one of apiVersion, kind, name and namespace was changed "
+            return None, [f"{field}: at least one of apiVersion, kind, name and namespace was changed "
                           f"(from {before} to {after})"]  # fmt: skip
     return found, []
 
 
 def patch_between(before: dict[str, Any], edited: ApiObject) -> dict[str, Any]:
-    """The patch from the shown object to the edited one: a strategic one, or for plain JSON a merge patch."""
+    """Returns the patch that turns the manifest `before` into the edited object.
+
+    It is a strategic merge patch for a built-in kind, and a JSON merge patch for a custom object, which is
+    parsed as a plain dictionary.
+    """
     if isinstance(edited, dict):
         return three_way_merge(before, edited, before)
     shown = {key: value for key, value in before.items() if key not in ("apiVersion", "kind")}
     return three_way(type(edited), shown, to_json(edited), shown)
 
 
-async def _edit_one(session: Session, changes: Changes, obj: ApiObject, folder: Path) -> bool:
-    """Edits one object. Returns False if nothing was changed."""
+async def _edit_object(session: Session, changes: Changes, obj: ApiObject, folder: Path) -> None:
+    """Lets the user edit one object in a file in `folder`, until the edit is accepted or cancelled."""
     kind = kind_of(obj)
     shown = manifest(obj, managed_fields=session.options.show_managed_fields)
     path = folder / file_name_for(f"{kind.plural}-{obj.metadata.name[:60]}.yaml")
     original = body = yaml_text(shown)
-    mistakes: list[str] = []
+    errors_found: list[str] = []
     while True:
         try:
-            path.write_text(with_header(body, mistakes), encoding="utf-8")
+            path.write_text(with_header(body, errors_found), encoding="utf-8")
         except OSError as error:
             if body != original:
                 session.write(body)
                 session.warn("Your changes are not saved: they are printed here.")
             raise OrchestraError(f"cannot write {path}: {error.strerror}") from None
-        await _open(path)
-        written = body_of(_read(path))
+        await _run_editor(path)
+        written = without_header(_read_saved_file(path))
         if not written.strip():
             session.warn("Edit cancelled, saved file was empty.")
-            return False
+            return
         if written.strip() == original.strip():
             session.warn("Edit cancelled, no changes made.")
-            return False
-        if mistakes and written == body:
-            kept = _keep(path)
-            raise Reported([*(f"error: {line}" for line in mistakes),
-                            f'A copy of your changes has been stored to "{kept}"',
+            return
+        if errors_found and written == body:
+            # The user has closed the editor without fixing the errors.
+            copy_path = _save_copy(path)
+            raise Reported([*(f"error: {line}" for line in errors_found),
+                            f'A copy of your changes has been stored to "{copy_path}"',
                             "error: Edit cancelled, no valid changes were saved."])  # fmt: skip
         body = written
-        edited, mistakes = _parse(body, obj, path.name)
+        edited, errors_found = _parse_edited(body, obj, path.name)
         if edited is None:
             continue
         patch = patch_between(shown, edited.obj)
         if not patch:
             session.warn("Edit cancelled, no changes made.")
-            return False
+            return
         try:
-            answer = await session.client.patch(
+            patched = await session.client.patch(
                 kind,
                 scope(kind, obj.metadata.namespace),
                 obj.metadata.name,
@@ -182,17 +191,20 @@ async def _edit_one(session: Session, changes: Changes, obj: ApiObject, folder: 
                 "strategic" if kind.is_built_in else "merge",
             )
         except (Unavailable, DeadlineExceeded):
-            session.warn(f'A copy of your changes has been stored to "{_keep(path)}"')
+            session.warn(f'A copy of your changes has been stored to "{_save_copy(path)}"')
             raise
         except ApiError as error:
-            has_lines = isinstance(error, Invalid) and error.violations and edited.node is not None
-            mistakes = verdicts.mistakes(edited, error.violations) if has_lines else sentences(error)
+            has_line_numbers = isinstance(error, Invalid) and error.violations and edited.node is not None
+            # The server's validation errors get the line numbers of their fields, if those are known.
+            errors_found = (
+                verdicts.mistakes(edited, error.violations) if has_line_numbers else sentences(error)
+            )
             continue
-        changes.report(answer, "edited")
-        return True
+        changes.report(patched, "edited")
+        return
 
 
-def _keep(path: Path) -> Path:
+def _save_copy(path: Path) -> Path:
     """Copies the edited file to a place that is not removed with the command's temporary folder."""
     handle, name = tempfile.mkstemp(prefix="orchestra-edit-", suffix=".yaml")
     os.close(handle)
@@ -207,7 +219,7 @@ async def _edit(session: Session) -> int:
     found = await find(session, custom=True)
     with tempfile.TemporaryDirectory(prefix="orchestra-edit-") as folder:
         for obj in found.objects:
-            await _edit_one(session, changes, obj, Path(folder))
+            await _edit_object(session, changes, obj, Path(folder))
     changes.finish()
     found.raise_failures()
     return 0
@@ -216,7 +228,7 @@ async def _edit(session: Session) -> int:
 COMMANDS = (
     Command(
         "edit",
-        "Edit a resource in $EDITOR ($ORCHESTRA_EDITOR, $KUBE_EDITOR and $VISUAL come before it).",
+        "Edit a resource with the first that is set of $ORCHESTRA_EDITOR, $KUBE_EDITOR, $VISUAL, $EDITOR.",
         "(TYPE NAME | TYPE/NAME | -f FILE) [options]",
         (FIELD_MANAGER, FILENAME, MANAGED_FIELDS, OUTPUT, RECURSIVE, SELECTOR),
         """

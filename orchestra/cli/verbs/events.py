@@ -1,4 +1,4 @@
-"""`orchestra events` lists events, oldest first."""
+"""Implements `orchestra events`, which lists or watches Events, oldest first, like `kubectl events`."""
 
 from collections.abc import Sequence
 
@@ -16,20 +16,21 @@ from orchestra.pb import core
 _HEADER = ("LAST SEEN", "TYPE", "REASON", "OBJECT", "MESSAGE")
 
 
-def event_row(event: core.Event, now_ns: int, with_namespace: bool) -> list[str]:
-    """The cells of one event."""
-    about = event.involvedObject
+def _event_row(event: core.Event, now_ns: int, with_namespace: bool) -> list[str]:
+    """Returns the table cells of one event."""
+    involved = event.involvedObject
     row = [
         event_interval(event, now_ns),
         event.type,
         event.reason,
-        f"{about.kind}/{about.name}",
+        f"{involved.kind}/{involved.name}",
         event.message.strip(),
     ]
     return [event.metadata.namespace, *row] if with_namespace else row
 
 
-async def _fields(session: Session, target: str) -> str:
+async def _field_selector_for(session: Session, target: str) -> str:
+    """Returns the field selector for the TYPE/NAME of --for, or "" if that flag is not given."""
     if not target:
         return ""
     if target.count("/") != 1:
@@ -42,40 +43,40 @@ async def _events(session: Session) -> int:
     options = session.options
     session.take_no_words()
     output = output_of(options.output, headers=not options.no_headers)
-    wanted = {kind.lower() for kind in options.types}
-    if wanted - {"normal", "warning"}:
+    wanted_types = {kind.lower() for kind in options.types}
+    if wanted_types - {"normal", "warning"}:
         raise UsageError("valid --types are Normal or Warning")
-    fields = await _fields(session, options.__dict__["for"])
-    answer = await session.client.list(EVENT, session.namespace, fields=fields)
-    lines = TextTable(
+    fields = await _field_selector_for(session, getattr(options, "for"))
+    listed = await session.client.list(EVENT, session.namespace, fields=fields)
+    table = TextTable(
         (["NAMESPACE"] if options.all_namespaces else []) + list(_HEADER), headers=not options.no_headers
     )
 
-    def chosen(events: Sequence[core.Event]) -> list[core.Event]:
-        return [event for event in events if not wanted or event.type.lower() in wanted]
+    def of_wanted_types(events: Sequence[core.Event]) -> list[core.Event]:
+        return [event for event in events if not wanted_types or event.type.lower() in wanted_types]
 
-    def show(events: Sequence[core.Event]) -> None:
+    def print_events(events: Sequence[core.Event]) -> None:
         if output.tabular:
             now = session.now_ns()
-            session.write(lines.text([event_row(event, now, options.all_namespaces) for event in events]))
+            session.write(table.text([_event_row(event, now, options.all_namespaces) for event in events]))
         else:
             session.write(output.text(events, as_list=not options.watch))
 
-    events = oldest_first(chosen(answer.items))
+    events = oldest_first(of_wanted_types(listed.items))
     if events or not output.tabular:
-        show(events)
+        print_events(events)
     elif not options.watch:
-        where = "" if options.all_namespaces else f" in {session.settings.namespace} namespace."
-        session.warn(f"No events found{where}")
+        suffix = "" if options.all_namespaces else f" in {session.settings.namespace} namespace."
+        session.warn(f"No events found{suffix}")
     if options.watch:
         async with session.client.watch(
-            EVENT, session.namespace, fields=fields, revision=answer.revision
+            EVENT, session.namespace, fields=fields, revision=listed.revision
         ) as watch:
             async for change in watch:
                 if change.type != "DELETED" and change.obj is not None:
-                    found = chosen([change.obj])
-                    if found:
-                        show(found)
+                    matching = of_wanted_types([change.obj])
+                    if matching:
+                        print_events(matching)
     return 0
 
 
@@ -86,17 +87,18 @@ COMMANDS = (
         "[--for TYPE/NAME] [--watch] [--types=Normal,Warning] [options]",
         (
             ALL_NAMESPACES,
-            Flag("for", "Only events of this resource (TYPE/NAME)."),
+            Flag("for", "List only the events of this resource (TYPE/NAME)."),
             NO_HEADERS,
             OUTPUT,
-            Flag("types", "Only events of these types (Normal, Warning).", shape="list"),
-            Flag("watch", "Then print new events as they come.", "w", shape="bool"),
+            Flag("types", "List only the events of these types (Normal, Warning).", shape="list"),
+            Flag("watch", "After the list, print new events as they happen.", "w", shape="bool"),
         ),
         """
         orchestra events --for pod/web-5d4f8-x2x9p
         orchestra events --types=Warning -A -w
         """,
         _events,
+        # A "short read" runs on a blocking socket, which starts faster than asyncio. A watch cannot.
         is_short_read=lambda session: not session.options.watch,
     ),
 )

@@ -1,4 +1,8 @@
-"""`orchestra exec` runs a command in a container."""
+"""Implements `orchestra exec`, which runs a command in a container, like `kubectl exec`.
+
+A command without input and without a terminal runs on a blocking socket (`session.reader`), because importing
+asyncio would slow down the start. All other commands run on an event loop.
+"""
 
 from orchestra.base.errors import UsageError
 from orchestra.base.system.portability import IS_WINDOWS, is_terminal
@@ -21,21 +25,23 @@ async def _exec(session: Session) -> int:
     pod, _ = await pod_named(session, session.words[0])
     container = container_named(session, pod, options.container)
     if session.reader is not None:
-        writers = Sink(session.out).write, Sink(session.err).write
-        code = session.reader.run_command(pod, container, session.trailing, *writers)
+        exit_code = session.reader.run_command(
+            pod, container, session.trailing, Sink(session.out).write, Sink(session.err).write
+        )
     else:
-        code = await _converse(session, pod, container, session.trailing)
-    if code:
-        session.warn(f"command terminated with exit code {code}")
-    return code
+        exit_code = await _exec_on_event_loop(session, pod, container, session.trailing)
+    if exit_code:
+        session.warn(f"command terminated with exit code {exit_code}")
+    return exit_code
 
 
-async def _converse(session: Session, pod: core.Pod, container: str, command: list[str]) -> int:
+async def _exec_on_event_loop(session: Session, pod: core.Pod, container: str, command: list[str]) -> int:
+    """Runs the command with the user's standard streams connected to it, and returns its exit code."""
     from orchestra.cli.pods.terminal import hold, size_of, stdin_descriptor
 
     options = session.options
-    fd = stdin_descriptor() if options.stdin else -1
-    tty = options.tty and (is_terminal(fd) or not options.stdin)
+    stdin_fd = stdin_descriptor() if options.stdin else -1
+    tty = options.tty and (is_terminal(stdin_fd) or not options.stdin)
     if options.tty and not tty:
         session.hint("Unable to use a TTY - input is not a terminal or the right kind of file")
     exchange = session.client.exec(
@@ -45,12 +51,13 @@ async def _converse(session: Session, pod: core.Pod, container: str, command: li
         container=container,
         stdin=options.stdin,
         tty=tty,
-        size=size_of(fd),
+        size=size_of(stdin_fd),
     )
-    return await hold(session, exchange, fd, tty=tty) or 0
+    # Copies data in both directions until the command ends.
+    return await hold(session, exchange, stdin_fd, tty=tty) or 0
 
 
-def _needs_no_loop(session: Session) -> bool:
+def _can_run_without_event_loop(session: Session) -> bool:
     # On Windows, Ctrl-C does not interrupt the wait for a socket.
     return not (session.options.stdin or session.options.tty or IS_WINDOWS)
 
@@ -63,7 +70,7 @@ COMMANDS = (
         (
             Flag("container", "The container's name.", "c"),
             QUIET,
-            Flag("stdin", "Pass standard input on.", "i", shape="bool"),
+            Flag("stdin", "Pass standard input to the command.", "i", shape="bool"),
             Flag("tty", "Give the command a terminal.", "t", shape="bool"),
         ),
         """
@@ -76,6 +83,6 @@ COMMANDS = (
         """,
         _exec,
         takes_command=True,
-        is_short_read=_needs_no_loop,
+        is_short_read=_can_run_without_event_loop,
     ),
 )

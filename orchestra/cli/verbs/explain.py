@@ -1,4 +1,9 @@
-"""`orchestra explain` prints the fields of a kind's message or schema, with their documentation."""
+"""Implements `orchestra explain`, which prints the documentation of a kind or a field, like kubectl's.
+
+A built-in kind needs no server. Its fields come from a `Schema`, which describes a protobuf message, and in
+which a field's "shape" is its type, `many` marks a list, and `mapping` marks a map. A custom kind is
+explained from the JSON schema in its CustomResourceDefinition, which is fetched from the server.
+"""
 
 import difflib
 import json
@@ -21,8 +26,10 @@ from orchestra.objects.kinds import Kind, kind_named
 from orchestra.objects.kinds.served import CustomKind, served_named
 from orchestra.pb import meta
 
+# The width of the output, in columns.
 _WIDTH = 80
-_TYPES = {
+# kubectl's name for each shape that is neither an integer nor a string.
+_TYPE_NAMES = {
     "QUANTITY": "Quantity",
     "INT_OR_STRING": "IntOrString",
     "BOOL": "boolean",
@@ -30,40 +37,45 @@ _TYPES = {
     "STRINGS": "[]string",
     "JSON_SCHEMA": "JSONSchemaProps",
 }
-_INTEGERS = ("INT32", "INT64", "UINT32", "UINT64")
+_INTEGER_SHAPES = ("INT32", "INT64", "UINT32", "UINT64")
 
 
-def _short(schema: Schema) -> str:
+def _short_name(schema: Schema) -> str:
     return schema.name.rsplit(".", 1)[-1]
 
 
-def _scalar(shape: str) -> str:
-    return "integer" if shape in _INTEGERS else _TYPES.get(shape, "string")
+def _scalar_type_name(shape: str) -> str:
+    return "integer" if shape in _INTEGER_SHAPES else _TYPE_NAMES.get(shape, "string")
 
 
-def type_name(field: Field) -> str:
+def _type_name(field: Field) -> str:
     """Returns a field's type as kubectl names it: `[]Container`, `map[string]string` or `integer`."""
-    of = _short(field.schema) if field.schema is not None else _scalar(field.shape.name)
-    return f"map[string]{of}" if field.mapping else f"[]{of}" if field.many else of
+    field_type = (
+        _short_name(field.schema) if field.schema is not None else _scalar_type_name(field.shape.name)
+    )
+    if field.mapping:
+        return f"map[string]{field_type}"
+    return f"[]{field_type}" if field.many else field_type
 
 
-def _walk(kind: Kind, path: Sequence[str]) -> tuple[Schema, Field | None, Schema | None]:
-    """The message that contains the last field of a path, that field, and the field's own message.
+def _resolve_path(kind: Kind, path: Sequence[str]) -> tuple[Schema, Field | None, Schema | None]:
+    """Follows a path of field names. Returns the last field's parent message, the field, and its message.
 
+    The field is None for an empty path, and its message is None for a scalar.
     Raises: OrchestraError for an unknown field.
     """
-    holder: Schema = schema_of(kind.message)
+    parent: Schema = schema_of(kind.message)
     field = None
-    inside = holder
+    child: Schema | None = parent
     for step in path:
-        if inside is None or step not in inside.by_name:
-            near = difflib.get_close_matches(step, list(inside.by_name) if inside else [], 1, 0.6)
-            hint = f', did you mean "{near[0]}"?' if near else ""
+        if child is None or step not in child.by_name:
+            suggestions = difflib.get_close_matches(step, list(child.by_name) if child else [], 1, 0.6)
+            hint = f', did you mean "{suggestions[0]}"?' if suggestions else ""
             raise OrchestraError(f'field "{step}" does not exist{hint}')
-        holder = inside
-        field = inside.by_name[step]
-        inside = field.schema  # type: ignore[assignment]
-    return holder, field, inside
+        parent = child
+        field = child.by_name[step]
+        child = field.schema
+    return parent, field, child
 
 
 def _paragraph(text: str, indent: int) -> str:
@@ -72,80 +84,90 @@ def _paragraph(text: str, indent: int) -> str:
     )
 
 
-def _top_fields() -> Iterator[tuple[str, str, bool]]:
-    yield "apiVersion", "string", False
-    yield "kind", "string", False
+def _field_rows(schema: Schema, *, is_top_level: bool) -> list[tuple[str, str, bool]]:
+    """Returns each field's name, its type, and whether it is required, sorted by name."""
+    rows = [(field.name, _type_name(field), field.required) for field in schema]
+    if is_top_level:
+        # These two are not fields of the protobuf messages.
+        rows += [("apiVersion", "string", False), ("kind", "string", False)]
+    return sorted(rows)
 
 
-def _fields(schema: Schema, *, top: bool) -> list[tuple[str, str, bool]]:
-    """Name, type and whether it is required, sorted by name."""
-    rows = [(field.name, type_name(field), field.required) for field in schema]
-    return sorted([*rows, *(_top_fields() if top else ())])
-
-
-def _choices(schema: Schema, name: str) -> list[str]:
+def _enum_values(schema: Schema, name: str) -> list[str]:
     field = schema.by_name.get(name)
     return [] if field is None or field.many else [each or '""' for each in choices(schema.name, name)]
 
 
-def _heading(schema: Schema, name: str, of: str, required: bool, level: int) -> Iterator[str]:
-    yield f"{'  ' * level}{name}\t<{of}>{' -required-' if required else ''}"
-    if values := _choices(schema, name):
-        yield f"{'  ' * level}enum: {', '.join(values[:4])}{', ....' * (len(values) > 4)}"
+def _heading_lines(schema: Schema, name: str, field_type: str, required: bool, level: int) -> Iterator[str]:
+    yield f"{'  ' * level}{name}\t<{field_type}>{' -required-' if required else ''}"
+    if values := _enum_values(schema, name):
+        # kubectl shows at most four values, and then four dots.
+        ellipsis = ", ...." if len(values) > 4 else ""
+        yield f"{'  ' * level}enum: {', '.join(values[:4])}{ellipsis}"
 
 
-def _recursive(schema: Schema, *, top: bool, level: int, above: tuple[str, ...]) -> Iterator[str]:
-    for name, of, required in _fields(schema, top=top):
-        yield from _heading(schema, name, of, required, level)
+def _recursive_lines(
+    schema: Schema, *, is_top_level: bool, level: int, ancestors: tuple[str, ...]
+) -> Iterator[str]:
+    """Yields the tree of fields for --recursive. A message is not expanded inside itself."""
+    for name, field_type, required in _field_rows(schema, is_top_level=is_top_level):
+        yield from _heading_lines(schema, name, field_type, required, level)
         field = schema.by_name.get(name)
-        inside = field.schema if field is not None else None
-        if inside is not None and inside.name not in above:
-            yield from _recursive(inside, top=False, level=level + 1, above=(*above, inside.name))
+        child = field.schema if field is not None else None
+        if child is not None and child.name not in ancestors:
+            yield from _recursive_lines(
+                child, is_top_level=False, level=level + 1, ancestors=(*ancestors, child.name)
+            )
 
 
-def _names(kind: Kind) -> list[str]:
+def _header_lines(kind: Kind) -> list[str]:
     lines = [f"GROUP:      {kind.group}"] if kind.group else []
     return [*lines, f"KIND:       {kind.kind}", f"VERSION:    {kind.version}", ""]
 
 
 def explain_text(kind: Kind, path: Sequence[str], *, recursive: bool = False) -> str:
-    """The output of explain.
+    """Returns the whole output for a built-in kind, or for the field at `path` in it.
 
     Raises: OrchestraError for an unknown field.
     """
-    lines = _names(kind)
+    lines = _header_lines(kind)
     if len(path) == 1 and path[0] in ("apiVersion", "kind"):
         doc = field_doc(kind, kind.kind, path[0])
         lines += [f"FIELD: {path[0]} <string>", "", "", "DESCRIPTION:", _paragraph(doc, 4), ""]
         return "\n".join(lines) + "\n"
-    holder, field, inside = _walk(kind, path)
-    doc = message_doc(kind, _short(inside)) if inside is not None else ""
+    parent, field, child = _resolve_path(kind, path)
+    doc = message_doc(kind, _short_name(child)) if child is not None else ""
     if field is not None:
-        listed = [f"    {each}" for each in _choices(holder, field.name)]
-        lines += [f"FIELD: {field.name} <{type_name(field)}>", "ENUM:" if listed else "", *listed, ""]
-        own = field_doc(kind, _short(holder), field.name)
-        doc = own if not doc or own == doc else f"{own} {doc}".strip()
+        enum_lines = [f"    {each}" for each in _enum_values(parent, field.name)]
+        lines += [
+            f"FIELD: {field.name} <{_type_name(field)}>",
+            "ENUM:" if enum_lines else "",
+            *enum_lines,
+            "",
+        ]
+        own_doc = field_doc(kind, _short_name(parent), field.name)
+        doc = own_doc if not doc or own_doc == doc else f"{own_doc} {doc}".strip()
     lines += ["DESCRIPTION:", _paragraph(doc or "<no description>", 4), "    "]
-    if inside is not None:
+    if child is not None:
         lines.append("FIELDS:")
-        top = not path
+        is_top_level = not path
         if recursive:
-            lines += _recursive(inside, top=top, level=1, above=(inside.name,))
+            lines += _recursive_lines(child, is_top_level=is_top_level, level=1, ancestors=(child.name,))
         else:
-            for name, of, required in _fields(inside, top=top):
-                doc = field_doc(kind, _short(inside), name)
-                lines += _heading(inside, name, of, required, 1)
+            for name, field_type, required in _field_rows(child, is_top_level=is_top_level):
+                doc = field_doc(kind, _short_name(child), name)
+                lines += _heading_lines(child, name, field_type, required, 1)
                 lines += [_paragraph(doc or "<no description>", 4), ""]
     return "\n".join(lines) + "\n"
 
 
-def _as_schema(message: Schema) -> dict[str, Any]:
-    """A built-in message as `explain_schema` takes it."""
+def _as_json_schema(message: Schema) -> dict[str, Any]:
+    """Converts a built-in message to a JSON schema. The extra key `$name` holds a field's type name."""
     fields = {
         field.name: {
-            **(_as_schema(field.schema) if field.schema is not None else {}),
-            "$name": type_name(field),
-            "description": field_doc(None, _short(message), field.name),
+            **(_as_json_schema(field.schema) if field.schema is not None else {}),
+            "$name": _type_name(field),
+            "description": field_doc(None, _short_name(message), field.name),
         }
         for field in message
     }
@@ -154,64 +176,71 @@ def _as_schema(message: Schema) -> dict[str, Any]:
 
 async def _explain_custom(session: Session, kind: CustomKind, path: Sequence[str]) -> str:
     served = await session.client.kind(kind.served.resource, with_schema=True)
+    # The schemas of the fields that every object has, and that a CustomResourceDefinition may leave out.
     every_object = {
         name: {"type": "string", "description": field_doc(None, "", name)}
         for name in ("apiVersion", "kind", "metadata")
     }
-    every_object["metadata"] |= {**_as_schema(schema_of(meta.ObjectMeta)), "$name": "ObjectMeta"}
+    every_object["metadata"] |= {**_as_json_schema(schema_of(meta.ObjectMeta)), "$name": "ObjectMeta"}
     schema = json.loads(served.schema or "{}")
     recursive = session.options.recursive
-    lines = [*_names(kind), *explain_schema(schema, every_object, path, recursive=recursive)]
+    lines = [*_header_lines(kind), *explain_schema(schema, every_object, path, recursive=recursive)]
     return "".join(printable(line) + "\n" for line in lines)
 
 
-def _kind_and_path(
+def _split_kind_and_path(
     words: Sequence[str], api_version: str, custom: Sequence[Kind]
 ) -> tuple[Kind, Sequence[str]]:
-    """Splits `widgets.example.com.spec`, or `deploy.spec`. Raises: UnknownType, OrchestraError."""
+    """Splits an argument such as `widgets.example.com.spec` or `deploy.spec` into a kind and a field path.
+
+    `words` are its parts between the dots, and `custom` are the cluster's custom kinds.
+    Raises: UnknownType, OrchestraError.
+    """
     name, *path = words
 
-    def after(prefix: str) -> list[str] | None:
+    def path_after(prefix: str) -> list[str] | None:
+        """Returns the rest of the path if it begins with this dotted prefix, and otherwise None."""
         steps = prefix.split(".")
         return path[len(steps) :] if path[: len(steps)] == steps else None
 
     # A custom kind may have the name of a built-in one, so its group or its version decides first.
-    fitting = [
+    matching_kinds = [
         each for each in custom if api_version in ("", each.api_version) and served_named([each], name)
     ]
-    for kind in fitting:
+    for kind in matching_kinds:
         for prefix in (f"{kind.version}.{kind.group}", kind.group):
-            if (rest := after(prefix)) is not None:
+            if (rest := path_after(prefix)) is not None:
                 return kind, rest
-    kind = fitting[0] if api_version and fitting else kind_word(name, custom)
+    kind = matching_kinds[0] if api_version and matching_kinds else kind_word(name, custom)
     if api_version and api_version != kind.api_version:
         versions = [each.api_version for each in custom if each.resource == kind.resource]
         served = " or ".join(versions) or kind.api_version
         raise OrchestraError(f"couldn't find resource for {api_version}, {kind.plural}: it is in {served}")
-    rest = after(kind.group)
+    rest = path_after(kind.group)
     return kind, path if rest is None else rest
 
 
-def _may_be_namesake(words: Sequence[str], api_version: str) -> bool:
-    """Whether a built-in kind's name goes with another group, as in `services.serving.knative.dev`."""
+def _may_name_custom_kind(words: Sequence[str], api_version: str) -> bool:
+    """Whether a built-in kind's name comes with another API group, as in `services.serving.knative.dev`."""
     kind = kind_named(words[0])
     if kind is None:
         return False
     if api_version:
         return api_version != kind.api_version and "." in api_version
-    own = ("apiVersion", "kind", kind.group.partition(".")[0], *schema_of(kind.message).by_name)
-    return len(words) > 2 and words[1] not in own
+    built_in_words = ("apiVersion", "kind", kind.group.partition(".")[0], *schema_of(kind.message).by_name)
+    return len(words) > 2 and words[1] not in built_in_words
 
 
 async def _explain(session: Session) -> int:
     if len(session.words) != 1:
         raise UsageError("you must specify the type of resource to explain: TYPE or TYPE.FIELD.FIELD")
     words = session.words[0].strip(".").split(".")
-    look_up = partial(_kind_and_path, words, session.options.api_version)
+    look_up = partial(_split_kind_and_path, words, session.options.api_version)
     custom: Sequence[Kind] = ()
-    if _may_be_namesake(words, session.options.api_version):
+    if _may_name_custom_kind(words, session.options.api_version):
         with suppress(OrchestraError):
             custom = await session.custom_kinds()
+    # Otherwise, the custom kinds are fetched only if no built-in kind matches.
     kind, path = look_up(custom) if custom else await with_custom_kinds(session, look_up)
     if isinstance(kind, CustomKind):
         session.write(await _explain_custom(session, kind, path))

@@ -1,4 +1,9 @@
-"""`orchestra expose` creates a service for the pods of a workload, a pod or another service."""
+"""Implements `orchestra expose`, which creates a Service for a workload, a pod or another Service.
+
+It works like `kubectl expose`. With --host, which kubectl lacks, it also creates an Ingress with a TLS
+certificate: `expose_host.py` does that. `Changes` prints the results, and knows the --dry-run mode:
+`client_only` or `server_only`.
+"""
 
 from collections.abc import Mapping, Sequence
 from functools import partial
@@ -12,7 +17,7 @@ from orchestra.cli.resources.changes import Changes
 from orchestra.cli.resources.finding import find
 from orchestra.cli.resources.generated import key_values, port_number
 from orchestra.cli.session import Session
-from orchestra.cli.verbs.overrides import OVERRIDES, overridden
+from orchestra.cli.verbs.overrides import OVERRIDE_FLAGS, apply_overrides
 from orchestra.objects import intstr
 from orchestra.objects.kinds import (
     DAEMON_SET,
@@ -32,8 +37,8 @@ if TYPE_CHECKING:
 _NAME_LENGTH_MAX = 63
 
 
-def selector_of(obj: "ObjectWithSpec") -> Mapping[str, str]:
-    """The labels that select an object's pods.
+def _pod_selector_of(obj: "ObjectWithSpec") -> Mapping[str, str]:
+    """Returns the labels that select an object's pods.
 
     Raises: OrchestraError for a kind without pods, and for a selector that a service cannot have.
     """
@@ -54,8 +59,8 @@ def selector_of(obj: "ObjectWithSpec") -> Mapping[str, str]:
     return dict(labels)
 
 
-def ports_of(obj: "ObjectWithSpec") -> list[tuple[int, str]]:
-    """The declared ports with their protocols."""
+def _declared_ports(obj: "ObjectWithSpec") -> list[tuple[int, str]]:
+    """Returns the port number and the protocol of each port that the object or its containers declare."""
     kind = kind_of(obj)
     if kind is SERVICE:
         return [(port.port, port.protocol or "TCP") for port in obj.spec.ports]
@@ -63,7 +68,7 @@ def ports_of(obj: "ObjectWithSpec") -> list[tuple[int, str]]:
     return [(port.containerPort, port.protocol or "TCP") for c in spec.containers for port in c.ports]
 
 
-def exposed(
+def build_service(
     obj: "ObjectWithSpec",
     *,
     name: str = "",
@@ -72,36 +77,36 @@ def exposed(
     protocol: str = "",
     target: str = "",
 ) -> core.Service:
-    """The service for an object.
+    """Builds the Service for an object. `target` is the target port, as a number or a name.
 
     Raises: OrchestraError if the object declares no pod labels or no ports and none are given.
     """
-    made = core.Service()
-    made.metadata.name = name or obj.metadata.name[:_NAME_LENGTH_MAX]
-    made.metadata.namespace = obj.metadata.namespace
-    made.metadata.labels.update(obj.metadata.labels)
-    made.spec.selector.update(selector or selector_of(obj))
-    declared = dict(ports_of(obj))
+    service = core.Service()
+    service.metadata.name = name or obj.metadata.name[:_NAME_LENGTH_MAX]
+    service.metadata.namespace = obj.metadata.namespace
+    service.metadata.labels.update(obj.metadata.labels)
+    service.spec.selector.update(selector or _pod_selector_of(obj))
+    declared = dict(_declared_ports(obj))
     wanted = list(ports) or list(declared)
     if not wanted:
         raise OrchestraError("couldn't find port via --port flag or introspection")
     for number, port in enumerate(wanted, 1):
-        added = made.spec.ports.add(port=port, protocol=protocol or declared.get(port, "TCP"))
+        service_port = service.spec.ports.add(port=port, protocol=protocol or declared.get(port, "TCP"))
         if len(wanted) > 1:
-            added.name = f"port-{number}"
+            service_port.name = f"port-{number}"
         if target:
-            added.targetPort.CopyFrom(intstr.of(port_number(target) if target.isdecimal() else target))
+            service_port.targetPort.CopyFrom(intstr.of(port_number(target) if target.isdecimal() else target))
         else:
-            added.targetPort.CopyFrom(intstr.of(port))
-    return made
+            service_port.targetPort.CopyFrom(intstr.of(port))
+    return service
 
 
-def _service(
+def _service_from_flags(
     session: Session, obj: "ObjectWithSpec", selector: Mapping[str, str], *ports: int
 ) -> core.Service:
-    """The service that the flags ask for."""
+    """Builds the Service for an object, and applies all flags to it."""
     options = session.options
-    made = exposed(
+    service = build_service(
         obj,
         name=options.name,
         selector=selector,
@@ -109,7 +114,7 @@ def _service(
         protocol=options.protocol,
         target=options.target_port,
     )
-    made.metadata.labels.update(key_values(options.labels, "label"))
+    service.metadata.labels.update(key_values(options.labels, "label"))
     for field, value in (
         ("type", options.type),
         ("clusterIP", options.cluster_ip),
@@ -117,17 +122,17 @@ def _service(
         ("sessionAffinity", options.session_affinity),
     ):
         if value:
-            setattr(made.spec, field, value)
-    made.spec.externalIPs.extend(options.external_ip)
-    return overridden(session, made)
+            setattr(service.spec, field, value)
+    service.spec.externalIPs.extend(options.external_ip)
+    return apply_overrides(session, service)
 
 
-async def _objects(session: Session) -> "list[ObjectWithSpec]":
+async def _find_objects(session: Session) -> "list[ObjectWithSpec]":
     found = await find(session)
     found.raise_failures()
     if not found.objects:
         raise UsageError("no objects passed to expose")
-    # `selector_of` rejects the kinds that cannot be exposed.
+    # The kinds that have no spec are rejected later, as all that cannot be exposed.
     return cast("list[ObjectWithSpec]", found.objects)
 
 
@@ -135,42 +140,48 @@ async def _expose(session: Session) -> int:
     options = session.options
     changes = Changes(session)
     # For expose, --selector is the service's selector and does not choose the objects.
-    selector, options.selector = key_values(options.selector, "selector"), ""
+    selector = key_values(options.selector, "selector")
+    options.selector = ""
     if "host" in session.given:
-        return await _with_host(session, changes, selector)
+        return await _expose_with_host(session, changes, selector)
     if flags := sorted({"certificate", "path", "timeout"} & {*session.given}):
         raise UsageError(f"--{flags[0]} goes with --host")
-    for obj in await _objects(session):
-        made = _service(session, obj, selector, *map(port_number, options.port))
+    for obj in await _find_objects(session):
+        service = _service_from_flags(session, obj, selector, *map(port_number, options.port))
         if not changes.client_only:
-            made = await session.client.create(made, dry_run=changes.server_only)
-        changes.report(made, "exposed")
+            service = await session.client.create(service, dry_run=changes.server_only)
+        changes.report(service, "exposed")
     changes.finish()
     return 0
 
 
-async def _with_host(session: Session, changes: Changes, selector: Mapping[str, str]) -> int:
-    from orchestra.cli.verbs.expose_host import expose_host, places
+async def _expose_with_host(session: Session, changes: Changes, selector: Mapping[str, str]) -> int:
+    """Checks the flags for --host, and exposes the one named object through an Ingress."""
+    from orchestra.cli.verbs.expose_host import expose_host, parse_hosts_and_paths
 
     options = session.options
-    wanted = places(options.host or [""], options.path, options.certificate)
+    wanted = parse_hosts_and_paths(options.host or [""], options.path, options.certificate)
     if len(options.port) > 1 or options.protocol not in ("", "TCP"):
         raise UsageError("--host goes with one TCP port")
-    obj, *others = await _objects(session)
+    obj, *others = await _find_objects(session)
     if others:
         raise UsageError("--host goes with one object: expose each with a --host or a --path of its own")
     if kind_of(obj) in (DAEMON_SET, STATEFUL_SET):
+        # kubectl cannot expose these two kinds, so they are accepted only with --host.
         selector = selector or dict(obj.spec.selector.matchLabels)
     elif kind_of(obj) not in (DEPLOYMENT, POD, REPLICA_SET, REPLICATION_CONTROLLER, SERVICE):
         raise OrchestraError(f"cannot expose a {qualified(kind_of(obj))}")
-    return await expose_host(session, changes, obj, wanted, partial(_service, session, obj, selector))
+    return await expose_host(
+        session, changes, obj, wanted, partial(_service_from_flags, session, obj, selector)
+    )
 
 
 COMMANDS = (
     Command(
         "expose",
         "Create a service for a pod, or for the pods of a deployment, a replica set, a replication "
-        "controller or another service. With --host, also give it a name and a certificate, by an ingress.",
+        "controller or another service. With --host, also create an ingress that serves it under a host "
+        "name, with a TLS certificate.",
         "(-f FILE | TYPE NAME | TYPE/NAME) [--host=NAME] [--port=PORT] [--target-port=PORT] [options]",
         (
             DRY_RUN,
@@ -178,27 +189,30 @@ COMMANDS = (
             FILENAME,
             MANAGED_FIELDS,
             OUTPUT,
-            *OVERRIDES,
+            *OVERRIDE_FLAGS,
             RECURSIVE,
             Flag(
                 "certificate",
-                "Who signs for --host (default: the cluster for private names, and ACME for all others).",
+                "The issuer of the certificate for --host (default: the cluster's own CA for private names, "
+                "and ACME for all others).",
                 choices=("acme", "auto", "cluster"),
             ),
             Flag("cluster-ip", "The cluster IP (default: a free one); None makes a headless service."),
             Flag("external-ip", "An additional address of the service.", shape="list"),
-            Flag("host", "A name or a URL at which the service is to answer, with HTTPS.", shape="list"),
+            Flag("host", "A host name or a URL at which to serve the service with HTTPS.", shape="list"),
             Flag("labels", "Additional labels of the service (k=v,k=v).", "l"),
-            Flag("load-balancer-ip", "The address that a LoadBalancer service wants of the cluster's pool."),
+            Flag(
+                "load-balancer-ip", "The address to request from the cluster's pool, for type LoadBalancer."
+            ),
             Flag("name", "The service's name (default: the exposed object's)."),
-            Flag("path", "With --host: only the paths that begin like this one, such as /api."),
+            Flag("path", "With --host: route only the paths with this prefix, such as /api."),
             Flag("port", "The service's port (default: the containers' ports).", shape="list"),
-            Flag("protocol", "TCP, UDP or SCTP."),
+            Flag("protocol", "The protocol of the ports: TCP, UDP or SCTP."),
             Flag("selector", "The pods' labels (k=v,k=v; default: those that the object selects)."),
-            Flag("session-affinity", "None or ClientIP."),
+            Flag("session-affinity", "The service's session affinity: None or ClientIP."),
             Flag("target-port", "The pods' port, a number or a name (default: the service's port)."),
             Flag("timeout", "How long to wait for an answer at --host.", shape="duration", default=15.0),
-            Flag("type", "ClusterIP, NodePort or LoadBalancer."),
+            Flag("type", "The service's type: ClusterIP, NodePort or LoadBalancer."),
         ),
         """
         orchestra expose deploy/web --host=web.example.org

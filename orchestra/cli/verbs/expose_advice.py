@@ -1,4 +1,10 @@
-"""Tells the user of `orchestra expose --host` where the application answers, and what is left to do."""
+"""The last step of `orchestra expose --host`: probes the new URLs, and prints what the user still has to do.
+
+That may be to create a DNS record, or to trust the cluster's root certificate. `expose_host.py` calls this
+module after it has stored the Ingress. A "route" is one host and path of the Ingress, and its `Outcome` is
+the result of requesting it: the Ingress's addresses, and in `why_not` the reason why no answer came. A
+certificate's issuer is either an ACME authority such as Let's Encrypt, or the cluster's own CA.
+"""
 
 import asyncio
 from collections.abc import Iterator, Sequence
@@ -14,31 +20,44 @@ from orchestra.objects.network.ingress_classes import class_of
 from orchestra.objects.validation.addresses import ip_problem
 from orchestra.pb import networking
 
+# A message names at most this many addresses.
 _ADDRESSES_MAX = 3
 
 
-def _where_to_point(addresses: Sequence[str], *, is_local: bool, is_public: bool) -> str:
-    where = ", ".join(["127.0.0.1"] if is_local else addresses[:_ADDRESSES_MAX])
-    where = "one of " * ("," in where) + where
+def _describe_dns_target(addresses: Sequence[str], *, is_local: bool, is_public: bool) -> str:
+    """Describes the DNS record that a host name needs, to complete "The name has to point to ...".
+
+    `is_local` means that the cluster runs on this computer, and `is_public` that the certificate's issuer has
+    to reach the host from the internet.
+    """
+    target = ", ".join(["127.0.0.1"] if is_local else addresses[:_ADDRESSES_MAX])
+    if "," in target:
+        target = f"one of {target}"
     if is_local or not is_public:
-        return f"{where} in your DNS or in /etc/hosts"
-    if not ip_problem(addresses[0]) and not ip_address(addresses[0]).is_global:
-        return f"a public address that forwards the ports 80 and 443 to {where}"
-    return f"{where} in public DNS"
+        return f"{target} in your DNS or in /etc/hosts"
+    # An Ingress's status may also hold host names.
+    is_ip_address = not ip_problem(addresses[0])
+    if is_ip_address and not ip_address(addresses[0]).is_global:
+        return f"a public address that forwards the ports 80 and 443 to {target}"
+    return f"{target} in public DNS"
 
 
-def advice(ingress: networking.Ingress, route: Route, port: int, outcome: Outcome) -> Iterator[str]:
-    """Yields the lines about a route of an Ingress that has an address. `port` is the Service's."""
-    its = ingress.metadata
+def advice_lines(ingress: networking.Ingress, route: Route, port: int, outcome: Outcome) -> Iterator[str]:
+    """Yields the route's URL and the advice for it. `port` is the Service's port.
+
+    The Ingress must have an address.
+    """
+    metadata = ingress.metadata
     host = route.host
     issuer = issuer_of(ingress, route.host)
     is_local = is_loopback(host_port(outcome.addresses[0], 0))
+    # If the certificate has failed, the route still works over plain HTTP, and so that URL is shown.
     has_failed = outcome.why_not == NO_CERTIFICATE and failed_certificate(ingress, host) is not None
     url = route._replace(has_tls=not has_failed).url(port_of(ingress, has_tls=not has_failed))
-    yield f"{its.name} {'will answer' if outcome.why_not and not has_failed else 'answers'} at  {url}"
+    yield f"{metadata.name} {'will answer' if outcome.why_not and not has_failed else 'answers'} at  {url}"
     if not https.is_in_domain(host, "localhost"):
-        where = _where_to_point(outcome.addresses, is_local=is_local, is_public=issuer == https.ACME)
-        yield f"  The name has to point to {where}."
+        target = _describe_dns_target(outcome.addresses, is_local=is_local, is_public=issuer == https.ACME)
+        yield f"  The name has to point to {target}."
     elif not is_local:
         yield f"  Browsers look for that name on their own computer, and not at {outcome.addresses[0]}."
     if issuer == https.CLUSTER and not has_failed:
@@ -52,57 +71,71 @@ def advice(ingress: networking.Ingress, route: Route, port: int, outcome: Outcom
             else "  That authority has to reach the name at port 80 from the internet."
         )
     if outcome.why_not == NO_CERTIFICATE:
-        yield f"  `orchestra certificate list -n {its.namespace}` shows how its certificate stands."
+        yield f"  `orchestra certificate list -n {metadata.namespace}` shows the state of its certificate."
     elif outcome.why_not == NO_ANSWER:
-        asking = f"orchestra can-reach -n {its.namespace} proxy svc/{route.service} {port}"
-        yield f"  `{asking}` says whether a network policy is in the way."
+        command = f"orchestra can-reach -n {metadata.namespace} proxy svc/{route.service} {port}"
+        yield f"  `{command}` shows whether a network policy blocks it."
 
 
-def complaint(ingress: networking.Ingress, route: Route, outcome: Outcome) -> str:
-    """Returns the error or the warning about a route of an Ingress that has an address, or ""."""
+def problem_line(ingress: networking.Ingress, route: Route, outcome: Outcome) -> str:
+    """Returns an error or a warning for a route that does not work, or "" if there is nothing to report."""
     if outcome.why_not == NO_CERTIFICATE:
-        if (failed := failed_certificate(ingress, route.host)) is None:
+        certificate = failed_certificate(ingress, route.host)
+        if certificate is None:
+            # The certificate is still being issued.
             return ""
-        if failed.next:
-            return f"warning: {route.host} has no certificate yet, and is tried again: {failed.problem}"
-        return f"error: {route.host} gets no certificate: {failed.problem}"
-    return outcome.why_not and f"warning: {route.host} does not answer yet: {outcome.why_not}"
+        # `next` is the time of the next attempt, or 0 if there will be none.
+        if certificate.next:
+            return f"warning: {route.host} has no certificate yet, and is tried again: {certificate.problem}"
+        return f"error: {route.host} gets no certificate: {certificate.problem}"
+    return f"warning: {route.host} does not answer yet: {outcome.why_not}" if outcome.why_not else ""
 
 
-async def advise(session: Session, ingress: networking.Ingress, routes: Sequence[Route], port: int) -> int:
+async def wait_and_advise(
+    session: Session, ingress: networking.Ingress, routes: Sequence[Route], port: int
+) -> int:
     """Waits for the routes, prints their addresses, and returns the command's exit code."""
     client = session.client
-    its = ingress.metadata
-    seconds = session.options.timeout
-    say = session.hint if session.options.output else session.say
+    metadata = ingress.metadata
+    timeout_seconds = session.options.timeout
+    # With -o, standard output is reserved for the objects, so the advice goes to standard error.
+    print_advice = session.hint if session.options.output else session.say
     now = asyncio.get_running_loop().time
-    end = now() + seconds
+    deadline = now() + timeout_seconds
 
-    async def outcome_of(route: Route) -> Outcome:
-        called = route._replace(host=route.host.replace("*", "www"))
-        secure = await wait_for_route(client, ingress, called, seconds)
-        if secure.why_not != NO_CERTIFICATE:
-            return secure
-        # HTTP works without a certificate.
-        plain = await wait_for_route(client, ingress, called._replace(has_tls=False), end - now())
-        return plain if plain.why_not else secure
-
-    outcomes = await asyncio.gather(*map(outcome_of, routes))
-    if unserved := next((each.why_not for each in outcomes if not each.addresses), ""):
-        # Another controller may need longer, or may write no address at all.
-        has_failed = unserved != NO_CONTROLLER
-        if not has_failed and class_of(ingress):
-            unserved += f' (its class is "{class_of(ingress)}")'
-        session.warn(
-            f"{'error' if has_failed else 'warning'}: the ingress {its.name} is stored, but is not served"
-            f"{' yet' * (not has_failed)}: {unserved}"
+    async def probe(route: Route) -> Outcome:
+        # A wildcard host is probed with one name that it matches.
+        probe_route = route._replace(host=route.host.replace("*", "www"))
+        https_outcome = await wait_for_route(client, ingress, probe_route, timeout_seconds)
+        if https_outcome.why_not != NO_CERTIFICATE:
+            return https_outcome
+        # While there is no certificate, plain HTTP shows whether the application has a problem too.
+        http_outcome = await wait_for_route(
+            client, ingress, probe_route._replace(has_tls=False), deadline - now()
         )
-        return int(has_failed)
-    ingress = await client.get(INGRESS, its.namespace, its.name)
-    code = 0
+        return http_outcome if http_outcome.why_not else https_outcome
+
+    outcomes = await asyncio.gather(*map(probe, routes))
+    if unserved_reason := next((each.why_not for each in outcomes if not each.addresses), ""):
+        # Without Orchestra's own ingress controller it is only a warning: another controller may need longer,
+        # or may never write an address into the status.
+        if unserved_reason != NO_CONTROLLER:
+            session.warn(
+                f"error: the ingress {metadata.name} is stored, but is not served: {unserved_reason}"
+            )
+            return 1
+        if class_of(ingress):
+            unserved_reason += f' (its class is "{class_of(ingress)}")'
+        session.warn(
+            f"warning: the ingress {metadata.name} is stored, but is not served yet: {unserved_reason}"
+        )
+        return 0
+    ingress = await client.get(INGRESS, metadata.namespace, metadata.name)
+    exit_code = 0
     for route, outcome in zip(routes, outcomes, strict=True):
-        say("\n".join(advice(ingress, route, port, outcome)))
-        if said := complaint(ingress, route, outcome):
-            session.warn(said)
-            code |= said.startswith("error")
-    return code
+        print_advice("\n".join(advice_lines(ingress, route, port, outcome)))
+        if line := problem_line(ingress, route, outcome):
+            session.warn(line)
+            if line.startswith("error"):
+                exit_code = 1
+    return exit_code

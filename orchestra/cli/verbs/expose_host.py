@@ -1,4 +1,11 @@
-"""`orchestra expose --host` gives an application a name and a certificate, by a Service and an Ingress."""
+"""Implements `orchestra expose --host`, which publishes an application under a host name, with HTTPS.
+
+It creates or reuses a Service, and adds the routes to an Ingress of the same name. A "route" is one host and
+path prefix that leads to a Service. An annotation on the Ingress makes the cluster obtain a certificate from
+the "issuer": an ACME authority such as Let's Encrypt, or the cluster's own CA. With the issuer `auto`, the CA
+signs for private ("at home") names such as `web.localhost`, and ACME for all others. `expose.py` calls this
+module.
+"""
 
 import contextlib
 import copy
@@ -10,7 +17,7 @@ from orchestra.cli.resources.changes import Changes
 from orchestra.cli.resources.generated import port_number
 from orchestra.cli.resources.typed_hosts import host_and_path, path_of
 from orchestra.cli.session import Session
-from orchestra.cli.verbs.expose_advice import advise
+from orchestra.cli.verbs.expose_advice import wait_and_advise
 from orchestra.objects import intstr
 from orchestra.objects.kinds import INGRESS, SERVICE, Kind, ObjectT, kind_of
 from orchestra.objects.network import https
@@ -31,16 +38,20 @@ from orchestra.pb import core, meta, networking
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import ObjectWithSpec, WorkloadObject
 
-_TRIES = 5
+# How often the write of the Ingress is attempted, if other writers conflict with it.
+_ATTEMPTS_MAX = 5
 
 
-def places(hosts: Sequence[str], path: str, issuer: str) -> list[tuple[str, str]]:
-    """Returns the host and the path for each value of --host. Raises: UsageError."""
+def parse_hosts_and_paths(hosts: Sequence[str], path: str, issuer: str) -> list[tuple[str, str]]:
+    """Returns the host and the path for each value of --host, without duplicates.
+
+    `path` and `issuer` are the values of --path and --certificate. Raises: UsageError.
+    """
     found = []
     for text in hosts:
-        host, own = host_and_path(text)
-        if own and path and own != path_of(path):
-            raise UsageError(f"--host has the path {own}, and --path says {path}: give one of them")
+        host, url_path = host_and_path(text)
+        if url_path and path and url_path != path_of(path):
+            raise UsageError(f"--host has the path {url_path}, and --path says {path}: give one of them")
         if issuer == https.ACME and https.is_at_home(host):
             raise UsageError(
                 f"no public authority certifies the private name {host}: leave out --certificate"
@@ -50,14 +61,16 @@ def places(hosts: Sequence[str], path: str, issuer: str) -> list[tuple[str, str]
                 f"a public authority certifies {host} only by DNS, which Orchestra cannot write: name each "
                 "host, or add --certificate=cluster"
             )
-        found.append((host, own or path_of(path)))
+        found.append((host, url_path or path_of(path)))
     return list(dict.fromkeys(found))
 
 
-def web_port(ports: Sequence[core.ServicePort], wanted: str, owner: str) -> core.ServicePort:
-    """Returns the port for requests. `wanted` is a number or a name, or "" for a guess.
+def choose_http_port(ports: Sequence[core.ServicePort], wanted: str, owner: str) -> core.ServicePort:
+    """Returns the port that HTTP requests should go to. `owner` names the ports' object in error messages.
 
-    Raises: OrchestraError.
+    `wanted` is the value of --port: a port number, a name, or a target port. If it is "", the port is
+    guessed.
+    Raises: OrchestraError unless exactly one port fits.
     """
     tcp = [each for each in ports if each.protocol in ("", "TCP")]
     found = web_ports(tcp)
@@ -66,7 +79,7 @@ def web_port(ports: Sequence[core.ServicePort], wanted: str, owner: str) -> core
         found = found or [each for each in tcp if wanted == str(intstr.value_of(each.targetPort))]
     if len(found) == 1:
         return found[0]
-    listed = ", ".join(str(each.port) + f" ({each.name})" * bool(each.name) for each in tcp)
+    listed = ", ".join(f"{each.port} ({each.name})" if each.name else str(each.port) for each in tcp)
     if wanted:
         raise OrchestraError(f"{owner} has no TCP port {wanted} (it has: {listed or 'none'})")
     if tcp:
@@ -81,45 +94,63 @@ def with_routes(
     issuer: str,
     others: Sequence[networking.Ingress],
 ) -> networking.Ingress:
-    """Returns an Ingress with further routes and their certificates. `others` are the cluster's Ingresses.
+    """Returns a copy of an Ingress with these routes and their TLS entries added.
+
+    `port` is the Service's port, and `others` are the cluster's existing Ingresses.
 
     Raises: OrchestraError if another Ingress has one of the routes.
     """
-    made = copy.deepcopy(ingress)
-    its = ingress.metadata
+    updated = copy.deepcopy(ingress)
+    metadata = ingress.metadata
     others = [
-        each for each in others if (each.metadata.namespace, each.metadata.name) != (its.namespace, its.name)
+        each
+        for each in others
+        if (each.metadata.namespace, each.metadata.name) != (metadata.namespace, metadata.name)
     ]
-    neighbours = [each for each in others if each.metadata.namespace == its.namespace]
+    same_namespace = [each for each in others if each.metadata.namespace == metadata.namespace]
     for route in routes:
         for other in others:
-            if not class_of(made) or not class_of(other) or class_of(other) == class_of(made):
-                _check_is_free(route, its.namespace, other)
-        add_route(made, route.host, route.path, route.service, port)
-        if tls_of(made, route.host) is None:
-            # A host has one certificate, whichever of its paths is asked for.
-            owner, tls = next(
-                ((each, tls) for each in neighbours if (tls := tls_of(each, route.host))), (None, None)
-            )
-            made.spec.tls.add(
-                hosts=[route.host], secretName=(tls and tls.secretName) or secret_for(route.host)
-            )
-            asked = owner.metadata.annotations.get(https.CERTIFICATE) if owner else https.AUTO
-            if asked:
-                made.metadata.annotations.setdefault(https.CERTIFICATE, asked)
+            if not class_of(updated) or not class_of(other) or class_of(other) == class_of(updated):
+                _check_route_is_free(route, metadata.namespace, other)
+        add_route(updated, route.host, route.path, route.service, port)
+        if tls_of(updated, route.host) is None:
+            _add_tls_entry(updated, route.host, same_namespace)
     if issuer:
-        made.metadata.annotations[https.CERTIFICATE] = issuer
-    return made
+        updated.metadata.annotations[https.CERTIFICATE] = issuer
+    return updated
 
 
-def _check_is_free(route: Route, namespace: str, other: networking.Ingress) -> None:
-    its = other.metadata
-    for taken in routes_of(other):
-        is_same = taken.host == route.host and is_same_prefix(taken.path, route.path)
-        if is_same and (its.namespace, taken.service) != (namespace, route.service):
+def _add_tls_entry(
+    ingress: networking.Ingress, host: str, same_namespace: Sequence[networking.Ingress]
+) -> None:
+    """Adds a host to `spec.tls`, and requests a certificate for it.
+
+    A host has one certificate for all of its paths. So if another Ingress of the namespace has TLS for the
+    host, its Secret and its issuer are reused.
+    """
+    secret_name = secret_for(host)
+    issuer: str | None = https.AUTO
+    for other in same_namespace:
+        if tls := tls_of(other, host):
+            secret_name = tls.secretName or secret_name
+            # Without the annotation, the user provides the certificate.
+            issuer = other.metadata.annotations.get(https.CERTIFICATE)
+            break
+    ingress.spec.tls.add(hosts=[host], secretName=secret_name)
+    if issuer:
+        ingress.metadata.annotations.setdefault(https.CERTIFICATE, issuer)
+
+
+def _check_route_is_free(route: Route, namespace: str, other: networking.Ingress) -> None:
+    """Raises OrchestraError if another Ingress sends the same host and path to a different Service."""
+    metadata = other.metadata
+    for existing in routes_of(other):
+        is_same = existing.host == route.host and is_same_prefix(existing.path, route.path)
+        if is_same and (metadata.namespace, existing.service) != (namespace, route.service):
             raise OrchestraError(
-                f"the ingress {its.name} leads {route.host}{route.path} to the service {taken.service}: give "
-                f"another --host or a --path, or run `orchestra edit ingress -n {its.namespace} {its.name}`"
+                f"the ingress {metadata.name} leads {route.host}{route.path} to the service "
+                f"{existing.service}: give another --host or a --path, or run "
+                f"`orchestra edit ingress -n {metadata.namespace} {metadata.name}`"
             )
 
 
@@ -130,15 +161,19 @@ async def expose_host(
     wanted: Sequence[tuple[str, str]],
     new_service: Callable[[int], core.Service],
 ) -> int:
-    """Makes or reuses an object's Service and its Ingress. `new_service` builds the Service for a port."""
+    """Creates or updates an object's Service and Ingress, waits for the routes, and returns the exit code.
+
+    `wanted` holds pairs of a host and a path. `new_service` builds the Service for a port, if none exists.
+    """
     options = session.options
     client = session.client
-    service, port, is_new = await _service(session, obj, new_service)
+    service, port, is_new = await _find_or_build_service(session, obj, new_service)
     namespace = service.metadata.namespace
     name = service.metadata.name
     routes = [Route(host, path, name, has_tls=True) for host, path in wanted]
-    others = await _ingresses(session, namespace)
-    # A name that `up` has given by itself makes way, or it would win as the older one.
+    others = await _list_ingresses(session, namespace)
+    # `orchestra up` generates Ingresses for names under localhost. One whose routes are all requested here is
+    # deleted, because the older Ingress would otherwise take precedence.
     replaced = [
         each
         for each in others
@@ -146,91 +181,99 @@ async def expose_host(
     ]
     others = [each for each in others if each not in replaced]
 
-    async def write(*, dry_run: bool) -> tuple[networking.Ingress, str]:
-        for tries_left in reversed(range(_TRIES)):
-            old = await _get(session, INGRESS, namespace, name)
+    async def write_ingress(*, dry_run: bool) -> tuple[networking.Ingress, str]:
+        """Creates or updates the Ingress. Returns it, and the word that describes the outcome."""
+        for tries_left in reversed(range(_ATTEMPTS_MAX)):
+            old = await _get_or_none(session, INGRESS, namespace, name)
             base = old or networking.Ingress(metadata=meta.ObjectMeta(namespace=namespace, name=name))
             new = with_routes(base, routes, port, options.certificate, others)
-            what = "created" if old is None else "unchanged" if new == old else "configured"
+            if old is None:
+                outcome = "created"
+            else:
+                outcome = "unchanged" if new == old else "configured"
             if changes.client_only or new == old:
                 break
+            send = client.create if old is None else client.update
             try:
-                return await (client.update if old else client.create)(new, dry_run=dry_run), what
+                return await send(new, dry_run=dry_run), outcome
             except (AlreadyExists, Conflict):
                 if not tries_left:
                     raise
-        return new, what
+        return new, outcome
 
     if is_new:
-        # An Ingress that is refused must leave no Service behind.
-        await write(dry_run=True)
+        # A dry run comes first, so that an Ingress that the server rejects leaves no Service behind.
+        await write_ingress(dry_run=True)
         if not changes.client_only:
             service = await client.create(service, dry_run=changes.server_only)
-    ingress, what = await write(dry_run=changes.server_only)
-    for each in replaced if options.dry_run == "none" else ():
-        with contextlib.suppress(NotFound):
-            await client.delete(INGRESS, each.metadata.namespace, each.metadata.name)
+    ingress, outcome = await write_ingress(dry_run=changes.server_only)
+    if options.dry_run == "none":
+        for each in replaced:
+            with contextlib.suppress(NotFound):
+                await client.delete(INGRESS, each.metadata.namespace, each.metadata.name)
     changes.report(service, "exposed" if is_new else "unchanged")
-    changes.report(ingress, what)
+    changes.report(ingress, outcome)
     changes.finish()
-    return 0 if options.dry_run != "none" else await advise(session, ingress, routes, port)
+    return 0 if options.dry_run != "none" else await wait_and_advise(session, ingress, routes, port)
 
 
-async def _service(
+async def _find_or_build_service(
     session: Session, obj: "ObjectWithSpec", new_service: Callable[[int], core.Service]
 ) -> tuple[core.Service, int, bool]:
     """Returns the Service, its port, and whether it has yet to be created."""
     options = session.options
     kind = kind_of(obj)
-    its = obj.metadata
-    wanted = "".join(options.port)
-    name = options.name or its.name[:63]
-    found = await _get(session, SERVICE, its.namespace, name)
+    metadata = obj.metadata
+    # The caller has checked that there is at most one port.
+    wanted = options.port[0] if options.port else ""
+    # A Service's name is a DNS label, which has at most 63 characters.
+    name = options.name or metadata.name[:63]
+    found = await _get_or_none(session, SERVICE, metadata.namespace, name)
     if found is None:
         if wanted.isdecimal():
             port = port_number(wanted)
-        elif options.target_port and not _declared(obj):
+        elif options.target_port and not _declared_ports(obj):
             port = 80
         else:
-            port = web_port(_declared(obj), wanted, f"{kind.singular}/{its.name}").port
+            port = choose_http_port(_declared_ports(obj), wanted, f"{kind.singular}/{metadata.name}").port
         return new_service(port), port, True
-    if kind is not SERVICE and not _selects(found.spec.selector, obj):
+    if kind is not SERVICE and not _selects_pods_of(found.spec.selector, obj):
         raise OrchestraError(f"service/{name} exists, and is for other pods: give another name with --name")
-    chosen = web_port(found.spec.ports, wanted, f"service/{name}")
-    if options.type not in ("", found.spec.type) or options.target_port not in (
-        "",
-        str(intstr.value_of(chosen.targetPort)),
-    ):
+    chosen = choose_http_port(found.spec.ports, wanted, f"service/{name}")
+    asks_other_type = options.type not in ("", found.spec.type)
+    asks_other_target = options.target_port not in ("", str(intstr.value_of(chosen.targetPort)))
+    if asks_other_type or asks_other_target:
         session.warn(f"warning: service/{name} exists, and keeps its type and its target port")
     return found, chosen.port, False
 
 
-def _declared(obj: "ObjectWithSpec") -> Sequence[core.ServicePort]:
+def _declared_ports(obj: "ObjectWithSpec") -> Sequence[core.ServicePort]:
+    """Returns a Service's ports, or the ports of a pod's regular containers and sidecars in the same form."""
     if kind_of(obj) is SERVICE:
         return [*obj.spec.ports]
     return [
         core.ServicePort(name=port.name, port=port.containerPort, protocol=port.protocol)
-        for port in long_running_ports(_pod(obj).spec)
+        for port in long_running_ports(_pod_or_template(obj).spec)
     ]
 
 
-def _pod(obj: "ObjectWithSpec") -> core.Pod | core.PodTemplateSpec:
+def _pod_or_template(obj: "ObjectWithSpec") -> core.Pod | core.PodTemplateSpec:
     return obj if isinstance(obj, core.Pod) else cast("WorkloadObject", obj).spec.template
 
 
-def _selects(selector: Mapping[str, str], obj: "ObjectWithSpec") -> bool:
-    return bool(selector) and dict(selector).items() <= dict(_pod(obj).metadata.labels).items()
+def _selects_pods_of(selector: Mapping[str, str], obj: "ObjectWithSpec") -> bool:
+    return bool(selector) and dict(selector).items() <= dict(_pod_or_template(obj).metadata.labels).items()
 
 
-async def _get(session: Session, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:
+async def _get_or_none(session: Session, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:
     try:
         return await session.client.get(kind, namespace, name)
     except NotFound:
         return None
 
 
-async def _ingresses(session: Session, namespace: str) -> Sequence[networking.Ingress]:
-    """Returns the Ingresses of all namespaces, or else as many as the user may list."""
+async def _list_ingresses(session: Session, namespace: str) -> Sequence[networking.Ingress]:
+    """Lists the Ingresses of all namespaces, or only of `namespace` if the user may not list more."""
     try:
         return (await session.client.list(INGRESS, "")).items
     except Forbidden:

@@ -1,35 +1,42 @@
-"""`orchestra fleet` launches, upgrades and removes a cluster on machines that it reaches over SSH.
+"""The flags and the help texts of `orchestra fleet`, whose subcommands `fleet_commands.py` implements.
 
-This module has only the flags and the help of its subcommands.
+A "fleet" is a set of machines ("hosts") on which Orchestra installs, upgrades and removes a cluster over SSH.
+Its "inventory" lists the hosts. Each host has the role "master" (control plane), "agent" (node), or both. A
+"release" is one build of Orchestra. The fleet has the same name as its context in the user's configuration.
 """
 
 from orchestra.cli.command import Command
 from orchestra.cli.daemons.backup_flags import S3_FLAGS
 from orchestra.cli.flags import Flag
-from orchestra.cli.verbs import fleet_commands as do
+from orchestra.cli.verbs import fleet_commands
 
-_COMMON = (
-    Flag("filename", "The inventory: Orchestra's or Ansible's (default: the context's hosts).", "f"),
+_COMMON_FLAGS = (
+    Flag(
+        "filename",
+        "The inventory file, in Orchestra's or Ansible's format (default: the hosts saved for the context).",
+        "f",
+    ),
     Flag("ssh-config", "The file for ssh -F (default: ~/.ssh/config)."),
     Flag("sudo-password-stdin", "Read the password for sudo from standard input.", shape="bool"),
     Flag("timeout", "How long each step may take on a host.", shape="duration", default=300.0),
 )
-_DRY_RUN = Flag("dry-run", "Only say what would be done.", shape="bool")
+_DRY_RUN = Flag("dry-run", "Only print what would be done.", shape="bool")
 _SETTLE = Flag("settle", "How long a restarted host must stay healthy.", shape="duration", default=10.0)
-_FORCE = Flag("force", "Let a drain also end pods that no controller replaces.", shape="bool")
+_FORCE = Flag("force", "When draining, also delete pods that no controller replaces.", shape="bool")
 _DELETE_DATA = Flag("delete-data", "Also delete the persistent volumes in the agent's folder.", shape="bool")
-_SOURCE = "a wheel or a checkout of Orchestra (default: the one that runs this command)."
-_LAUNCH = (
-    *_COMMON,
+_RELEASE_SOURCE_HELP = "a wheel or a checkout of Orchestra (default: the one that runs this command)."
+_LAUNCH_FLAGS = (
+    *_COMMON_FLAGS,
     _DRY_RUN,
     _SETTLE,
-    Flag("fix", "Mend what is safe to mend, and reboot the hosts that need it.", shape="bool"),
-    Flag("release", f"What new hosts get: {_SOURCE}"),
+    Flag("fix", "Apply the safe fixes for problems of hosts, and reboot those that need it.", shape="bool"),
+    Flag("release", f"The release to install on new hosts: {_RELEASE_SOURCE_HELP}"),
 )
 
 COMMANDS = (
     Command(
-        "fleet", "Launch a cluster on machines over SSH, and upgrade, extend or remove it.",
+        "fleet",
+        "Launch a cluster on machines over SSH, and upgrade, extend or remove it.",
         "SUBCOMMAND [options]",
         examples="""
         # Three machines, each a master and a node
@@ -38,39 +45,106 @@ COMMANDS = (
         orchestra fleet upgrade
         """,
         commands=(
-            Command("fleet up", "Check hosts, install Orchestra on them, and write the context.",
-                    "(-f FILE | [USER@]HOST...) [options]",
-                    (*_LAUNCH,
-                     Flag("masters", "How many masters (default: 3, or 1 of fewer hosts).", shape="int"),
-                     Flag("restore", "Begin from this backup, with its images and volumes: FILE, FOLDER or s3://."),
-                     Flag("key-file", "The keys of the backup (default: FILE.keys)."), *S3_FLAGS),
-                    "orchestra fleet up -f fleet.yaml --dry-run", do.up),
-            Command("fleet status", "Show each host's release and health.", "[options]", _COMMON,
-                    "orchestra fleet status", do.status),
-            Command("fleet upgrade", "Upgrade one host at a time, and go back if one is not healthy.",
-                    "[HOST...] [options]",
-                    (*_COMMON, _DRY_RUN, _SETTLE, _FORCE, Flag("to", f"The new release: {_SOURCE}"),
-                     Flag("drain", "Move each host's pods away first. Else they run on.", shape="bool")),
-                    "orchestra fleet upgrade --drain", do.upgrade),
-            Command("fleet add", "Add hosts.", "[USER@]HOST... [options]",
-                    (*_LAUNCH, Flag("roles", "agent (the default), master, or master,agent.", shape="list")),
-                    "orchestra fleet add pi@pi4", do.add),
-            Command("fleet remove", "Move hosts' pods away, and uninstall Orchestra there.",
-                    "HOST... [options]",
-                    (*_COMMON, _DELETE_DATA,
-                     Flag("force", "Also if it is gone, or has volumes or pods without a controller.",
-                          shape="bool")),
-                    "orchestra fleet remove pi4", do.remove),
-            Command("fleet reboot", "Drain and reboot one host at a time.", "(HOST... | --all) [options]",
-                    (*_COMMON, _SETTLE, _FORCE, Flag("all", "Every host.", shape="bool")),
-                    "orchestra fleet reboot --all", do.reboot),
-            Command("fleet reset", "End the cluster, and uninstall Orchestra on all hosts.", "[options]",
-                    (*_COMMON, _DELETE_DATA, Flag("yes", "Do not ask.", shape="bool"),
-                     Flag("force", "Also if the cluster has more machines than these.", shape="bool")),
-                    "orchestra fleet reset", do.reset),
-            Command("fleet run", "Run a command on all hosts. A single word is a shell script.",
-                    "[HOST...] [options] -- COMMAND", (*_COMMON, Flag("sudo", "As root.", shape="bool")),
-                    "orchestra fleet run --sudo -- apt-get update", do.run, takes_command=True),
+            Command(
+                "fleet up",
+                "Check hosts, install Orchestra on them, and write a context for the cluster.",
+                "(-f FILE | [USER@]HOST...) [options]",
+                (
+                    *_LAUNCH_FLAGS,
+                    Flag(
+                        "masters", "The number of masters (default: 3, or 1 with fewer hosts).", shape="int"
+                    ),
+                    Flag(
+                        "restore", "Restore this backup, with its images and volumes: FILE, FOLDER or s3://."
+                    ),
+                    Flag("key-file", "The file with the keys of the backup (default: FILE.keys)."),
+                    *S3_FLAGS,
+                ),
+                "orchestra fleet up -f fleet.yaml --dry-run",
+                fleet_commands.up,
+            ),
+            Command(
+                "fleet status",
+                "Show each host's release and health.",
+                "[options]",
+                _COMMON_FLAGS,
+                "orchestra fleet status",
+                fleet_commands.status,
+            ),
+            Command(
+                "fleet upgrade",
+                "Upgrade one host at a time, and roll back if a host is not healthy.",
+                "[HOST...] [options]",
+                (
+                    *_COMMON_FLAGS,
+                    _DRY_RUN,
+                    _SETTLE,
+                    _FORCE,
+                    Flag("to", f"The new release: {_RELEASE_SOURCE_HELP}"),
+                    Flag("drain", "Drain each host first. Otherwise its pods keep running.", shape="bool"),
+                ),
+                "orchestra fleet upgrade --drain",
+                fleet_commands.upgrade,
+            ),
+            Command(
+                "fleet add",
+                "Install Orchestra on more hosts, and join them to the cluster.",
+                "[USER@]HOST... [options]",
+                (
+                    *_LAUNCH_FLAGS,
+                    Flag("roles", "Their roles: agent (the default), master, or master,agent.", shape="list"),
+                ),
+                "orchestra fleet add pi@pi4",
+                fleet_commands.add,
+            ),
+            Command(
+                "fleet remove",
+                "Drain hosts, remove them from the cluster, and uninstall Orchestra on them.",
+                "HOST... [options]",
+                (
+                    *_COMMON_FLAGS,
+                    _DELETE_DATA,
+                    Flag(
+                        "force",
+                        "Proceed even if a host is unreachable, or has volumes or pods without a controller.",
+                        shape="bool",
+                    ),
+                ),
+                "orchestra fleet remove pi4",
+                fleet_commands.remove,
+            ),
+            Command(
+                "fleet reboot",
+                "Drain and reboot one host at a time.",
+                "(HOST... | --all) [options]",
+                (*_COMMON_FLAGS, _SETTLE, _FORCE, Flag("all", "Reboot every host.", shape="bool")),
+                "orchestra fleet reboot --all",
+                fleet_commands.reboot,
+            ),
+            Command(
+                "fleet reset",
+                "Destroy the cluster, and uninstall Orchestra on all hosts.",
+                "[options]",
+                (
+                    *_COMMON_FLAGS,
+                    _DELETE_DATA,
+                    Flag("yes", "Do not ask for confirmation.", shape="bool"),
+                    Flag(
+                        "force", "Proceed even if the cluster has machines outside the fleet.", shape="bool"
+                    ),
+                ),
+                "orchestra fleet reset",
+                fleet_commands.reset,
+            ),
+            Command(
+                "fleet run",
+                "Run a command on the named hosts, or on all. A single argument is run as a shell script.",
+                "[HOST...] [options] -- COMMAND",
+                (*_COMMON_FLAGS, Flag("sudo", "Run the command as root.", shape="bool")),
+                "orchestra fleet run --sudo -- apt-get update",
+                fleet_commands.run,
+                takes_command=True,
+            ),
         ),
     ),
-)  # fmt: skip
+)

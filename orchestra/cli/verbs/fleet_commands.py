@@ -1,4 +1,14 @@
-"""What the subcommands of `orchestra fleet` do."""
+"""Implements the subcommands of `orchestra fleet`, whose flags and help texts are in `fleet.py`.
+
+A "fleet" is a set of hosts on which Orchestra manages a cluster over SSH. Each host has the role "master"
+(control plane), "agent" (node), or both, and a "release" is one build of Orchestra. The user's computer
+stores each fleet's host list, as a `SavedFleet`: `known` are its stored hosts, and `given` those of the
+command line.
+
+Each command opens a `FleetOperation`, whose `remotes` are all hosts. When a step fails on a host, the error
+is recorded in the host's `failure`, and the command continues with the other, `working` hosts. It reports the
+failed hosts at its end. The steps themselves are in `hosts/fleet`.
+"""
 
 import shlex
 import sys
@@ -12,7 +22,7 @@ from orchestra.base.system.portability import is_terminal
 from orchestra.cli.kubeconfig.renewal import KnownCluster, remove_entries, renew_entries
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
-from orchestra.cli.verbs.fleets import backup_to_restore, operation, saved_fleet
+from orchestra.cli.verbs.fleets import backup_to_restore, connect_to_fleet, load_fleet
 from orchestra.client.contexts import load_config
 from orchestra.client.credentials import of_context
 from orchestra.hosts.fleet import removal
@@ -33,15 +43,17 @@ if TYPE_CHECKING:
     from orchestra.pb import core
 
 
-def _saved(session: Session, words: Sequence[str] = ()) -> SavedFleet:
-    saved = saved_fleet(session, words)
+def _load_existing_fleet(session: Session) -> SavedFleet:
+    """Loads the fleet. Raises OrchestraError if the inventory of -f has none of its saved hosts."""
+    saved = load_fleet(session)
     saved.check_is_same()
     return saved
 
 
-def _ended(
-    remotes: Sequence[RemoteHost], advice: str = "mend what is named above, and run this again"
+def _check_no_host_failed(
+    remotes: Sequence[RemoteHost], advice: str = "fix the errors above, and run this again"
 ) -> int:
+    """Returns the exit code 0, or raises an OrchestraError that names the failed hosts."""
     if failed := [each.display_name for each in remotes if each.failure]:
         raise OrchestraError(f"not done on {', '.join(failed)}: {advice}")
     return 0
@@ -49,15 +61,15 @@ def _ended(
 
 async def up(session: Session) -> int:
     """Launches a fleet, or brings it in line with its inventory."""
-    return await _launch(session, saved_fleet(session, session.words), session.options.masters)
+    return await _launch(session, load_fleet(session, session.words), session.options.masters)
 
 
 async def add(session: Session) -> int:
-    """Launches more hosts."""
+    """Installs Orchestra on more hosts, and joins them to the cluster."""
     roles = session.options.roles
     if not set(roles) <= set(ROLES):
         raise UsageError("--roles takes agent, master, or master,agent")
-    saved = saved_fleet(session, session.words, roles)
+    saved = load_fleet(session, session.words, roles)
     if not saved.known or not saved.given:
         raise UsageError(
             "name the new hosts of a fleet that `orchestra fleet up` has launched from this computer"
@@ -66,29 +78,31 @@ async def add(session: Session) -> int:
 
 
 async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_added: bool = False) -> int:
+    """Runs `fleet up`, or with `are_added` `fleet add`. `masters` is their wanted number, or 0 by default."""
     options = session.options
     saved.check_context_is_free()
     async with (
         backup_to_restore(session) as restore,
-        operation(session, saved, changes=not options.dry_run) as fleet,
+        connect_to_fleet(session, saved, changes=not options.dry_run) as fleet,
     ):
         await saved.recognize(fleet, are_added=are_added)
         bundles = BundleBuilder(options.release, say=fleet.print_line)
-        in_file = {*map(target_and_port, saved.given)} if options.filename else set()
-        launch = Launch(fleet, bundles, RollingChanges(fleet, options.settle), restore, in_file)
+        inventory_hosts = {*map(target_and_port, saved.given)} if options.filename else set()
+        launch = Launch(fleet, bundles, RollingChanges(fleet, options.settle), restore, inventory_hosts)
         await launch.check(masters, fix=options.fix and not options.dry_run)
         if options.dry_run:
             await launch.describe()
-            return _ended(fleet.remotes)
-        # A misspelt host must not stay in the fleet.
+            return _check_no_host_failed(fleet.remotes)
+        # A new host that has failed is not saved, because its name may be misspelled.
         known = {*map(target_and_port, saved.known)}
         saved.save(
             [each.host for each in fleet.remotes if not each.failure or target_and_port(each.host) in known]
         )
         await launch.install()
         user = await saved.write_context(fleet, use=True)
-        await _tell_others(fleet)
+        await _warn_of_unlisted_machines(fleet)
     context = load_config().contexts[saved.name]
+    # A kubeconfig may still have entries for an earlier cluster of this fleet.
     await renew_entries(
         KnownCluster(context.server.split(","), saved.name), of_context(context), session.warn
     )
@@ -97,34 +111,36 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
     session.say(f"If this computer is lost, run on another: orchestra user revoke {user}")
     session.say(f'The context "{saved.name}" is in use. Next: orchestra get nodes')
     session.say("For kubectl, helm and k9s: orchestra config kubeconfig")
-    return _ended(fleet.remotes)
+    return _check_no_host_failed(fleet.remotes)
 
 
-def _others_text(others: Mapping[str, UnlistedMachine]) -> str:
-    names = [f"{name} ({each.address})" if each.address else name for name, each in others.items()]
+def _unlisted_machines_text(unlisted: Mapping[str, UnlistedMachine]) -> str:
+    names = [f"{name} ({each.address})" if each.address else name for name, each in unlisted.items()]
     return f"the cluster also has {some(names)}, which this computer's fleet does not name"
 
 
-async def _tell_others(fleet: FleetOperation) -> None:
-    """Warns of the cluster's machines that a command for all hosts leaves out."""
-    if others := await fleet.cluster.unlisted_machines():
-        fleet.print_line(f"warning: {_others_text(others)}: `orchestra fleet add USER@HOST...` takes them in")
+async def _warn_of_unlisted_machines(fleet: FleetOperation) -> None:
+    """Warns of the cluster's machines that are not in the fleet, and that the command has so left out."""
+    if unlisted := await fleet.cluster.unlisted_machines():
+        fleet.print_line(
+            f"warning: {_unlisted_machines_text(unlisted)}: `orchestra fleet add USER@HOST...` takes them in"
+        )
 
 
-async def _survey(fleet: FleetOperation) -> None:
+async def _inspect_hosts(fleet: FleetOperation) -> None:
     await fleet.inspect()
     for each in fleet.working:
         if each.has_moved:
             each.show_note(
-                f"its address is no longer {each.installed.address}: `orchestra fleet up` mends that"
+                f"its address is no longer {each.installed.address}: `orchestra fleet up` fixes that"
             )
 
 
 async def status(session: Session) -> int:
-    """Prints a row for each host, and for the cluster's other machines. Fails unless all are well."""
+    """Prints a row for each host and each other machine of the cluster. Returns 1 unless all are healthy."""
     session.take_no_words()
-    async with operation(session, _saved(session), changes=False) as fleet:
-        await _survey(fleet)
+    async with connect_to_fleet(session, _load_existing_fleet(session), changes=False) as fleet:
+        await _inspect_hosts(fleet)
         members = {}
         nodes = {}
         try:
@@ -132,46 +148,53 @@ async def status(session: Session) -> int:
             nodes = await fleet.cluster.get_nodes()
         except OrchestraError as error:
             session.warn(f"error: {error}")
-    rows = [_row(each, members.get(each.name), nodes.get(each.name)) for each in fleet.remotes]
+    rows = [_status_row(each, members.get(each.name), nodes.get(each.name)) for each in fleet.remotes]
     for name in sorted({*members, *nodes} - {each.name for each in fleet.remotes}):
-        master, agent, is_well = _health(members.get(name), nodes.get(name), ())
+        master, agent, is_healthy = _health_cells(members.get(name), nodes.get(name), ())
         rows.append(
-            ["<not in this fleet>", name, "<unknown>", master, agent, "ok" if is_well else "unhealthy"]
+            ["<not in this fleet>", name, "<unknown>", master, agent, "ok" if is_healthy else "unhealthy"]
         )
     session.write(plain_table(["HOST", "NAME", "RELEASE", "MASTER", "NODE", "STATUS"], rows))
-    return int(any(row[-1] != "ok" for row in rows))
+    return 0 if all(row[-1] == "ok" for row in rows) else 1
 
 
-def _health(
+def _health_cells(
     member: ListedMaster | None, node: "core.Node | None", roles: Collection[str]
 ) -> tuple[str, str, bool]:
-    """Returns the cells MASTER and NODE of a machine that is to have these roles, and whether it is well."""
-    master, agent = ("Unknown" if role in roles else "<none>" for role in (MASTER, AGENT))
+    """Returns a machine's cells MASTER and NODE, and whether it is healthy.
+
+    `member` and `node` are None if the cluster does not know the machine in that role.
+    """
+    master = "Unknown" if MASTER in roles else "<none>"
+    agent = "Unknown" if AGENT in roles else "<none>"
     if member is not None:
         master = member.role if member.status == "started" else member.status
     if node is not None:
         agent = "Ready" if is_ready(node) else "NotReady"
-    is_well = {master, agent} <= {"leader", "follower", "Ready", "<none>"}
-    return master, agent + ",SchedulingDisabled" * (node is not None and node.spec.unschedulable), is_well
+    is_healthy = {master, agent} <= {"leader", "follower", "Ready", "<none>"}
+    if node is not None and node.spec.unschedulable:
+        agent += ",SchedulingDisabled"
+    return master, agent, is_healthy
 
 
-def _row(remote: RemoteHost, member: ListedMaster | None, node: "core.Node | None") -> list[str]:
-    master, agent, is_well = _health(member, node, remote.host.roles)
+def _status_row(remote: RemoteHost, member: ListedMaster | None, node: "core.Node | None") -> list[str]:
+    master, agent, is_healthy = _health_cells(member, node, remote.host.roles)
+    # The first fault that applies is shown. `fallback` is set while an upgrade or a change is unfinished.
     faults = {
         "unreachable": remote.failure,
         "not installed": not remote.installed.roles,
         "address changed": remote.has_moved,
         "change interrupted": remote.installed.fallback,
-        "unhealthy": not is_well,
+        "unhealthy": not is_healthy,
     }
-    state = next((name for name, holds in faults.items() if holds), "ok")
+    state = next((name for name, applies in faults.items() if applies), "ok")
     return [remote.display_name, remote.name, remote.installed.release or "<none>", master, agent, state]
 
 
 async def upgrade(session: Session) -> int:
-    """Takes hosts to another release."""
+    """Upgrades hosts to another release: copies it to all of them, and then restarts one at a time."""
     options = session.options
-    targets = dict[RemoteHost, str]()
+    release_by_host = dict[RemoteHost, str]()
 
     async def prepare(bundles: BundleBuilder, release: str, remote: RemoteHost) -> None:
         if not remote.installed.roles or not remote.installed.release:
@@ -187,18 +210,18 @@ async def upgrade(session: Session) -> int:
         elif options.dry_run:
             remote.show_step(f"would go from {remote.installed.release} to {release}")
         else:
-            targets[remote] = await copy_release(bundles, remote)
+            release_by_host[remote] = await copy_release(bundles, remote)
             remote.show_step("waits for its turn")
 
-    async with operation(session, _saved(session), changes=not options.dry_run) as fleet:
-        await _survey(fleet)
+    async with connect_to_fleet(session, _load_existing_fleet(session), changes=not options.dry_run) as fleet:
+        await _inspect_hosts(fleet)
         remotes = fleet.select_hosts(session.words)
         bundles = BundleBuilder(options.to, say=fleet.print_line)
         await fleet.run_on_each(remotes, partial(prepare, bundles, await bundles.release()))
-        await RollingChanges(fleet, options.settle, options.drain, options.force).upgrade(targets)
+        await RollingChanges(fleet, options.settle, options.drain, options.force).upgrade(release_by_host)
         if not session.words and len(fleet.working) == len(fleet.remotes):
-            await _tell_others(fleet)
-    return _ended(remotes, "`orchestra fleet status` shows the release of each host")
+            await _warn_of_unlisted_machines(fleet)
+    return _check_no_host_failed(remotes, "`orchestra fleet status` shows the release of each host")
 
 
 async def reboot(session: Session) -> int:
@@ -206,28 +229,31 @@ async def reboot(session: Session) -> int:
     options = session.options
     if options.all == bool(session.words):
         raise UsageError("name the hosts to reboot, or use --all")
-    async with operation(session, _saved(session)) as fleet:
-        await _survey(fleet)
+    async with connect_to_fleet(session, _load_existing_fleet(session)) as fleet:
+        await _inspect_hosts(fleet)
         remotes = fleet.select_hosts(session.words)
         await RollingChanges(fleet, options.settle, force=options.force).reboot(remotes)
         if options.all and len(fleet.working) == len(fleet.remotes):
-            await _tell_others(fleet)
-    return _ended(remotes)
+            await _warn_of_unlisted_machines(fleet)
+    return _check_no_host_failed(remotes)
 
 
 async def remove(session: Session) -> int:
-    """Takes hosts out, one by one."""
+    """Removes hosts from the cluster one by one, and stops at the first failure."""
     if not session.words:
         raise UsageError("name the hosts to remove")
     options = session.options
-    saved = _saved(session)
-    async with operation(session, saved) as fleet:
-        await _survey(fleet)
+    saved = _load_existing_fleet(session)
+    async with connect_to_fleet(session, saved) as fleet:
+        await _inspect_hosts(fleet)
         remotes = fleet.select_hosts(session.words)
         if not options.force:
-            _ended(remotes, "if a host is gone for good, add --force")
+            _check_no_host_failed(remotes, "if a host is gone permanently, add --force")
+        # Unreachable hosts come first.
         for remote in sorted(remotes, key=lambda each: not each.failure):
-            is_away, remote.failure = bool(remote.failure), ""
+            is_away = bool(remote.failure)
+            # The removal's steps would skip a host that has failed.
+            remote.failure = ""
             work = partial(
                 removal.remove,
                 fleet.cluster,
@@ -241,14 +267,14 @@ async def remove(session: Session) -> int:
             if saved.known:
                 saved.save([each.host for each in fleet.remotes])
                 await saved.write_context(fleet, use=False)
-    return _ended(remotes)
+    return _check_no_host_failed(remotes)
 
 
 async def reset(session: Session) -> int:
-    """Uninstalls all hosts."""
+    """Uninstalls Orchestra on all hosts, after the user has confirmed it."""
     session.take_no_words()
     options = session.options
-    saved = _saved(session)
+    saved = _load_existing_fleet(session)
     if not options.yes:
         hosts = ", ".join(host.target for host in saved.hosts)
         lost = "objects and volumes" if options.delete_data else "objects"
@@ -258,51 +284,51 @@ async def reset(session: Session) -> int:
         session.warn("Type its name to go on:")
         if (await in_daemon_thread(sys.stdin.readline)).strip() != saved.name:
             raise OrchestraError("nothing is changed")
-    async with operation(session, saved) as fleet:
-        await _survey(fleet)
-        await _check_whole(fleet, force=options.force)
+    async with connect_to_fleet(session, saved) as fleet:
+        await _inspect_hosts(fleet)
+        await _check_fleet_covers_cluster(fleet, force=options.force)
         await fleet.run_on_each(fleet.remotes, partial(removal.uninstall, delete_data=options.delete_data))
         if saved.known:
             saved.save([each.host for each in fleet.remotes if each.failure])
     if saved.known and saved.name not in load_config().contexts:
         remove_entries(KnownCluster((), saved.name), session.warn)
-    return _ended(fleet.remotes)
+    return _check_no_host_failed(fleet.remotes)
 
 
-async def _check_whole(fleet: FleetOperation, *, force: bool) -> None:
-    """Refuses to uninstall only a part of a cluster, unless `force` says so."""
+async def _check_fleet_covers_cluster(fleet: FleetOperation, *, force: bool) -> None:
+    """Refuses to uninstall only a part of a cluster, unless `force` is set."""
     if not any(each.installed.roles for each in fleet.working):
         return
     try:
-        others = await fleet.cluster.unlisted_machines()
+        unlisted = await fleet.cluster.unlisted_machines()
     except OrchestraError as error:
         fleet.print_line(f"warning: the cluster may have more machines, on which Orchestra stays: {error}")
         return
-    if others and not force:
+    if unlisted and not force:
         raise OrchestraError(
-            f"nothing is changed, because {_others_text(others)}: take them in with `orchestra fleet add`, "
-            "or add --force to leave Orchestra on them"
+            f"nothing is changed, because {_unlisted_machines_text(unlisted)}: take them in with "
+            "`orchestra fleet add`, or add --force to leave Orchestra on them"
         )
-    if others:
-        fleet.print_line(f"warning: Orchestra stays on {some(list(others))}")
+    if unlisted:
+        fleet.print_line(f"warning: Orchestra stays on {some(list(unlisted))}")
 
 
 async def run(session: Session) -> int:
-    """Runs a command on hosts, and prints each one's output in one piece."""
+    """Runs a command on hosts, and prints each host's output as one block."""
     if not session.trailing:
         raise UsageError("name the command after --, as in: orchestra fleet run -- uptime")
     script = session.trailing[0] if len(session.trailing) == 1 else shlex.join(session.trailing)
 
     async def work(remote: RemoteHost) -> None:
-        found = await remote.shell.run(
+        result = await remote.shell.run(
             script, root=session.options.sudo, seconds=remote.timeout_seconds, check=False
         )
-        remote.show_note(found.out)
-        remote.show_note(found.err)
-        if found.code:
-            raise OrchestraError(f"exit code {found.code}")
+        remote.show_note(result.out)
+        remote.show_note(result.err)
+        if result.code:
+            raise OrchestraError(f"exit code {result.code}")
 
-    async with operation(session, _saved(session), changes=False) as fleet:
+    async with connect_to_fleet(session, _load_existing_fleet(session), changes=False) as fleet:
         remotes = fleet.select_hosts(session.words)
         await fleet.run_on_each(remotes, work)
-    return int(any(each.failure for each in remotes))
+    return 1 if any(each.failure for each in remotes) else 0

@@ -1,8 +1,13 @@
-"""Turns the flags of `orchestra fleet` into a fleet and the connections to its hosts."""
+"""Prepares an `orchestra fleet` command from its flags: the hosts, their SSH connections, and any backup.
+
+A "fleet" is a set of hosts on which Orchestra manages a cluster over SSH. Its "inventory" lists the hosts,
+with their roles ("master" for the control plane, "agent" for a node) and the flags of each role. The user's
+computer stores each fleet's inventory. `fleet_commands.py` calls this module.
+"""
 
 import getpass
 import sys
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, nullcontext
 from dataclasses import replace
 from functools import partial
@@ -27,11 +32,14 @@ from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.objects.findings.finding import some
 
 
-def saved_fleet(session: Session, words: Sequence[str] = (), roles: Sequence[str] = ()) -> SavedFleet:
-    """Returns the fleet that the line means, with the hosts of -f or of `words`, which get `roles`."""
+def load_fleet(session: Session, words: Sequence[str] = (), roles: Sequence[str] = ()) -> SavedFleet:
+    """Returns the context's saved fleet, merged with the hosts of -f or of the arguments `words`.
+
+    `roles` are the roles of the hosts in `words`.
+    """
     options = session.options
     if options.filename and words:
-        raise UsageError("name the hosts in the file of -f or as words, not both")
+        raise UsageError("name the hosts in the file of -f or as arguments, not both")
     if options.timeout <= 0:
         raise UsageError("--timeout must be more than 0, such as 5m")
     if options.filename:
@@ -51,20 +59,29 @@ def saved_fleet(session: Session, words: Sequence[str] = (), roles: Sequence[str
 
 
 @asynccontextmanager
-async def operation(
+async def connect_to_fleet(
     session: Session, saved: SavedFleet, *, changes: bool = True
 ) -> AsyncIterator[FleetOperation]:
-    """Connects to the fleet's hosts as the flags say. Only one command at a time changes a fleet."""
+    """Opens the SSH connections for a command. With `changes`, it also locks the fleet for changes."""
     options = session.options
     progress = FleetProgress(session.out)
 
-    def password(prompt: str) -> str:
+    def prompt_for_password(prompt: str) -> str:
         with progress.paused():
             return getpass.getpass(prompt)
 
     line = sys.stdin.buffer.readline() if options.sudo_password_stdin else b""
-    piped = line.decode("utf-8-sig", "surrogateescape").rstrip("\r\n")
-    ask = (lambda _: piped) if piped else password if is_terminal(0) else None
+    # PowerShell may begin piped text with a byte-order mark.
+    piped_password = line.decode("utf-8-sig", "surrogateescape").rstrip("\r\n")
+
+    def use_piped_password(_prompt: str) -> str:
+        return piped_password
+
+    ask: Callable[[str], str] | None = None
+    if piped_password:
+        ask = use_piped_password
+    elif is_terminal(0):
+        ask = prompt_for_password
     with saved.locked() if changes else nullcontext():
         async with SshPool(options.ssh_config, ask) as ssh:
             yield FleetOperation(saved.hosts, ssh, progress, options.timeout)
@@ -72,33 +89,44 @@ async def operation(
 
 @asynccontextmanager
 async def backup_to_restore(session: Session) -> AsyncIterator[FleetRestore | None]:
-    """Fetches and checks the backup of --restore with its keys, before any host is touched."""
+    """Fetches and verifies the backup of --restore and its keys, before any host is changed.
+
+    It yields None without that flag.
+    """
     options = session.options
-    if not (text := getattr(options, "restore", "")):
+    # `fleet add` has no such flag.
+    if not (location := getattr(options, "restore", "")):
         yield None
         return
-    from orchestra.cli.verbs.backup_contents import tell_contents
+    from orchestra.cli.verbs.backup_contents import print_contents
     from orchestra.cli.verbs.stored_backups import local_backup
     from orchestra.security.access.backup_keys import restored_keys
     from orchestra.store.replication.backups.backup import check_backup, store_of
 
-    async with local_backup(session, text=text) as file:
+    async with local_backup(session, text=location) as file:
         await in_daemon_thread(partial(check_backup, file))
-        keys = Path(options.key_file or f"{file}.keys") if options.key_file or file == Path(text) else None
-        if restored_keys(store_of(file), keys) is None:
-            raise OrchestraError(f"{text}: is of an open cluster, and a fleet is secure: restore it by hand")
-        assert keys is not None
-        yield FleetRestore(file, keys, tell_contents(session, file).volumes.held > 0)
+        # Only a backup that is named as a local file has its keys beside it.
+        key_file = (
+            Path(options.key_file or f"{file}.keys") if options.key_file or file == Path(location) else None
+        )
+        # The backup of an "open" cluster, which has neither TLS nor authentication, has no keys.
+        if restored_keys(store_of(file), key_file) is None:
+            raise OrchestraError(
+                f"{location}: is of an open cluster, and a fleet is secure: restore it by hand"
+            )
+        assert key_file is not None
+        yield FleetRestore(file, key_file, print_contents(session, file).volumes.held > 0)
 
 
 def _check_settings(host: InventoryHost) -> None:
+    """Validates the flags that the inventory gives a host's master and agent. Raises: UsageError."""
     for role, settings, flags in (
         (MASTER, host.master, master_flags.FLAGS),
         (AGENT, agent_flags(host), agent.FLAGS),
     ):
         where = f"the {role} of {host.target}"
         check_values(flags, settings, where)
-        if own := [flag for flag in MANAGED_FLAGS[role] if flag in settings]:
-            raise UsageError(f'{where}: a fleet decides "{own[0]}" itself: take it out of the inventory')
+        if managed := [flag for flag in MANAGED_FLAGS[role] if flag in settings]:
+            raise UsageError(f'{where}: a fleet decides "{managed[0]}" itself: take it out of the inventory')
         if not str(settings.get("data-dir", "/")).startswith("/"):
             raise UsageError(f'{where}: "data-dir" must begin with /')

@@ -1,4 +1,10 @@
-"""`orchestra get` prints and watches objects, as tables and in the formats of -o."""
+"""Implements `orchestra get`, which prints and watches objects, like `kubectl get`.
+
+The server stores each kind in one API version. A "view" is another version of a stored kind, such as
+`hpa.v1.autoscaling`, and this module converts to it. A workload is "asleep" if it was scaled to zero for
+being idle, until the next connection wakes it. A "short read" is a command that runs on a blocking socket,
+which starts faster than asyncio.
+"""
 
 from collections.abc import AsyncIterator, Sequence
 from typing import TYPE_CHECKING, Final
@@ -27,8 +33,8 @@ from orchestra.objects.workloads.scale_to_zero import ASLEEP, waking_replicas
 if TYPE_CHECKING:
     from orchestra.client import WatchEvent
 
-# A hint names so many sleeping workloads.
-_NAMED_MAX: Final = 5
+# The hint about sleeping workloads names at most this many.
+_SLEEPING_NAMES_MAX: Final = 5
 
 
 def _table_options(session: Session, output: Output, *, with_kind: bool, namespaced: bool) -> TableOptions:
@@ -43,22 +49,25 @@ def _table_options(session: Session, output: Output, *, with_kind: bool, namespa
     )
 
 
-def _sorted(expression: str, objects: Sequence[ApiObject]) -> list[ApiObject]:
+def _sorted_by(expression: str, objects: Sequence[ApiObject]) -> list[ApiObject]:
+    """Sorts objects by the JSONPath expression of --sort-by, if there is one."""
     if not expression:
         return list(objects)
     from orchestra.cli.printing.columns import sort_by
     from orchestra.cli.printing.structured import manifest
 
-    return [objects[at] for at in sort_by(expression, [manifest(obj) for obj in objects])]
+    return [objects[index] for index in sort_by(expression, [manifest(obj) for obj in objects])]
 
 
-def _as_named(session: Session, output: Output, objects: Sequence[ApiObject]) -> Sequence[ApiObject]:
-    """The objects in the forms that the line names. Their names are the same in all forms."""
+def _in_requested_versions(
+    session: Session, output: Output, objects: Sequence[ApiObject]
+) -> Sequence[ApiObject]:
+    """Converts objects to the views that the arguments name. `-o name` needs no conversion."""
     views = {} if output.form == "name" else views_named(session.words)
-    return [views[kind].from_stored(obj) if (kind := kind_of(obj)) in views else obj for obj in objects]
+    return [views[kind_of(obj)].from_stored(obj) if kind_of(obj) in views else obj for obj in objects]
 
 
-def _none_found(session: Session, kinds: Sequence[Kind]) -> str:
+def _no_resources_message(session: Session, kinds: Sequence[Kind]) -> str:
     if session.options.all_namespaces or not any(kind.namespaced for kind in kinds):
         return "No resources found"
     return f"No resources found in {session.settings.namespace} namespace."
@@ -69,27 +78,31 @@ def _print_tables(
 ) -> None:
     """Prints a table for each kind, separated by blank lines."""
     now = session.now_ns()
-    printed = 0
+    table_count = 0
     for kind in kinds:
         objects = [obj for obj in found.objects if kind_of(obj) is kind]
         if not objects:
             continue
-        if printed:
+        if table_count:
             session.write("\n")
-        printed += 1
+        table_count += 1
         table = TablePrinter(
             kind, _table_options(session, output, with_kind=with_kind, namespaced=kind.namespaced)
         )
-        session.write(table.text(_sorted(session.options.sort_by, objects), now))
-    if not printed and not found.failures and not session.options.ignore_not_found:
-        session.warn(_none_found(session, kinds))
-    marked = [obj for obj in found.objects if ASLEEP in obj.metadata.annotations]
-    if marked and not session.options.no_headers:
-        _hint_at_sleepers(session, marked)
+        session.write(table.text(_sorted_by(session.options.sort_by, objects), now))
+    if not table_count and not found.failures and not session.options.ignore_not_found:
+        session.warn(_no_resources_message(session, kinds))
+    asleep = [obj for obj in found.objects if ASLEEP in obj.metadata.annotations]
+    if asleep and not session.options.no_headers:
+        _print_sleeping_hint(session, asleep)
 
 
-def _hint_at_sleepers(session: Session, objects: Sequence[ApiObject]) -> None:
-    """A table shows a sleeping workload like one that was scaled to 0, as programs expect of its columns."""
+def _print_sleeping_hint(session: Session, objects: Sequence[ApiObject]) -> None:
+    """Names the sleeping workloads on standard error.
+
+    The table cannot show them, because scripts expect kubectl's columns. There they look like any workload
+    with 0 replicas.
+    """
     from orchestra.objects.validation.workload.scale_to_zero import SLEEPING_KINDS
 
     names = [
@@ -98,8 +111,8 @@ def _hint_at_sleepers(session: Session, objects: Sequence[ApiObject]) -> None:
         if kind_of(obj) in SLEEPING_KINDS and waking_replicas(obj)
     ]
     if names:
-        more = f" and {len(names) - _NAMED_MAX} more" if len(names) > _NAMED_MAX else ""
-        session.hint(f"Asleep until the next connection: {', '.join(names[:_NAMED_MAX])}{more}")
+        more = f" and {len(names) - _SLEEPING_NAMES_MAX} more" if len(names) > _SLEEPING_NAMES_MAX else ""
+        session.hint(f"Asleep until the next connection: {', '.join(names[:_SLEEPING_NAMES_MAX])}{more}")
 
 
 async def _get(session: Session) -> int:
@@ -117,8 +130,10 @@ async def _get(session: Session) -> int:
     selection = Selection() if filenames(session) else await select_served(session, session.words)
     if not filenames(session) and not session.words:
         raise UsageError('you must specify the type of resource to get: see "orchestra api-resources"')
-    if len(selection.kinds) == 1 and (view := views_named(session.words).get(selection.kinds[0])):
-        options.field_selector = view.stored_selector(options.field_selector)
+    if len(selection.kinds) == 1:
+        view = views_named(session.words).get(selection.kinds[0])
+        if view:
+            options.field_selector = view.stored_selector(options.field_selector)
     if options.watch or options.watch_only:
         return await _watch(session, output, selection)
     found = await find(session, need_names=False, custom=True)
@@ -128,19 +143,20 @@ async def _get(session: Session) -> int:
         kinds = selection.kinds or tuple(dict.fromkeys(map(kind_of, found.objects)))
         _print_tables(session, output, found, kinds, selection.several or len(kinds) > 1)
     elif found.objects or (found.as_list and not selection.targets):
-        objects = _sorted(options.sort_by, _as_named(session, output, found.objects))
+        objects = _sorted_by(options.sort_by, _in_requested_versions(session, output, found.objects))
         output.write(session.out, objects, as_list=found.as_list)
     found.raise_failures()
     return 0
 
 
 def _is_short_read(session: Session) -> bool:
+    """Whether the command needs only a few requests, which a blocking socket can make one after another."""
     options = session.options
     streams = options.watch or options.watch_only or options.raw
     return not (streams or filenames(session) or len(session.words) > 4)
 
 
-async def _events(
+async def _watch_events(
     session: Session, kind: Kind, name: str, revision: int | None
 ) -> "AsyncIterator[WatchEvent]":
     options = session.options
@@ -152,28 +168,25 @@ async def _events(
             yield event
 
 
-def _printer(session: Session, output: Output, kind: Kind) -> "_Rows":
-    table = TablePrinter(kind, _table_options(session, output, with_kind=False, namespaced=kind.namespaced))
-    return _Rows(session, output, table)
-
-
-class _Rows:
+class _WatchPrinter:
     """Prints the objects of a watch, as rows of a table or in a format of -o."""
 
-    def __init__(self, session: Session, output: Output, table: TablePrinter) -> None:
+    def __init__(self, session: Session, output: Output, kind: Kind) -> None:
         self._session = session
         self._output = output
-        self._table = table
+        self._table = TablePrinter(
+            kind, _table_options(session, output, with_kind=False, namespaced=kind.namespaced)
+        )
 
     def show(self, objects: Sequence[ApiObject], event: str = "ADDED") -> None:
         """Prints objects. `event` is the type of the watch event that brought them."""
-        marked = self._session.options.output_watch_events
+        shows_event_type = self._session.options.output_watch_events
         if self._output.tabular:
-            first = (event,) if marked else ()
-            self._session.write(self._table.text(objects, self._session.now_ns(), first=first))
+            leading_cells = (event,) if shows_event_type else ()
+            self._session.write(self._table.text(objects, self._session.now_ns(), first=leading_cells))
             return
-        for obj in _as_named(self._session, self._output, objects):
-            if marked and self._output.form in ("json", "yaml"):
+        for obj in _in_requested_versions(self._session, self._output, objects):
+            if shows_event_type and self._output.form in ("json", "yaml"):
                 from orchestra.cli.printing.structured import json_text, manifest
                 from orchestra.objects.syntax.yaml_writer import yaml_text
 
@@ -189,6 +202,7 @@ class _Rows:
 
 
 async def _watch(session: Session, output: Output, selection: Selection) -> int:
+    """Prints the current objects of one kind, or one object, and then each change."""
     options = session.options
     if filenames(session):
         raise UsageError("-w goes with a type or a name, not with -f")
@@ -199,32 +213,32 @@ async def _watch(session: Session, output: Output, selection: Selection) -> int:
     check_words(session, selection, need_names=False)
     kind = selection.kinds[0]
     name = selection.targets[0][1] if selection.targets else ""
-    rows = _printer(session, output, kind)
+    printer = _WatchPrinter(session, output, kind)
     while True:
-        revision = None
         if name:
             obj = await session.client.get(kind, scope(kind, session.namespace), name)
             revision = int(obj.metadata.resourceVersion or 0)
-            first = [obj]
+            initial = [obj]
         else:
-            answer = await session.client.list(
+            listed = await session.client.list(
                 kind,
                 scope(kind, session.namespace),
                 labels=options.selector,
                 fields=options.field_selector,
             )
-            revision = answer.revision
-            first = answer.items
-        if not options.watch_only and first:
-            rows.show(first)
+            revision = listed.revision
+            initial = listed.items
+        if not options.watch_only and initial:
+            printer.show(initial)
         try:
-            async for event in _events(session, kind, name, revision):
+            async for event in _watch_events(session, kind, name, revision):
                 if event.obj is not None:
-                    rows.show([event.obj], event.type)
+                    printer.show([event.obj], event.type)
         except Expired:
             # The missed changes are compacted: list everything again and watch from there.
             continue
         except NotFound:
+            # The kind is no longer served: its CustomResourceDefinition was deleted.
             return 0
         return 0
 
@@ -246,7 +260,7 @@ COMMANDS = (
             Flag("ignore-not-found", "Do not fail if an object does not exist.", shape="bool"),
             Flag("label-columns", "Labels to show as columns.", "L", shape="list"),
             Flag("output-watch-events", "With -w, show the type of each event.", shape="bool"),
-            Flag("raw", "Print what a pod or a service answers to an HTTP GET of this proxy path."),
+            Flag("raw", "Send an HTTP GET to this proxy path of a pod or a service, and print the response."),
             Flag("show-kind", "Show names with their kind.", shape="bool"),
             Flag("show-labels", "Show all labels in the last column.", shape="bool"),
             Flag("template", "The template, or its file, for -o go-template (the default) or jsonpath."),

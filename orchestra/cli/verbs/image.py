@@ -1,4 +1,9 @@
-"""`orchestra image` lists, pulls and removes the images of nodes, and those of the masters' registry."""
+"""Implements `orchestra image`, which lists, pulls and removes container images.
+
+Images are kept in two places: on each node, and in the registry that the masters (control plane servers) run
+for the images that users push. The subcommands work on nodes, through a master that relays each request. With
+--masters, `ls` and `rm` work on the registry instead. `save` and `load` are in `image_archives.py`.
+"""
 
 import json
 import time
@@ -13,7 +18,7 @@ from orchestra.cli.flags import NO_HEADERS, SELECTOR, Flag
 from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
-from orchestra.cli.verbs.image_archives import LOAD, SAVE
+from orchestra.cli.verbs.image_archives import LOAD_COMMAND, SAVE_COMMAND
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.references import Reference, parse_reference
 from orchestra.objects.kinds import NODE, SECRET
@@ -23,10 +28,10 @@ from orchestra.objects.printers.ages import duration
 if TYPE_CHECKING:
     from orchestra.pb.images_v1_pb2 import Image
 
-_PROGRESS_S: Final = 1.0
+_PROGRESS_INTERVAL_SECONDS: Final = 1.0
 
 
-def _references(session: Session) -> list[Reference]:
+def _parse_references(session: Session) -> list[Reference]:
     if not session.words:
         raise UsageError("name an image, such as nginx:1.29")
     try:
@@ -35,14 +40,15 @@ def _references(session: Session) -> list[Reference]:
         raise UsageError(str(error)) from None
 
 
-def _means_masters(session: Session) -> bool:
+def _targets_registry(session: Session) -> bool:
+    """Whether --masters is given. Raises: UsageError if nodes are selected too."""
     if session.options.masters and (session.options.node or session.options.selector):
         raise UsageError("--masters does not go with --node or --selector")
     return bool(session.options.masters)
 
 
-async def _on_nodes(session: Session, act: Callable[[str], Awaitable[None]]) -> list[str]:
-    """Runs `act` on each node that the flags select. Returns an error line for each node that failed."""
+async def _run_on_nodes(session: Session, action: Callable[[str], Awaitable[None]]) -> list[str]:
+    """Runs `action` concurrently for each node that the flags select. Returns the distinct error lines."""
     nodes = session.options.node
     selector = session.options.selector
     if nodes and selector:
@@ -52,8 +58,9 @@ async def _on_nodes(session: Session, act: Callable[[str], Awaitable[None]]) -> 
         raise OrchestraError(f"no node matches {selector}" if selector else "the cluster has no nodes")
 
     async def attempt(node: str) -> str:
+        """Returns the error for this node, or "" after success."""
         try:
-            await act(node)
+            await action(node)
         except NotSupported:
             return "error: a master is too old for images (0.3.0): upgrade it"
         except ApiError as error:
@@ -62,20 +69,24 @@ async def _on_nodes(session: Session, act: Callable[[str], Awaitable[None]]) -> 
             return f"error: node/{node}: {error}"
         return ""
 
-    return list(dict.fromkeys(filter(None, await session.gather(map(attempt, dict.fromkeys(nodes))))))
+    errors = await session.gather(map(attempt, dict.fromkeys(nodes)))
+    return list(dict.fromkeys(error for error in errors if error))
 
 
-def _finish(failures: Sequence[str]) -> int:
+def _raise_failures(failures: Sequence[str]) -> int:
+    """Returns the exit code 0, or raises an error with the distinct lines of `failures`."""
     if failures:
         raise Reported(list(dict.fromkeys(failures)))
     return 0
 
 
-def _digest(session: Session, digest: str) -> str:
+def _digest_text(session: Session, digest: str) -> str:
+    """Returns a digest's first 12 hexadecimal digits, or with `-o wide` the whole digest."""
     return digest if session.options.output == "wide" else digest.partition(":")[2][:12]
 
 
-def _print(session: Session, header: Sequence[str], rows: list[list[str]], items: list[Any]) -> None:
+def _print_images(session: Session, header: Sequence[str], rows: list[list[str]], items: list[Any]) -> None:
+    """Prints `rows` as a table, or with `-o json` the same images as `items`."""
     if session.options.output == "json":
         session.say(json.dumps(items, indent=4))
     elif rows:
@@ -84,79 +95,84 @@ def _print(session: Session, header: Sequence[str], rows: list[list[str]], items
         session.warn("No images found")
 
 
-async def _ls(session: Session) -> int:
+async def _list_images(session: Session) -> int:
     session.take_no_words()
-    if _means_masters(session):
+    if _targets_registry(session):
         from orchestra.cli.images.masters_images import list_tags
 
         tags = await list_tags(session)
-        rows = [[each.name, _digest(session, each.digest), size_text(each.size_bytes)] for each in tags]
-        _print(session, ("IMAGE", "DIGEST", "COMPRESSED"), rows, [each._asdict() for each in tags])
+        rows = [[each.name, _digest_text(session, each.digest), size_text(each.size_bytes)] for each in tags]
+        _print_images(session, ("IMAGE", "DIGEST", "COMPRESSED"), rows, [each._asdict() for each in tags])
         return 0
+    # Pairs of a node's name and one of its images.
     found: list[tuple[str, Image]] = []
 
-    async def ask(node: str) -> None:
+    async def fetch_images(node: str) -> None:
         found.extend([(node, each) for each in await session.client.node_images(node)])
 
-    failures = await _on_nodes(session, ask)
+    failures = await _run_on_nodes(session, fetch_images)
     rows = []
     items = []
     for node, image in sorted(found, key=lambda each: (each[0], each[1].id)):
         repository, _, digest = image.id.partition("@")
         used = "in use" if image.in_use else f"{duration(image.unused_seconds)} ago"
         for name in image.names or [f"{repository}:<none>"]:
-            rows.append([node, name, _digest(session, digest), size_text(image.size_bytes), used])
+            rows.append([node, name, _digest_text(session, digest), size_text(image.size_bytes), used])
         fields = {field.name: getattr(image, field.name) for field in image.DESCRIPTOR.fields}
         items.append({"node": node, **fields, "names": list(image.names)})
     if found or not failures:
-        _print(session, ("NODE", "IMAGE", "DIGEST", "SIZE", "LAST USED"), rows, items)
-    return _finish(failures)
+        _print_images(session, ("NODE", "IMAGE", "DIGEST", "SIZE", "LAST USED"), rows, items)
+    return _raise_failures(failures)
 
 
 async def _pull(session: Session) -> int:
-    references = _references(session)
-    secrets = []
+    references = _parse_references(session)
+    docker_configs = []
     failures = []
     for name in session.options.secret:
         if not (logins := docker_configs_of(await session.client.get(SECRET, session.namespace, name))):
             raise OrchestraError(f'secret "{name}" has no login: see orchestra create secret docker-registry')
-        secrets += logins
+        docker_configs += logins
     for reference in references:
-        failures += await _on_nodes(session, partial(_pull_on, session, str(reference), secrets))
-    return _finish(failures)
+        failures += await _run_on_nodes(
+            session, partial(_pull_on_node, session, str(reference), docker_configs)
+        )
+    return _raise_failures(failures)
 
 
-async def _pull_on(session: Session, name: str, secrets: Sequence[bytes], node: str) -> None:
+async def _pull_on_node(session: Session, name: str, docker_configs: Sequence[bytes], node: str) -> None:
+    """Makes one node pull an image, and prints the progress. The Docker configs hold the registry logins."""
     shown_at = time.monotonic()
     shown = ""
 
-    def progress(arrived: int, total: int) -> None:
+    def progress(received_bytes: int, total_bytes: int) -> None:
         nonlocal shown_at, shown
-        line = f"node/{node}: pulling {name}{format_pull_progress(arrived, total)}"
-        if line != shown and time.monotonic() - shown_at >= _PROGRESS_S:
+        line = f"node/{node}: pulling {name}{format_pull_progress(received_bytes, total_bytes)}"
+        if line != shown and time.monotonic() - shown_at >= _PROGRESS_INTERVAL_SECONDS:
             shown_at = time.monotonic()
             shown = line
             session.hint(line)
 
     image = await session.client.pull_image(
-        node, name, secrets=secrets, progress=progress, timeout=session.options.request_timeout or None
+        node, name, secrets=docker_configs, progress=progress, timeout=session.options.request_timeout or None
     )
     session.say(f"node/{node}: {name} pulled ({size_text(image.size_bytes)})")
 
 
-async def _rm(session: Session) -> int:
-    references = _references(session)
+async def _remove_images(session: Session) -> int:
+    references = _parse_references(session)
     failures = []
-    if _means_masters(session):
+    if _targets_registry(session):
         from orchestra.cli.images.masters_images import remove_all
 
-        return _finish(await remove_all(session, references))
+        return _raise_failures(await remove_all(session, references))
     for reference in references:
-        failures += await _remove(session, reference)
-    return _finish(failures)
+        failures += await _remove_from_nodes(session, reference)
+    return _raise_failures(failures)
 
 
-async def _remove(session: Session, reference: Reference) -> list[str]:
+async def _remove_from_nodes(session: Session, reference: Reference) -> list[str]:
+    """Removes an image from those of the selected nodes that have it. Returns the error lines."""
     names = set(reference.names_on_nodes())
     removed = []
 
@@ -166,7 +182,7 @@ async def _remove(session: Session, reference: Reference) -> list[str]:
             session.say(f"node/{node}: {reference} removed")
             removed.append(node)
 
-    failures = await _on_nodes(session, remove)
+    failures = await _run_on_nodes(session, remove)
     if not failures and not removed:
         return [f"error: none of the nodes has {reference}: see orchestra image ls"]
     return failures
@@ -182,11 +198,14 @@ async def _prune(session: Session) -> int:
         if not removed:
             session.say(f"node/{node}: no unused images")
 
-    return _finish(await _on_nodes(session, prune))
+    return _raise_failures(await _run_on_nodes(session, prune))
 
 
-_NODES: Final = (Flag("node", "A node's name; may be repeated. Default: all nodes.", shape="list"), SELECTOR)
-_MASTERS: Final = Flag("masters", "The images of the masters' registry, not those of nodes.", shape="bool")
+_NODE_FLAGS: Final = (
+    Flag("node", "A node's name; may be repeated. Default: all nodes.", shape="list"),
+    SELECTOR,
+)
+_MASTERS_FLAG: Final = Flag("masters", "Work on the masters' registry, and not on the nodes.", shape="bool")
 
 COMMANDS = (
     Command(
@@ -200,30 +219,38 @@ COMMANDS = (
                 "List the images of nodes, or of the masters' registry.",
                 "[--node=NAME | -l SELECTOR | --masters] [options]",
                 (
-                    _MASTERS,
+                    _MASTERS_FLAG,
                     NO_HEADERS,
-                    *_NODES,
-                    Flag("output", "wide prints whole digests.", short="o", choices=("", "wide", "json")),
+                    *_NODE_FLAGS,
+                    Flag(
+                        "output",
+                        "The output format: json, or wide for a table with whole digests.",
+                        short="o",
+                        choices=("", "wide", "json"),
+                    ),
                 ),
                 """
                     orchestra image ls
                     orchestra image ls --masters
                     """,
-                _ls,
+                _list_images,
             ),
             Command(
                 "image prune",
-                "Remove the images that no pod uses from nodes.",
+                "Remove unused images from nodes.",
                 "[--node=NAME | -l SELECTOR]",
-                _NODES,
+                _NODE_FLAGS,
                 "orchestra image prune --node pi-kitchen",
                 _prune,
             ),
             Command(
                 "image pull",
-                "Have nodes pull images before a pod needs them.",
+                "Pull images onto nodes before a pod needs them.",
                 "IMAGE... [--node=NAME | -l SELECTOR] [options]",
-                (*_NODES, Flag("secret", "A pull secret of the namespace; may be repeated.", shape="list")),
+                (
+                    *_NODE_FLAGS,
+                    Flag("secret", "A pull secret of the namespace; may be repeated.", shape="list"),
+                ),
                 """
                     orchestra image pull nginx:1.29 redis:7
                     orchestra image pull ghcr.io/team/web:2 --secret ghcr -l tier=front
@@ -232,17 +259,17 @@ COMMANDS = (
             ),
             Command(
                 "image rm",
-                "Remove images that no pod uses from nodes, or images from the masters' registry.",
+                "Remove the named images from nodes, unless a pod uses them, or from the masters' registry.",
                 "IMAGE... [--node=NAME | -l SELECTOR | --masters]",
-                (_MASTERS, *_NODES),
+                (_MASTERS_FLAG, *_NODE_FLAGS),
                 """
                     orchestra image rm nginx:1.29
                     orchestra image rm web:1 --masters
                     """,
-                _rm,
+                _remove_images,
             ),
-            SAVE,
-            LOAD,
+            SAVE_COMMAND,
+            LOAD_COMMAND,
         ),
     ),
 )

@@ -1,4 +1,9 @@
-"""`orchestra image save` and `load` carry images in a file to clusters that have no internet."""
+"""Implements `orchestra image save` and `image load`, which carry images to clusters without internet access.
+
+`_save` writes images into a tar archive, and `_load` pushes the images of such an archive to the registry
+that the masters (control plane servers) run. `shipping` opens the connections to that registry and to others,
+together with a temporary folder for blobs. `image.py` registers the commands.
+"""
 
 import contextlib
 import os
@@ -16,8 +21,8 @@ from orchestra.cli.session import Session
 from orchestra.images.oci.references import parse_reference
 
 
-async def save(session: Session) -> int:
-    """Writes images to an archive."""
+async def _save(session: Session) -> int:
+    """Writes images from the masters' registry or from other registries to an archive."""
     if not session.words or session.options.output in ("", "-"):
         raise UsageError("name images and a file, as in: orchestra image save nginx:1.29 -o images.tar")
     from orchestra.cli.images.shipping import platforms_of, shipping
@@ -26,70 +31,72 @@ async def save(session: Session) -> int:
     names = list(dict.fromkeys(map(parse_reference, session.words)))
     platforms = platforms_of(session.options.platform)
     path = Path(session.options.output)
-    async with shipping(session, session.warn) as ship:
-        with _replacing(file_to_replace(path)) as file:
+    async with shipping(session, session.warn) as registries:
+        with _open_replacement(file_to_replace(path)) as file:
             images = []
             for name in names:
-                found, image = await ship.find(name, platforms)
+                source, image = await registries.find(name, platforms)
                 if name.digest not in ("", image.descriptor.digest):
                     raise UsageError(
                         f"the digest of {name} covers all of its platforms: leave --platform out"
                     )
                 size = size_text(sum(each.descriptor.size for each in image.all_blobs()))
-                several = ", for all platforms (--platform picks some)" * (
-                    len(image.images) > 1 and not platforms
-                )
-                session.say(f"{name}: {size} from {found.host or 'the masters'}{several}")
-                images.append(Named(str(found), image))
+                has_all_platforms = len(image.images) > 1 and not platforms
+                note = ", for all platforms (--platform picks some)" if has_all_platforms else ""
+                session.say(f"{name}: {size} from {source.host or 'the masters'}{note}")
+                images.append(Named(str(source), image))
             await write_archive(images, file)
     session.say(f"saved; to store it with a cluster's masters: orchestra image load {path}")
     return 0
 
 
 @contextlib.contextmanager
-def _replacing(path: Path) -> Iterator[IO[bytes]]:
+def _open_replacement(path: Path) -> Iterator[IO[bytes]]:
     """Opens a temporary file that replaces `path` once it is complete. It compresses for .gz and .tgz."""
     import gzip
 
-    unfinished = path.with_name(f"{path.name}.{os.getpid()}.part")
+    temporary = path.with_name(f"{path.name}.{os.getpid()}.part")
     try:
-        with unfinished.open("xb") as file:
+        with temporary.open("xb") as file:
             if path.suffix in (".gz", ".tgz"):
-                with gzip.GzipFile("", "wb", 1, file, mtime=0) as packed:
-                    yield cast(IO[bytes], packed)
+                with gzip.GzipFile("", "wb", compresslevel=1, fileobj=file, mtime=0) as compressed:
+                    yield cast(IO[bytes], compressed)
             else:
                 yield file
-        unfinished.replace(path)
+        temporary.replace(path)
     except OSError as error:
         raise OrchestraError(f"cannot write {path}: {error.strerror}") from error
     finally:
-        unfinished.unlink(missing_ok=True)
+        temporary.unlink(missing_ok=True)
 
 
-async def load(session: Session) -> int:
-    """Stores the images of an archive with the masters."""
-    word = session.one_word("file")
+async def _load(session: Session) -> int:
+    """Pushes the named images of an archive to the masters' registry."""
+    file_name = session.one_word("file")
     from orchestra.cli.images.shipping import name_with_masters, shipping
     from orchestra.images.building.archives import read_archive
 
-    async with shipping(session, session.warn) as ship:
-        found = await read_archive(Path(STANDARD_INPUT if word == "-" else word), ship.place)
+    async with shipping(session, session.warn) as registries:
+        found = await read_archive(Path(STANDARD_INPUT if file_name == "-" else file_name), registries.place)
         named = [(parse_reference(name), image) for name, image in found if name]
         if not named:
-            raise OrchestraError(f"{word} does not name its image: orchestra push {word} NAME:TAG")
+            raise OrchestraError(f"{file_name} does not name its image: orchestra push {file_name} NAME:TAG")
         if len(named) < len(found):
             session.warn(
                 f"warning: left out, since they have no name: {len(found) - len(named)} of the images"
             )
-        for given, image in named:
-            name = name_with_masters(given)._replace(digest=given.digest and image.descriptor.digest)
-            session.say(f"{given} loaded: {await ship.send(image, name)}; in manifests write image: {name}")
+        for archive_name, image in named:
+            # The registry's host is dropped from the name, since nodes ask the masters only for such names.
+            digest = image.descriptor.digest if archive_name.digest else ""
+            name = name_with_masters(archive_name)._replace(digest=digest)
+            transfer_summary = await registries.send(image, name)
+            session.say(f"{archive_name} loaded: {transfer_summary}; in manifests write image: {name}")
     return 0
 
 
-SAVE = Command(
+SAVE_COMMAND = Command(
     name="image save",
-    summary="Write images of the masters or of any registry to a file. It needs no cluster.",
+    summary="Write images from the masters' registry or any other registry to a file. It needs no cluster.",
     usage="NAME... -o FILE [options]",
     flags=(
         Flag("output", "The archive to write.", short="o"),
@@ -100,18 +107,18 @@ SAVE = Command(
     # For nodes that have no network
     orchestra image save nginx:1.29 redis:7 --platform linux/arm64 -o images.tar
     """,
-    run=save,
+    run=_save,
 )
-LOAD = Command(
+LOAD_COMMAND = Command(
     name="image load",
-    summary="Store the images of a file with the masters.",
+    summary="Push the images of a file to the masters' registry.",
     usage="FILE [options]",
     examples="""
-    # What `orchestra image save` wrote
+    # An archive that `orchestra image save` wrote
     orchestra image load images.tar
 
-    # An image of Docker's
+    # An image from Docker
     docker save web:2 | orchestra image load -
     """,
-    run=load,
+    run=_load,
 )

@@ -1,4 +1,10 @@
-"""`orchestra config kubeconfig` lets kubectl, helm and k9s reach the cluster that `orchestra` reaches."""
+"""Implements `orchestra config kubeconfig`, which writes a kubeconfig for kubectl, helm and k9s.
+
+The kubeconfig gets three "entries" (a cluster, a user and a context) for the cluster that the command line is
+configured for. `cli/kubeconfig` builds and merges them. A cluster with several masters (control plane
+servers) and no common address needs a "forwarder": a local process that passes kubectl's connections to a
+ready master.
+"""
 
 import os
 
@@ -8,26 +14,27 @@ from orchestra.cli.kubeconfig.entries import build_entries, default_name
 from orchestra.cli.kubeconfig.files import Origin, merge_into, merged
 from orchestra.cli.kubeconfig.locations import default_path
 from orchestra.cli.session import Session
-from orchestra.cli.verbs.master_addresses import masters_of
+from orchestra.cli.verbs.master_addresses import reachable_master_addresses
 from orchestra.client.contexts import Context, load_config
 from orchestra.client.credentials import DEFAULT_SERVER
 from orchestra.objects.syntax.yaml_writer import yaml_text
 
 
 async def write_kubeconfig(session: Session) -> int:
-    """Runs the command."""
+    """Merges the cluster's entries into the kubeconfig file, or prints them with `--kubeconfig=-`."""
     session.take_no_words()
     options = session.options
     credentials = session.credentials
     settings = session.settings
     if credentials.as_user or credentials.as_groups:
         raise UsageError("a kubeconfig has your own credentials: give --as to kubectl")
-    masters = await masters_of(session)
-    first = settings.server.partition(",")[0]
+    masters = await reachable_master_addresses(session)
+    first_server = settings.server.partition(",")[0]
     context_name, context = _context_in_use(session)
-    name = options.name or (f"orchestra-{context_name}" if context_name else default_name(first))
+    name = options.name or (f"orchestra-{context_name}" if context_name else default_name(first_server))
+    # Stored with the entries, so that they can be rebuilt when the cluster is replaced by a new one.
     origin = Origin(
-        local_master=first if is_loopback(first) else "",
+        local_master=first_server if is_loopback(first_server) else "",
         context=context_name if context.token and context.token == credentials.token else "",
         direct=options.direct,
         masters=tuple(masters) if options.master else (),
@@ -40,16 +47,19 @@ async def write_kubeconfig(session: Session) -> int:
         if built.needs_forwarder:
             session.warn_all(built.notes)
         return 0
-    file = options.kubeconfig or default_path(os.environ)
-    remarks = merge_into(file, entries, overwrite=options.overwrite)
+    path = options.kubeconfig or default_path(os.environ)
+    remarks = merge_into(path, entries, overwrite=options.overwrite)
     as_user = f', as the user "{built.user}"' if built.user else ""
-    for line in (f'Context "{name}" is in use in {file}{as_user}.', *built.notes, *remarks):
+    for line in (f'Context "{name}" is in use in {path}{as_user}.', *built.notes, *remarks):
         session.say(line)
     return 0
 
 
 def _context_in_use(session: Session) -> tuple[str, Context]:
-    """Returns the context that names this command's cluster, with its name, or "" and an empty one."""
+    """Returns the name and the content of Orchestra's current context, if it names this command's server.
+
+    Otherwise it returns "" and an empty context.
+    """
     config = load_config()
     name = session.options.context or config.current
     context = config.contexts.get(name)

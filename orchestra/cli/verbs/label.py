@@ -1,4 +1,8 @@
-"""`orchestra label` and `annotate` set and remove labels and annotations."""
+"""Implements `orchestra label` and `annotate`, which set and remove labels and annotations, like kubectl's.
+
+`orchestra set image` reuses the parser of `KEY=VALUE` arguments. `Changes` prints the result for each object,
+and knows the --dry-run mode: `client_only` or `server_only`.
+"""
 
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import Any
@@ -27,19 +31,20 @@ from orchestra.objects.kinds import ApiObject, kind_of
 
 
 @dataclass(frozen=True, slots=True)
-class Edits:
-    """The changes of a line: `a=b` sets, `c-` removes. No key is in both."""
+class KeyEdits:
+    """The changes that the arguments request: `a=b` sets a key, and `c-` removes it. No key is in both."""
 
     set: Mapping[str, str]
     remove: tuple[str, ...]
 
 
-def split_words(words: Sequence[str], what: str) -> tuple[list[str], Edits]:
-    """Splits arguments into names of resources and the changes after them.
+def split_names_and_edits(words: Sequence[str], noun: str) -> tuple[list[str], KeyEdits]:
+    """Splits arguments into the leading ones that name resources, and the edits that follow them.
 
-    Raises: UsageError for invalid and for contradicting changes.
+    `noun` is what error messages call a key, such as "label".
+    Raises: UsageError for invalid or contradictory edits.
     """
-    first = next((at for at, word in enumerate(words) if _is_edit(word)), len(words))
+    first = next((index for index, word in enumerate(words) if _is_edit(word)), len(words))
     named = list(words[:first])
     rest = words[first:]
     sets: dict[str, str] = {}
@@ -48,44 +53,46 @@ def split_words(words: Sequence[str], what: str) -> tuple[list[str], Edits]:
         key, equals, value = word.partition("=")
         if equals and key:
             if key in sets:
-                raise UsageError(f"{what} {key} is given twice")
+                raise UsageError(f"{noun} {key} is given twice")
             sets[key] = value
         elif word.endswith("-") and len(word) > 1:
             removes.append(word[:-1])
         else:
-            raise UsageError(f'all resources must be specified before {what} changes: "{word}"')
+            raise UsageError(f'all resources must be specified before {noun} changes: "{word}"')
     both = set(removes) & set(sets)
     if both:
         raise UsageError(f"can not both modify and remove {min(both)} in the same command")
-    return named, Edits(sets, tuple(removes))
+    return named, KeyEdits(sets, tuple(removes))
 
 
 def _is_edit(word: str) -> bool:
-    return "=" in word or (word.endswith("-") and len(word) > 1 and "/" not in word.rstrip("-")[-1:])
+    """Whether an argument is `KEY=VALUE` or `KEY-`. `TYPE/-` counts as the name of a resource."""
+    return "=" in word or (word.endswith("-") and len(word) > 1 and not word.rstrip("-").endswith("/"))
 
 
-def _apply(edits: Edits, before: Mapping[str, str], overwrite: bool, what: str) -> dict[str, str | None]:
-    """The changed keys for a merge patch, with None for removed ones.
+def _merge_patch_for(edits: KeyEdits, before: Mapping[str, str], overwrite: bool) -> dict[str, str | None]:
+    """Returns the keys that change, for a JSON merge patch: each with its new value, or None to remove it.
 
     Raises: OrchestraError if a key has another value already and `overwrite` is false.
     """
-    taken = [k for k, v in edits.set.items() if k in before and before[k] != v]
-    if taken and not overwrite:
-        conflicts = "; ".join(f"'{k}' already has a value ({before[k]})" for k in taken)
+    conflicting = [k for k, v in edits.set.items() if k in before and before[k] != v]
+    if conflicting and not overwrite:
+        conflicts = "; ".join(f"'{k}' already has a value ({before[k]})" for k in conflicting)
         raise OrchestraError(f"{conflicts}, and --overwrite is false")
     patch: dict[str, str | None] = {k: v for k, v in edits.set.items() if before.get(k) != v}
     patch.update({k: None for k in edits.remove if k in before})
     return patch
 
 
-def _verb(what: str) -> Callable[[Session], Coroutine[Any, Any, int]]:
-    field = "labels" if what == "label" else "annotations"
+def _make_handler(verb: str) -> Callable[[Session], Coroutine[Any, Any, int]]:
+    """Returns the function that runs the verb "label" or "annotate"."""
+    field = "labels" if verb == "label" else "annotations"
     noun = field.removesuffix("s")
 
     async def run(session: Session) -> int:
         options = session.options
         changes = Changes(session)
-        named, edits = split_words(session.words, what)
+        named, edits = split_names_and_edits(session.words, noun)
         if not named and not options.filename:
             raise UsageError(
                 "one or more resources must be specified as <resource> <name> or <resource>/<name>"
@@ -94,7 +101,7 @@ def _verb(what: str) -> Callable[[Session], Coroutine[Any, Any, int]]:
             raise UsageError(f"at least one {noun} update is required")
         session.words = named
         found = await find(session, custom=True)
-        failed: list[str] = []
+        error_lines: list[str] = []
         for obj in found.objects:
             if options.list:
                 if found.as_list:
@@ -105,35 +112,36 @@ def _verb(what: str) -> Callable[[Session], Coroutine[Any, Any, int]]:
                 if not edits.set and not edits.remove:
                     continue
             try:
-                await _one(session, changes, obj, edits, what, field)
+                await _update_object(session, changes, obj, edits, field)
             except OrchestraError as error:
-                failed += sentences(error)
+                error_lines += sentences(error)
         changes.finish()
         for failure in found.failures:
-            failed += sentences(failure)
-        if failed:
-            raise Reported(failed)
+            error_lines += sentences(failure)
+        if error_lines:
+            raise Reported(error_lines)
         return 0
 
     return run
 
 
-async def _one(
-    session: Session, changes: Changes, obj: ApiObject, edits: Edits, what: str, field: str
+async def _update_object(
+    session: Session, changes: Changes, obj: ApiObject, edits: KeyEdits, field: str
 ) -> None:
+    """Patches one object, and prints the result. `field` is "labels" or "annotations"."""
     options = session.options
     kind = kind_of(obj)
     metadata = obj.metadata
-    patch = _apply(edits, getattr(metadata, field), options.overwrite, what)
+    patch = _merge_patch_for(edits, getattr(metadata, field), options.overwrite)
     for key in edits.remove:
         if key not in getattr(metadata, field):
             session.warn(f'{field.removesuffix("s")} "{key}" not found.')
-    answer = obj
+    updated = obj
     if patch and not changes.client_only:
         body: dict[str, object] = {field: patch}
         if options.resource_version:
             body["resourceVersion"] = options.resource_version
-        answer = await session.client.patch(
+        updated = await session.client.patch(
             kind,
             scope(kind, metadata.namespace),
             metadata.name,
@@ -144,21 +152,25 @@ async def _one(
     if kind.is_built_in:
         from orchestra.objects.validation.workload.scale_to_zero import sleeping_warnings
 
-        for warning in sleeping_warnings(answer):
+        # Warns if a changed key is a misspelled or misplaced annotation for scaling to zero.
+        for warning in sleeping_warnings(updated):
             if warning.path in (f"metadata.{field}[{key}]" for key in patch):
                 session.warn(f"Warning: {warning}")
-    if what == "annotate":
-        changes.report(answer, "annotated")
+    if field == "annotations":
+        changes.report(updated, "annotated")
+    elif not patch:
+        changes.report(updated, "not labeled")
+    elif all(value is None for value in patch.values()):
+        changes.report(updated, "unlabeled")
     else:
-        removing = patch and all(value is None for value in patch.values())
-        changes.report(answer, "not labeled" if not patch else "unlabeled" if removing else "labeled")
+        changes.report(updated, "labeled")
 
 
-def _command(what: str) -> Command:
-    field = "labels" if what == "label" else "annotations"
-    example = "stage=test" if what == "label" else "kubernetes.io/change-cause='more memory'"
+def _make_command(verb: str) -> Command:
+    field = "labels" if verb == "label" else "annotations"
+    example = "stage=test" if verb == "label" else "kubernetes.io/change-cause='more memory'"
     return Command(
-        what,
+        verb,
         f"Update the {field} of resources: KEY=VALUE sets, KEY- removes.",
         "[--overwrite] (-f FILE | TYPE NAME | TYPE/NAME) KEY_1=VAL_1 ... KEY_N- [options]",
         (
@@ -177,12 +189,12 @@ def _command(what: str) -> Command:
         ),
         f"""
         # Set, replace, remove
-        orchestra {what} deploy/web {example}
-        orchestra {what} --overwrite deploy/web {example}
-        orchestra {what} deploy/web {example.partition("=")[0]}-
+        orchestra {verb} deploy/web {example}
+        orchestra {verb} --overwrite deploy/web {example}
+        orchestra {verb} deploy/web {example.partition("=")[0]}-
         """,
-        _verb(what),
+        _make_handler(verb),
     )
 
 
-COMMANDS = (_command("label"), _command("annotate"))
+COMMANDS = (_make_command("label"), _make_command("annotate"))

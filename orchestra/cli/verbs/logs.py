@@ -1,4 +1,4 @@
-"""`orchestra logs` prints the output of containers."""
+"""Implements `orchestra logs`, which prints or follows the output of containers, like `kubectl logs`."""
 
 import asyncio
 from collections.abc import Sequence
@@ -19,11 +19,14 @@ from orchestra.pb import core, meta
 if TYPE_CHECKING:
     from orchestra.pb import batch
 
+# The default of --tail, in lines, when several pods are selected.
 _TAIL_WITH_SELECTOR = 10
 
 
 @dataclass(frozen=True, slots=True)
-class _Source:
+class _LogSource:
+    """One container whose log is printed."""
+
     pod: core.Pod
     container: str
 
@@ -33,6 +36,8 @@ class _Source:
 
 @dataclass(frozen=True, slots=True)
 class _LineRange:
+    """The values of --tail, --since and --since-time. None means no limit."""
+
     tail: int | None
     since_seconds: int | None
     since_time: meta.Time | None
@@ -48,7 +53,7 @@ def _line_range(session: Session) -> _LineRange:
     if "tail" in session.given and options.tail < -1:
         raise UsageError("--tail must be greater than or equal to -1")
     try:
-        moment = parse_time(options.since_time) if options.since_time else None
+        since_time = parse_time(options.since_time) if options.since_time else None
     except ValueError as error:
         raise UsageError(f"--since-time: {error}") from None
     seconds = None
@@ -57,11 +62,11 @@ def _line_range(session: Session) -> _LineRange:
         seconds = -(-int(options.since * 1000) // 1000)
         if seconds <= 0:
             raise UsageError("--since must be greater than 0")
-    return _LineRange(tail, seconds, moment)
+    return _LineRange(tail, seconds, since_time)
 
 
-async def _pods(session: Session) -> tuple[list[core.Pod], list[str]]:
-    """The pods that the line names, and the argument after them, which may be a container."""
+async def _find_pods(session: Session) -> tuple[list[core.Pod], list[str]]:
+    """Returns the pods that the arguments or --selector name, and any second argument (a container)."""
     options = session.options
     words = session.words
     if options.selector:
@@ -85,10 +90,12 @@ async def _pods(session: Session) -> tuple[list[core.Pod], list[str]]:
             else await newest_job(session.client, cast("batch.CronJob", obj))
         )
         pods = await pods_with_logs(session.client, job)
-        # Its log is empty, and would not say why.
-        for status in pods[0].status.containerStatuses if pods else ():
-            if status.state.terminated.reason == "StartError":
-                session.warn(f'container "{status.name}" did not start: {status.state.terminated.message}')
+        if pods:
+            # A container that could not start has an empty log, which would not show the reason.
+            for status in pods[0].status.containerStatuses:
+                terminated = status.state.terminated
+                if terminated.reason == "StartError":
+                    session.warn(f'container "{status.name}" did not start: {terminated.message}')
     else:
         pods = await selected_pods(session.client, obj)
     if not pods:
@@ -99,18 +106,19 @@ async def _pods(session: Session) -> tuple[list[core.Pod], list[str]]:
     return pods, words[1:]
 
 
-def _containers(session: Session, pod: core.Pod, named: str) -> list[str]:
+def _choose_containers(session: Session, pod: core.Pod, container_name: str) -> list[str]:
+    """Returns the containers whose logs to print: all, the named one, or the pod's default container."""
     regular = [container.name for container in pod.spec.containers]
     init = [container.name for container in pod.spec.initContainers]
     ephemeral = [container.ephemeralContainerCommon.name for container in pod.spec.ephemeralContainers]
     names = init + regular + ephemeral
     if session.options.all_containers:
         return names
-    if named:
-        if named not in names:
-            raise OrchestraError(f"container {named} is not valid for pod {pod.metadata.name} "
+    if container_name:
+        if container_name not in names:
+            raise OrchestraError(f"container {container_name} is not valid for pod {pod.metadata.name} "
                                  f"(it has: {', '.join(names)})")  # fmt: skip
-        return [named]
+        return [container_name]
     default = pod.metadata.annotations.get(DEFAULT_CONTAINER, "")
     if default in regular:
         return [default]
@@ -120,18 +128,20 @@ def _containers(session: Session, pod: core.Pod, named: str) -> list[str]:
     return regular[:1]
 
 
-async def _stream(session: Session, sink: Sink, source: _Source, wanted: _LineRange, prefixed: bool) -> None:
+async def _print_log(
+    session: Session, sink: Sink, source: _LogSource, line_range: _LineRange, prefixed: bool
+) -> None:
     options = session.options
-    rest = b""
+    partial_line = b""
     stream = session.client.logs(
         source.pod.metadata.namespace,
         source.pod.metadata.name,
         source.container,
         follow=options.follow,
         previous=options.previous,
-        tail_lines=wanted.tail,
-        since_seconds=wanted.since_seconds,
-        since_time=wanted.since_time,
+        tail_lines=line_range.tail,
+        since_seconds=line_range.since_seconds,
+        since_time=line_range.since_time,
         timestamps=options.timestamps,
         limit_bytes=options.limit_bytes or None,
     )
@@ -139,23 +149,25 @@ async def _stream(session: Session, sink: Sink, source: _Source, wanted: _LineRa
         if not prefixed:
             sink.write(data)
             continue
-        *lines, rest = (rest + data).split(b"\n")
+        *lines, partial_line = (partial_line + data).split(b"\n")
         if lines:
             sink.write(b"".join(source.prefix() + line + b"\n" for line in lines))
-    if rest:
-        sink.write(source.prefix() + rest + b"\n")
+    if partial_line:
+        sink.write(source.prefix() + partial_line + b"\n")
 
 
 async def _logs(session: Session) -> int:
     options = session.options
-    wanted = _line_range(session)
-    pods, more = await _pods(session)
-    if more and options.container:
+    line_range = _line_range(session)
+    pods, extra_words = await _find_pods(session)
+    if extra_words and options.container:
         raise UsageError("only one of -c or an inline [CONTAINER] arg is allowed")
     if options.container and options.all_containers:
         raise UsageError("--all-containers=true should not be specified with container name")
-    named = options.container or next(iter(more), "")
-    sources = [_Source(pod, name) for pod in pods for name in _containers(session, pod, named)]
+    container_name = options.container or next(iter(extra_words), "")
+    sources = [
+        _LogSource(pod, name) for pod in pods for name in _choose_containers(session, pod, container_name)
+    ]
     if options.follow and len(sources) > options.max_log_requests:
         raise OrchestraError(
             f"you are attempting to follow {len(sources)} log streams, but maximum allowed concurrency is "
@@ -164,27 +176,29 @@ async def _logs(session: Session) -> int:
     prefixed = options.prefix or options.all_pods
     sink = Sink(session.out)
     if options.follow and len(sources) > 1:
-        return await _follow_all(session, sink, sources, wanted, prefixed)
-    failed = 0
+        return await _follow_all(session, sink, sources, line_range, prefixed)
+    has_failed = False
     for source in sources:
         try:
-            await _stream(session, sink, source, wanted, prefixed)
+            await _print_log(session, sink, source, line_range, prefixed)
         except ApiError as error:
             if len(sources) == 1 and not options.ignore_errors:
                 raise
             session.warn_all(sentences(error))
-            failed += not options.ignore_errors
-    return 1 if failed else 0
+            has_failed = not options.ignore_errors
+    return 1 if has_failed else 0
 
 
 async def _follow_all(
-    session: Session, sink: Sink, sources: Sequence[_Source], wanted: _LineRange, prefixed: bool
+    session: Session, sink: Sink, sources: Sequence[_LogSource], line_range: _LineRange, prefixed: bool
 ) -> int:
-    answers = await asyncio.gather(
-        *(_stream(session, sink, source, wanted, prefixed) for source in sources), return_exceptions=True
+    """Follows several logs at once, and reports their errors after all of them have ended."""
+    results = await asyncio.gather(
+        *(_print_log(session, sink, source, line_range, prefixed) for source in sources),
+        return_exceptions=True,
     )
     lines: list[str] = []
-    for answer in answers:
+    for answer in results:
         if isinstance(answer, ApiError):
             lines += sentences(answer)
         elif isinstance(answer, BaseException):
@@ -200,11 +214,11 @@ COMMANDS = (
         "Print what a container writes to its standard output and standard error.",
         "[-f] [-p] (POD | TYPE/NAME | -l label) [-c CONTAINER] [options]",
         (
-            Flag("all-containers", "All containers of the pod.", shape="bool"),
-            Flag("all-pods", "All pods of the workload, with the source before each line.", shape="bool"),
+            Flag("all-containers", "Print the logs of all containers of the pod.", shape="bool"),
+            Flag("all-pods", "Print the logs of all pods of the workload. Implies --prefix.", shape="bool"),
             Flag("container", "The container's name.", "c"),
             Flag("follow", "Keep printing new lines as they are written.", "f", shape="bool"),
-            Flag("ignore-errors", "Continue if one source fails.", shape="bool"),
+            Flag("ignore-errors", "Do not fail if a container's log cannot be read.", shape="bool"),
             Flag("limit-bytes", "The maximum number of bytes to print.", shape="int", bits=64),
             Flag(
                 "max-log-requests",
@@ -212,8 +226,8 @@ COMMANDS = (
                 shape="int",
                 default=5,
             ),
-            Flag("prefix", "Print the source before each line.", shape="bool"),
-            Flag("previous", "The previous run of the container.", "p", shape="bool"),
+            Flag("prefix", "Print the pod and the container before each line.", shape="bool"),
+            Flag("previous", "Print the log of the container's previous run.", "p", shape="bool"),
             SELECTOR,
             Flag("since", "Only lines newer than a duration (5s, 2m, 3h).", shape="duration"),
             Flag("since-time", "Only lines newer than a time (RFC 3339)."),

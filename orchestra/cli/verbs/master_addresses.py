@@ -1,4 +1,8 @@
-"""Finds the addresses at which this machine reaches the masters, for what outlives a command's client."""
+"""Finds the TCP addresses of a cluster's masters (control plane servers), as seen from this machine.
+
+`orchestra config kubeconfig` and `orchestra dashboard` need them, because kubectl and browsers cannot use a
+Unix socket, and should be able to fail over to another master.
+"""
 
 import contextlib
 
@@ -8,22 +12,27 @@ from orchestra.base.errors import Forbidden, NotSupported, UsageError
 from orchestra.cli.session import Session
 
 
-async def masters_of(session: Session) -> list[str]:
-    """Returns the addresses that are named, and if that is only one, those of the other masters too."""
-    named = [
+async def reachable_master_addresses(session: Session) -> list[str]:
+    """Returns the TCP addresses of --master, or else those of the configured server.
+
+    If the configured server has fewer than two, the addresses that the masters advertise are added.
+    Raises: UsageError if there is no TCP address at all.
+    """
+    configured = [
         check_address(each.strip()) for each in session.options.master or session.settings.server.split(",")
     ]
-    found = [each for each in named if not each.startswith("unix:")]
-    if len(found) < 2 and not session.options.master:
-        # Most users may not list the masters, and those on etcd are no members.
+    addresses = [each for each in configured if not each.startswith("unix:")]
+    if len(addresses) < 2 and not session.options.master:
+        # Most users may not list the masters. Masters that store their data in etcd cannot be listed at all.
         with contextlib.suppress(Forbidden, NotSupported):
             members = [each.api_address for each in (await session.client.members()).members]
-            if len(members) > 1 or not found:
-                is_here = all(map(is_loopback, named))
-                reached = [each for each in members if each and (is_here or not is_loopback(each))]
-                found += [each for each in reached if not each.startswith("unix:")]
-    if not found:
+            if len(members) > 1 or not addresses:
+                # A remote master's loopback address is useless here.
+                is_local_cluster = all(map(is_loopback, configured))
+                reachable = [each for each in members if each and (is_local_cluster or not is_loopback(each))]
+                addresses += [each for each in reachable if not each.startswith("unix:")]
+    if not addresses:
         raise UsageError(
             "Browsers and Kubernetes' clients need a TCP port: name a master's with --master HOST:PORT"
         )
-    return list(dict.fromkeys(found))
+    return list(dict.fromkeys(addresses))

@@ -1,4 +1,10 @@
-"""`orchestra member` lists, adds and removes masters, and moves the leadership."""
+"""Implements `orchestra member`, which lists, adds and removes masters, and transfers the leadership.
+
+It resembles `etcdctl member`. The masters (control plane servers) form one Raft group, of which each is a
+"member". A "learner" is a member that receives the log but does not vote. A member is `active` if the leader
+has heard from it recently, and only the leader sets that field. `cluster-info` and `doctor` reuse the
+listing.
+"""
 
 import asyncio
 
@@ -11,93 +17,101 @@ from orchestra.cli.session import Session
 from orchestra.objects.names import dns_subdomain
 from orchestra.pb import api_v1_pb2 as api
 
-LEADER_SECONDS = 2.0
-_FORMS = ("json", "name", "wide", "yaml")
-OUTPUT = Flag("output", "json, yaml, name or wide.", "o")
+# How long to wait for one particular master's answer.
+_MASTER_TIMEOUT_SECONDS = 2.0
+_OUTPUT_FORMATS = ("json", "name", "wide", "yaml")
+_OUTPUT = Flag("output", "The output format: json, yaml, name or wide.", "o")
 
 
-def _one(session: Session) -> str:
+def _member_argument(session: Session) -> str:
     if len(session.words) != 1:
         raise UsageError("exactly one member, by its NAME or ID, is required")
     return session.words[0]
 
 
-def _form(session: Session) -> str:
-    form = session.options.output
-    if form and form not in _FORMS:
+def _output_format(session: Session) -> str:
+    output_format = session.options.output
+    if output_format and output_format not in _OUTPUT_FORMATS:
         raise UsageError(
-            f'unable to match a printer suitable for the output format "{form}", '
-            f"allowed formats are: {','.join(_FORMS)}"
+            f'unable to match a printer suitable for the output format "{output_format}", '
+            f"allowed formats are: {','.join(_OUTPUT_FORMATS)}"
         )
-    return str(form)
+    return str(output_format)
 
 
-def _print(session: Session, answer: api.MembersResponse, form: str) -> None:
+def _print_members(session: Session, response: api.MembersResponse, output_format: str) -> None:
     from orchestra.cli.printing.tables import plain_table
 
-    members = ordered(answer.members)
-    if form == "name":
+    members = ordered(response.members)
+    if output_format == "name":
         session.write("".join(name(member) + "\n" for member in members))
-    elif form in ("json", "yaml"):
+    elif output_format in ("json", "yaml"):
         from orchestra.cli.printing.structured import STRUCTURED
 
-        session.write(STRUCTURED[form](data(answer)))
+        session.write(STRUCTURED[output_format](data(response)))
     else:
-        wide = form == "wide"
+        wide = output_format == "wide"
         rows = [wide_row(member) if wide else row(member) for member in members]
         session.write(plain_table(WIDE if wide else COLUMNS, rows, headers=not session.options.no_headers))
 
 
-def find_member(answer: api.MembersResponse, wanted: str) -> api.ClusterMember:
-    """The member with this name or id. Raises: NotFound."""
-    for member in answer.members:
+def find_member(response: api.MembersResponse, wanted: str) -> api.ClusterMember:
+    """Returns the member with this name or ID. Raises: NotFound."""
+    for member in response.members:
         if wanted in (member.name, member.id):
             return member
-    known = ", ".join(member.name or member.id for member in ordered(answer.members))
+    known = ", ".join(member.name or member.id for member in ordered(response.members))
     raise NotFound(f'member "{wanted}" not found (there are: {known})', kind="members", name=wanted)
 
 
 async def _list(session: Session) -> int:
     session.take_no_words()
-    form = _form(session)
-    _print(session, await members_seen(session), form)
+    output_format = _output_format(session)
+    _print_members(session, await fetch_members_with_health(session), output_format)
     return 0
 
 
-async def members_seen(session: Session) -> api.MembersResponse:
-    """The members, with `active` as the leader sees it. Without a leader each member is asked directly."""
-    answer = await session.client.members()
-    leader = next((member for member in answer.members if member.leader), None)
+async def fetch_members_with_health(session: Session) -> api.MembersResponse:
+    """Returns the members as the leader sees them, so that `active` is set.
+
+    If no leader answers, each member is asked directly, and counts as active if it answers.
+    """
+    response = await session.client.members()
+    leader = next((member for member in response.members if member.leader), None)
     if leader is not None:
         if leader.HasField("active"):
-            return answer
-        seen = await members_at(session, leader.api_address) if leader.api_address else None
-        if seen is not None and seen.members:
-            return seen
-    reached = [member for member in answer.members if member.api_address]
-    answers = await asyncio.gather(*(members_at(session, member.api_address) for member in reached))
-    for seen in filter(None, answers):
+            # The leader itself has answered.
+            return response
+        view = await fetch_members_from(session, leader.api_address) if leader.api_address else None
+        if view is not None and view.members:
+            return view
+    addressable = [member for member in response.members if member.api_address]
+    responses = await asyncio.gather(
+        *(fetch_members_from(session, member.api_address) for member in addressable)
+    )
+    for view in filter(None, responses):
         # The master that answered first may be the only one that does not know the leader.
-        if any(member.leader and member.active for member in seen.members):
-            return seen
-    for member, seen in zip(reached, answers, strict=True):
-        member.active = seen is not None
-        own = next((each for each in seen.members if each.id == member.id), None) if seen else None
-        if own is not None:
-            member.reason = own.reason
-            member.problem = own.problem
-    return answer
+        if any(member.leader and member.active for member in view.members):
+            return view
+    for member, view in zip(addressable, responses, strict=True):
+        member.active = view is not None
+        own_entry = next((each for each in view.members if each.id == member.id), None) if view else None
+        if own_entry is not None:
+            member.reason = own_entry.reason
+            member.problem = own_entry.problem
+    return response
 
 
-async def members_at(session: Session, address: str) -> api.MembersResponse | None:
-    """The members as one master sees them, None if it does not answer."""
+async def fetch_members_from(session: Session, address: str) -> api.MembersResponse | None:
+    """Returns the members as the master at `address` sees them, or None if it does not answer."""
     from orchestra.client import Client
 
     try:
         async with Client(address, retry_seconds=0, credentials=session.credentials) as client:
-            return await client.members(timeout=LEADER_SECONDS)
+            return await client.members(timeout=_MASTER_TIMEOUT_SECONDS)
     except Unauthorized:
-        # The peer rule holds only on a master's own machine. This one runs, and says no more.
+        # A user without credentials is trusted only by a master on the same machine. So this master is
+        # running, but discloses nothing.
         return api.MembersResponse()
     except ApiError:
         return None
@@ -105,10 +119,11 @@ async def members_at(session: Session, address: str) -> api.MembersResponse | No
 
 async def _add(session: Session) -> int:
     options = session.options
-    form = _form(session)
+    output_format = _output_format(session)
     if len(session.words) != 1:
         raise UsageError("exactly one NAME, the new master's, is required")
     new = session.words[0]
+    # The check returns a message if the name is invalid.
     if dns_subdomain(new):
         raise UsageError(f'''a master's name takes lower case letters, digits, "-" and "."; got "{new}"''')
     if not options.peer_addresses:
@@ -118,16 +133,19 @@ async def _add(session: Session) -> int:
     for address in options.peer_addresses:
         check_address(address)
     client = session.client
-    answer = await client.add_member(new, options.peer_addresses, learner=options.learner)
-    if form:
-        _print(session, answer, form)
+    response = await client.add_member(new, options.peer_addresses, learner=options.learner)
+    if output_format:
+        _print_members(session, response, output_format)
         return 0
-    added = find_member(answer, answer.added)
-    session.say(f"Member {added.id} ({new}) added to cluster {answer.cluster}{' as learner' * added.learner}")
-    apis = ",".join(m.api_address for m in answer.members if m.api_address) or session.settings.server
+    added = find_member(response, response.added)
+    suffix = " as learner" if added.learner else ""
+    session.say(f"Member {added.id} ({new}) added to cluster {response.cluster}{suffix}")
+    api_addresses = (
+        ",".join(m.api_address for m in response.members if m.api_address) or session.settings.server
+    )
     session.say(
         f"Start it with:\n  orchestra master --name {new} --listen HOST:PORT "
-        f"--peer-listen {options.peer_addresses[0]} --join {apis}"
+        f"--peer-listen {options.peer_addresses[0]} --join {api_addresses}"
     )
     if not all(map(is_loopback, options.peer_addresses)):
         session.say(
@@ -137,16 +155,17 @@ async def _add(session: Session) -> int:
 
 
 async def _remove(session: Session) -> int:
-    wanted = _one(session)
+    wanted = _member_argument(session)
     client = session.client
-    gone = find_member(await client.members(), wanted)
-    answer = await client.remove_member(gone.id)
-    session.say(f"Member {gone.id} ({gone.name}) removed from cluster {answer.cluster}")
+    removed = find_member(await client.members(), wanted)
+    response = await client.remove_member(removed.id)
+    session.say(f"Member {removed.id} ({removed.name}) removed from cluster {response.cluster}")
     if session.err.isatty():
         session.warn(
-            f"Its disk has the cluster's keys. Unless you erase it, run: orchestra revoke master/{gone.name}"
+            "Its disk has the cluster's keys. Unless you erase it, run: "
+            f"orchestra revoke master/{removed.name}"
         )
-    voters = [member for member in answer.members if not member.learner]
+    voters = [member for member in response.members if not member.learner]
     if voters and len(voters) % 2 == 0:
         session.warn(
             f"{len(voters)} voting members are left, which tolerate no more failures than {len(voters) - 1}: "
@@ -156,10 +175,10 @@ async def _remove(session: Session) -> int:
 
 
 async def _promote(session: Session) -> int:
-    wanted = _one(session)
-    answer = await session.client.promote_member(wanted)
-    member = find_member(answer, wanted)
-    session.say(f"Member {member.id} ({member.name}) promoted in cluster {answer.cluster}")
+    wanted = _member_argument(session)
+    response = await session.client.promote_member(wanted)
+    member = find_member(response, wanted)
+    session.say(f"Member {member.id} ({member.name}) promoted in cluster {response.cluster}")
     return 0
 
 
@@ -174,8 +193,8 @@ async def _move_leader(session: Session) -> int:
     if target is not None and target.leader:
         session.say(f"Member {target.id} ({target.name}) leads already")
         return 0
-    answer = await client.move_leader(target.id if target else "")
-    new = next((member for member in answer.members if role(member) == "leader"), None)
+    response = await client.move_leader(target.id if target else "")
+    new = next((member for member in response.members if role(member) == "leader"), None)
     if new is None or (old is not None and new.id == old.id):
         raise OrchestraError("the leadership has not moved: check orchestra member list, and try again")
     moved = f" from {old.id} ({old.name})" if old else ""
@@ -191,7 +210,7 @@ COMMANDS = (
         examples="""
         # The masters, and which one leads
         orchestra member list
-        # Start a fourth master on its own machine; it joins by itself
+        # Start a fourth master on its own machine; it joins automatically
         orchestra master --name m4 --listen 10.0.0.4:7070 --peer-listen 10.0.0.4:7071 --join 10.0.0.1:7070
         # Remove a master that lost its disk; then start it with --join and an empty disk
         orchestra member remove m2
@@ -201,10 +220,10 @@ COMMANDS = (
                     "NAME --peer-addresses=HOST:PORT",
                     (Flag("learner", "Add it without a vote, which it gets once it has caught up.",
                           shape="bool", default=True),
-                     NO_HEADERS, OUTPUT,
+                     NO_HEADERS, _OUTPUT,
                      Flag("peer-addresses", "The new master's address for the other masters.", shape="list")),
                     "orchestra member add m4 --peer-addresses=10.0.0.4:7071", _add),
-            Command("member list", "List the masters.", "", (NO_HEADERS, OUTPUT),
+            Command("member list", "List the masters.", "", (NO_HEADERS, _OUTPUT),
                     "orchestra member list -o wide", _list),
             Command("member move-leader", "Transfer the leadership (default: to the most up-to-date master).",
                     "[NAME | ID]", (), "orchestra member move-leader m2", _move_leader),

@@ -1,11 +1,15 @@
-"""--overrides: a patch for the object that `run` or `expose` makes of its flags."""
+"""Implements --overrides for `orchestra run` and `orchestra expose`, as in kubectl.
+
+The flag holds a patch, which is applied locally to the object that the command has built from its other
+flags.
+"""
 
 from orchestra.base.errors import ApiError, UsageError
 from orchestra.cli.flags import Flag
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import ObjectT, kind_of
 
-OVERRIDES = (
+OVERRIDE_FLAGS = (
     Flag("overrides", "A patch for the generated object, in JSON or YAML."),
     Flag(
         "override-type",
@@ -16,18 +20,18 @@ OVERRIDES = (
 )
 
 
-def overridden(session: Session, made: ObjectT) -> ObjectT:
-    """The object with the patch applied. Raises: UsageError."""
+def apply_overrides(session: Session, obj: ObjectT) -> ObjectT:
+    """Returns the object with the patch of --overrides applied, if there is one. Raises: UsageError."""
     text = session.options.overrides
-    how = session.options.override_type
+    patch_type = session.options.override_type
     if not text:
-        return made
+        return obj
     from orchestra.cli.verbs.patch import parse_patch
     from orchestra.store.objects.verbs.patching import patched
 
     try:
         changed: ObjectT = patched(
-            kind_of(made), made, how, parse_patch(text.encode(errors="surrogateescape"), how)
+            kind_of(obj), obj, patch_type, parse_patch(text.encode(errors="surrogateescape"), patch_type)
         )
         return changed
     except (ApiError, UsageError) as error:

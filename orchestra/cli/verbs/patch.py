@@ -1,4 +1,8 @@
-"""`orchestra patch` changes fields by a strategic merge patch, a JSON merge patch or a JSON patch."""
+"""Implements `orchestra patch`, which works like `kubectl patch`.
+
+It sends a strategic merge patch, a JSON merge patch or a JSON patch. `Changes` prints the result for each
+object, and knows the --dry-run mode: `client_only` or `server_only`.
+"""
 
 from typing import Any
 
@@ -16,24 +20,21 @@ from orchestra.objects.syntax.tree import Unreadable
 _PATCH_BYTES_MAX = 1 << 20
 
 
-def parse_patch(text: bytes, kind: str) -> Any:
-    """Parses a patch in JSON or YAML.
-
-    Raises: UsageError.
-    """
+def parse_patch(text: bytes, patch_type: str) -> Any:
+    """Parses a patch in JSON or YAML. `patch_type` is "strategic", "merge" or "json". Raises: UsageError."""
     if len(text) > _PATCH_BYTES_MAX:
         raise UsageError(f"the patch is larger than {_PATCH_BYTES_MAX} bytes")
     try:
-        data = read_value(text)
+        patch = read_value(text)
     except Unreadable as problem:
         raise UsageError(f"unable to parse the patch: line {problem.line}: {problem.message}") from None
-    if kind == "json" and not isinstance(data, list):
+    if patch_type == "json" and not isinstance(patch, list):
         raise UsageError(
             "a JSON patch is a list of operations: [{op: replace, path: /spec/replicas, value: 3}]"
         )
-    if kind != "json" and not isinstance(data, dict):
-        raise UsageError(f"a {kind} patch is an object, like {{spec: {{replicas: 3}}}}")
-    return data
+    if patch_type != "json" and not isinstance(patch, dict):
+        raise UsageError(f"a {patch_type} patch is an object, like {{spec: {{replicas: 3}}}}")
+    return patch
 
 
 async def _patch(session: Session) -> int:
@@ -44,25 +45,27 @@ async def _patch(session: Session) -> int:
     text = (
         options.patch.encode("utf-8", "surrogateescape") if options.patch else read_bytes(options.patch_file)
     )
-    data = parse_patch(text, options.type)
+    patch = parse_patch(text, options.type)
     found = await find(session, custom=True)
     for obj in found.objects:
-        answer = obj
+        result = obj
         if not changes.client_only:
             kind = kind_of(obj)
             if options.type == "strategic" and not kind.is_built_in:
                 raise UsageError(f"{kind.resource} take no strategic merge patch: add --type=merge")
-            answer = await session.client.patch(
+            result = await session.client.patch(
                 kind,
                 scope(kind, obj.metadata.namespace),
                 obj.metadata.name,
-                data,
+                patch,
                 options.type,
                 subresource=options.subresource,
                 dry_run=changes.server_only,
             )
-        same = answer.metadata.resourceVersion == obj.metadata.resourceVersion and not changes.server_only
-        changes.report(answer, "patched (no change)" if same and not changes.client_only else "patched")
+        # A dry run never changes the resourceVersion, so it does not show whether the patch had an effect.
+        is_dry_run = changes.client_only or changes.server_only
+        is_unchanged = not is_dry_run and result.metadata.resourceVersion == obj.metadata.resourceVersion
+        changes.report(result, "patched (no change)" if is_unchanged else "patched")
     changes.finish()
     found.raise_failures()
     return 0
@@ -78,17 +81,17 @@ COMMANDS = (
             FIELD_MANAGER,
             FILENAME,
             OUTPUT,
-            Flag("patch", "The patch.", "p"),
+            Flag("patch", "The patch, in JSON or YAML.", "p"),
             Flag("patch-file", "A file with the patch."),
             RECURSIVE,
             Flag(
                 "subresource",
-                "Patch only the status, or with resize the requests and limits of a pod's containers.",
+                "The subresource to patch: status, or resize for the requests and limits of containers.",
                 choices=("status", "resize"),
             ),
             Flag(
                 "type",
-                "strategic, merge or json. Custom objects take the last two.",
+                "The type of the patch: strategic, merge or json. Custom objects do not support strategic.",
                 default="strategic",
                 choices=("json", "merge", "strategic"),
             ),

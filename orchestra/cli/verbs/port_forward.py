@@ -1,8 +1,13 @@
-"""`orchestra port-forward` forwards local ports to a pod."""
+"""Implements `orchestra port-forward`, which forwards local ports to a pod, like `kubectl port-forward`.
+
+The pods of a Service may be "asleep": scaled to zero for being idle. The command then wakes them, and keeps
+them awake while it runs.
+"""
 
 import asyncio
 from contextlib import AsyncExitStack, suppress
 from errno import EADDRINUSE
+from functools import partial
 from typing import NamedTuple
 
 from orchestra.base.errors import ApiError, Forbidden, OrchestraError, UsageError
@@ -24,7 +29,7 @@ from orchestra.pb import core
 _LOCALHOST = ("127.0.0.1", "::1")
 
 
-class _Ports(NamedTuple):
+class _PortMapping(NamedTuple):
     """A local port, and the pod's port that it is forwarded to."""
 
     # 0 means any free port.
@@ -32,38 +37,43 @@ class _Ports(NamedTuple):
     remote: int
 
 
-def _number(text: str, word: str) -> int:
+def _parse_port(text: str, word: str) -> int:
+    """Parses a port number. `word` is the whole argument, for the error message."""
     try:
         return port_number(text)
     except UsageError as error:
         raise UsageError(f'{error}, as [LOCAL:]REMOTE; got "{word[:99]}"') from None
 
 
-def parse_ports(word: str, pod: core.Pod, named: ApiObject) -> _Ports:
-    """Parses `8080:80`, `:80`, `80` or `8080:http`. Names and ports of a service are resolved to the pod's.
+def parse_ports(word: str, pod: core.Pod, target_object: ApiObject) -> _PortMapping:
+    """Parses an argument such as `8080:80`, `:80`, `80` or `8080:http`.
 
-    Raises: UsageError.
+    `target_object` is the object that the user has named. If it is a Service, the remote port is one of the
+    Service's, and is translated to the pod's port. Raises: UsageError.
     """
     local, colon, remote = word.rpartition(":")
     declared = [
         port for container in (*pod.spec.containers, *pod.spec.initContainers) for port in container.ports
     ]
-    chosen = remote
-    shown = remote
-    if isinstance(named, SERVICE.message):
-        service = named
+    pod_port = remote
+    default_local_port = remote
+    if isinstance(target_object, SERVICE.message):
+        service = target_object
         port = next((p for p in service.spec.ports if remote in (p.name, str(p.port))), None)
         if port is None:
             raise UsageError(f"service {service.metadata.name} does not have a port {remote}")
-        shown = str(port.port)
-        chosen = str(intstr.value_of(port.targetPort) or port.port)
-    number = next((p.containerPort for p in declared if p.name and p.name == chosen), 0)
-    if not number and names.port_name(chosen) is None:
-        raise UsageError(f'pod {pod.metadata.name} does not have a port named "{chosen}"')
-    number = number or _number(chosen, word)
+        default_local_port = str(port.port)
+        pod_port = str(intstr.value_of(port.targetPort) or port.port)
+    number = next((p.containerPort for p in declared if p.name and p.name == pod_port), 0)
+    # `port_name` returns None for a valid name of a port.
+    if not number and names.port_name(pod_port) is None:
+        raise UsageError(f'pod {pod.metadata.name} does not have a port named "{pod_port}"')
+    number = number or _parse_port(pod_port, word)
     if not colon:
-        return _Ports(_number(shown if shown.isdigit() else str(number), word), number)
-    return _Ports(_number(local, word) if local else 0, number)
+        return _PortMapping(
+            _parse_port(default_local_port if default_local_port.isdigit() else str(number), word), number
+        )
+    return _PortMapping(_parse_port(local, word) if local else 0, number)
 
 
 async def _port_forward(session: Session) -> int:
@@ -71,17 +81,18 @@ async def _port_forward(session: Session) -> int:
         raise UsageError("TYPE/NAME and list of ports are required for port-forward")
     target, *words = session.words
     async with AsyncExitStack() as stack:
-        kind, named = await object_named(session, target)
+        kind, target_object = await object_named(session, target)
         if kind is SERVICE:
-            await _wake(session, named, stack)
+            await _wake_service(session, target_object, stack)
         return await _forward(session, target, words)
 
 
-async def _wake(session: Session, service: ApiObject, stack: AsyncExitStack) -> None:
+async def _wake_service(session: Session, service: ApiObject, stack: AsyncExitStack) -> None:
+    """Wakes a Service's pods if they are asleep, and keeps them awake until `stack` is closed."""
     name = service.metadata.name
     try:
         async with asyncio.timeout(HOLD_SECONDS):
-            # Without the right to list EndpointSlices, a user still reaches pods that run.
+            # A user who may not list EndpointSlices cannot wake pods, but can still reach running ones.
             with suppress(Forbidden):
                 await keep_awake(session.client, service.metadata.namespace, name, stack)
     except TimeoutError:
@@ -90,33 +101,34 @@ async def _wake(session: Session, service: ApiObject, stack: AsyncExitStack) -> 
 
 
 async def _forward(session: Session, target: str, words: list[str]) -> int:
-    pod, named = await pod_named(session, target)
+    """Forwards the ports in `words` until the pod ends, and then raises OrchestraError."""
+    pod, target_object = await pod_named(session, target)
     if pod.status.phase != "Running":
         raise OrchestraError(
             f"unable to forward port because pod is not running. Current status={pod.status.phase}"
         )
-    wanted = [parse_ports(word, pod, named) for word in words]
+    mappings = [parse_ports(word, pod, target_object) for word in words]
     addresses: list[str] = []
     for address in session.options.address:
         addresses += _LOCALHOST if address == "localhost" else (address,)
     async with AsyncExitStack() as stack:
-        for ports in wanted:
+        for ports in mappings:
             await _listen(session, stack, pod, ports, addresses)
 
-        def is_lost(found: core.Pod | None) -> bool:
+        def has_ended(found: core.Pod | None) -> bool:
             return found is None or found.metadata.uid != pod.metadata.uid or found.status.phase in FINISHED
 
-        await until(session.client, POD, pod.metadata.namespace, pod.metadata.name, is_lost)
+        await until(session.client, POD, pod.metadata.namespace, pod.metadata.name, has_ended)
     raise OrchestraError(f"lost connection to pod: {pod.metadata.name} has ended")
 
 
 async def _listen(
-    session: Session, stack: AsyncExitStack, pod: core.Pod, ports: _Ports, addresses: list[str]
+    session: Session, stack: AsyncExitStack, pod: core.Pod, ports: _PortMapping, addresses: list[str]
 ) -> None:
     """Listens on each address, with the same port on all. Raises: OrchestraError if none is available."""
     local = ports.local
-    failed = ""
-    heard = False
+    first_error = ""
+    is_listening = False
     for address in addresses:
         forward = session.client.port_forward(
             pod.metadata.namespace, pod.metadata.name, ports.remote, local_port=local, address=address
@@ -129,21 +141,22 @@ async def _listen(
             if error.errno == EADDRINUSE:
                 # Connections to that address reach another program. A missing IPv6 address is harmless.
                 session.warn(message)
-            failed = failed or message
+            first_error = first_error or message
             continue
+        # If any free port was requested, the other addresses use the port that the first one got.
         local = forward.port
-        heard = True
+        is_listening = True
+        forward.on_error = partial(_warn_of_error, session, local, ports.remote)
+        forward.on_connection = partial(session.say, f"Handling connection for {local}")
+        host = f"[{address}]" if ":" in address else address
+        session.say(f"Forwarding from {host}:{local} -> {ports.remote}")
+    if not is_listening:
+        raise OrchestraError(first_error)
 
-        def failing(error: ApiError, local: int = local) -> None:
-            reason = "; ".join(sentences(error))
-            session.warn(f"an error occurred forwarding {local} -> {ports.remote}: {reason}")
 
-        forward.on_error = failing
-        forward.on_connection = lambda local=local: session.say(f"Handling connection for {local}")  # type: ignore[misc]
-        shown = f"[{address}]" if ":" in address else address
-        session.say(f"Forwarding from {shown}:{local} -> {ports.remote}")
-    if not heard:
-        raise OrchestraError(failed)
+def _warn_of_error(session: Session, local_port: int, remote_port: int, error: ApiError) -> None:
+    reason = "; ".join(sentences(error))
+    session.warn(f"an error occurred forwarding {local_port} -> {remote_port}: {reason}")
 
 
 COMMANDS = (

@@ -1,4 +1,10 @@
-"""`orchestra push` makes an image, and stores it with the masters."""
+"""Implements `orchestra push`, which builds a container image and pushes it to the cluster's own registry.
+
+The masters (control plane servers) run that registry, and nodes pull from it any image whose name has no
+host. The source is a folder, a Python wheel, a single program, or a finished image as an archive or an OCI
+layout. `shipping` opens the connections to the registries, and a temporary folder for the build. A "recipe"
+is the input of a build: the source, the command, the platforms and the base image.
+"""
 
 import re
 import shlex
@@ -16,10 +22,10 @@ if TYPE_CHECKING:
     from orchestra.cli.images.shipping import Shipping
     from orchestra.images.building.images import Image
 
-_BUILDING = (BASE, BUILDER, INCLUDE, PLATFORM, PYTHON)
+_BUILD_FLAGS = (BASE, BUILDER, INCLUDE, PLATFORM, PYTHON)
 
 
-async def run(session: Session) -> int:
+async def _push(session: Session) -> int:
     """Builds an image of the source, or reads it from an archive, and sends it to the masters."""
     if len(session.words) != 2:
         raise UsageError("name what to send and the image's name, as in: orchestra push ./app web:1")
@@ -35,26 +41,30 @@ async def run(session: Session) -> int:
     from orchestra.images.building.nodes import warnings_of
     from orchestra.images.building.programs import is_program
 
-    say = session.hint if session.options.quiet else session.say
+    # With --quiet, `hint` prints nothing.
+    print_line = session.hint if session.options.quiet else session.say
     is_folder = source.is_dir() and not is_layout(source)
-    async with shipping(session, session.warn) as ship:
+    async with shipping(session, session.warn) as registries:
         if is_folder or (source.is_file() and (source.suffix == ".whl" or is_program(source))):
-            recipe = await ship.recipe(source, platforms_of(session.options.platform))
-            image, command, targets, made_with, warnings = await build_and_check(recipe, ship.place)
+            recipe = await registries.recipe(source, platforms_of(session.options.platform))
+            image, command, targets, base_description, warnings = await build_and_check(
+                recipe, registries.place
+            )
             nodes = ", ".join(map(str, targets)) or "any node"
-            base = made_with or session.options.base or "the node's own programs"
-            say(f"{name} runs {f'`{shlex.join(command)}` ' * bool(command)}on {nodes}, with {base}")
+            base = base_description or session.options.base or "the node's own programs"
+            quoted_command = f"`{shlex.join(command)}` " if command else ""
+            print_line(f"{name} runs {quoted_command}on {nodes}, with {base}")
         else:
-            image = await _of_archive(ship, source, name)
-            warnings = await warnings_of(image, (await ship.cluster()).nodes)
-        say(f"{name} pushed: {await ship.send(image, name)}")
-    exact = name._replace(digest=image.descriptor.digest)
+            image = await _read_image_from_archive(registries, source, name)
+            warnings = await warnings_of(image, (await registries.cluster()).nodes)
+        print_line(f"{name} pushed: {await registries.send(image, name)}")
+    pinned_name = name._replace(digest=image.descriptor.digest)
     workload = workload_name(name.repository)
     if session.options.quiet:
-        session.say(str(exact))
+        session.say(str(pinned_name))
     session.warn_all(warnings)
-    say(f"to run it:     orchestra create deployment {workload} --image={name} --port=8080")
-    say(f"in a manifest: image: {exact}")
+    print_line(f"to run it:     orchestra create deployment {workload} --image={name} --port=8080")
+    print_line(f"in a manifest: image: {pinned_name}")
     return 0
 
 
@@ -64,22 +74,22 @@ def workload_name(path: str) -> str:
     return words.lstrip("0123456789-")[:40].rstrip("-") or "app"
 
 
-async def _of_archive(ship: "Shipping", source: Path, name: Reference) -> "Image":
+async def _read_image_from_archive(registries: "Shipping", source: Path, name: Reference) -> "Image":
+    """Returns the archive's image that is called `name`, or else its only image."""
     from orchestra.cli.images.shipping import name_with_masters
     from orchestra.images.building.archives import read_archive
     from orchestra.images.building.images import BuildError
 
     try:
-        found = await read_archive(source, ship.place)
+        found = await read_archive(source, registries.place)
     except BuildError as error:
         raise BuildError(
             f"{error}\npush takes a folder, a wheel, a program, or an archive of an image"
         ) from None
-    if ship.session.trailing or any(each.name in ship.session.given for each in _BUILDING):
+    if registries.session.trailing or any(each.name in registries.session.given for each in _BUILD_FLAGS):
         raise UsageError(f"{source} is a finished image: it takes no command and no flags for building")
-    found = [
-        each for each in found if each.name and name_with_masters(parse_reference(each.name)) == name
-    ] or found
+    matching = [each for each in found if each.name and name_with_masters(parse_reference(each.name)) == name]
+    found = matching or found
     if len({each.image.descriptor.digest for each in found}) > 1:
         raise BuildError(f"{source} has several images, and none is {name}: `orchestra image load` takes all")
     return found[0].image
@@ -88,10 +98,10 @@ async def _of_archive(ship: "Shipping", source: Path, name: Reference) -> "Image
 COMMANDS = (
     Command(
         name="push",
-        summary="Make an image of a folder, a wheel, a program or an archive, and store it with the masters.",
+        summary="Make an image from a folder, a wheel, a program or an archive, and push it to the masters.",
         usage="SOURCE NAME[:TAG] [options] [-- COMMAND...]",
         flags=(
-            *_BUILDING,
+            *_BUILD_FLAGS,
             REGISTRIES,
             Flag("quiet", "Print only the name with its digest.", short="q", shape="bool"),
         ),
@@ -105,12 +115,12 @@ COMMANDS = (
     # On a base image, with a command
     orchestra push ./app web:2 --base python:3.13-slim -- python3 -m web
 
-    # A wheel with its requirements, a binary, and what `docker save` wrote
+    # A wheel with its requirements, a binary, and an archive from `docker save`
     orchestra push dist/web-2.0-py3-none-any.whl web:2
     orchestra push ./server web:2
     orchestra push web.tar web:2
     """,
-        run=run,
+        run=_push,
         takes_command=True,
     ),
 )

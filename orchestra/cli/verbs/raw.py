@@ -1,4 +1,8 @@
-"""get --raw: prints what a pod or a Service answers over HTTP."""
+"""Implements `orchestra get --raw`, which sends an HTTP GET to a pod or a Service through the API server.
+
+Unlike kubectl's flag, it supports only the `proxy` subresource, because the command line speaks gRPC to the
+server and not the REST API. `get.py` calls this module.
+"""
 
 import re
 
@@ -8,21 +12,22 @@ from orchestra.cli.session import Session
 from orchestra.cli.sink import Sink
 from orchestra.client.proxy import TIMEOUT_S, proxy_request
 
-_PROXY = re.compile(r"/api/v1/namespaces/([^/?]+)/(pods|services)/([^/?]+)/proxy([/?].*|)")
+# The groups are the namespace, the resource, [SCHEME:]NAME[:PORT], and the path with its query.
+_PROXY_PATH = re.compile(r"/api/v1/namespaces/([^/?]+)/(pods|services)/([^/?]+)/proxy([/?].*|)")
 
 
 async def get_raw(session: Session) -> int:
-    """Prints the answer to a GET of --raw's path. A status that is no success raises OrchestraError."""
+    """Prints the response body for the path of --raw. Raises OrchestraError for a status of 300 or more."""
     session.take_no_words()
-    if others := set(session.given) - {"raw", *(flag.name for flag in GLOBALS)}:
-        raise UsageError(f"--raw and --{min(others)} exclude each other")
-    found = _PROXY.fullmatch(session.options.raw)
-    if found is None:
+    if other_flags := set(session.given) - {"raw", *(flag.name for flag in GLOBALS)}:
+        raise UsageError(f"--raw and --{min(other_flags)} exclude each other")
+    parsed = _PROXY_PATH.fullmatch(session.options.raw)
+    if parsed is None:
         raise UsageError(
-            "masters have no REST API: --raw takes only "
+            "use kubectl for other paths of the REST API: --raw takes only "
             "/api/v1/namespaces/NAMESPACE/(pods|services)/[SCHEME:]NAME[:PORT]/proxy/PATH"
         )
-    namespace, kind, target, path = found.groups()
+    namespace, kind, target, path = parsed.groups()
     timeout = session.options.request_timeout or TIMEOUT_S
     response = await proxy_request(session.client, kind, namespace, target, path, timeout=timeout)
     if response.status >= 300:

@@ -1,4 +1,10 @@
-"""`orchestra rebalance` evicts pods that the scheduler would place better, one after the other."""
+"""Implements `orchestra rebalance`, which evicts pods that the scheduler would now place on a better node.
+
+It resembles Kubernetes' descheduler, and is useful after a node has been offline. A "move" is the planned
+eviction of one pod, with the nodes on which its replacement is expected. A pod's "owner" is its controller,
+such as a ReplicaSet. The command carries out one move at a time, and plans again from the new state after
+each.
+"""
 
 import asyncio
 from collections.abc import Collection, Iterator
@@ -33,60 +39,68 @@ from orchestra.objects.pods.label_keys import affinity_terms
 from orchestra.objects.workloads.replacements import owner_of
 
 
-async def _plan(session: Session, left_alone: Collection[str], *, heeds_budgets: bool) -> Iterator[Move]:
+async def _plan_moves(
+    session: Session, skipped_owner_uids: Collection[str], *, honors_budgets: bool
+) -> Iterator[Move]:
+    """Reads the cluster, and returns the moves that would improve the placement of its pods."""
     client = session.client
     nodes = (await client.list(NODE, "")).items
     if node := rebooting(nodes):
         raise OrchestraError(f'node "{node}" is being rebooted: rebalance after that')
     namespace = session.namespace if "namespace" in session.given else ""
     owners = [each for kind in OWNER_KINDS for each in (await client.list(kind, namespace)).items]
-    owners = [each for each in owners if each.metadata.uid not in left_alone]
-    budgets = (await client.list(POD_DISRUPTION_BUDGET, namespace)).items if heeds_budgets else []
+    owners = [each for each in owners if each.metadata.uid not in skipped_owner_uids]
+    budgets = (await client.list(POD_DISRUPTION_BUDGET, namespace)).items if honors_budgets else []
     policies = []
-    # Masters of 0.4.0 do not know the kind, and roles that were written for them do not name it.
+    # Masters of Orchestra 0.4.0 have no NetworkPolicies, and RBAC roles from that time do not allow them.
     with suppress(BadRequest, Forbidden):
         policies = (await client.list(NETWORK_POLICY, namespace)).items
     pods = (await client.list(POD, "")).items
-    # Only a namespaceSelector needs them, and with it the right to list them.
+    # Namespaces are listed only if a namespaceSelector needs their labels, since the user may lack the right.
     needs_labels = any(
         term.HasField("namespaceSelector") for pod in pods for term in affinity_terms(pod.spec)
     )
     namespaces = (await client.list(NAMESPACE, "")).items if needs_labels else []
+    # The planner also yields None, at the points where a caller could pause.
     return filter(None, moves(nodes, pods, owners, budgets, policies=policies, namespaces=namespaces))
 
 
-def _line(move: Move) -> str:
-    others = " or an equal node" if len(move.targets) > 1 else ""
-    return f"moving pod {name_of(move.pod)} to {move.targets[0]}{others}: {move.reason}"
+def _describe_move(move: Move) -> str:
+    suffix = " or an equal node" if len(move.targets) > 1 else ""
+    return f"moving pod {name_of(move.pod)} to {move.targets[0]}{suffix}: {move.reason}"
 
 
 async def _evict(session: Session, move: Move, reader: WorkloadReader) -> str:
     """Evicts the pod of a move. Returns "" if it is evicted, and otherwise the reason why it stays."""
-    its = move.pod.metadata
-    why = ""
-    # It tries three times, because a budget's status may not count the previous replacement yet.
-    for seconds in (0, 0.2, 2):
-        await asyncio.sleep(seconds)
+    metadata = move.pod.metadata
+    reason = ""
+    # It tries three times, because a disruption budget's status may not count the previous replacement yet.
+    for delay_seconds in (0, 0.2, 2):
+        await asyncio.sleep(delay_seconds)
         workload = await reader.read()
         if workload is None or not workload.can_spare_one:
             return "its pods have changed"
         try:
-            await session.client.evict(its.namespace, its.name, uid=its.uid)
+            await session.client.evict(metadata.namespace, metadata.name, uid=metadata.uid)
         except (TooManyRequests, NotFound, PreconditionFailed) as error:
-            why = error.message
+            reason = error.message
         else:
             return ""
-    return why
+    return reason
 
 
-async def _move(session: Session, move: Move) -> str:
-    """Evicts a pod and waits for its replacement. Returns "" if that has helped, and otherwise why not."""
+async def _carry_out(session: Session, move: Move) -> str:
+    """Evicts a pod, and waits for its replacement.
+
+    Returns "" if the replacement is on one of the expected nodes, and otherwise the reason why the move
+    failed.
+    """
     owner = owner_of(move.pod)
     assert owner is not None
     reader = WorkloadReader(session.client, kind_of(move.owner), owner)
-    if why := await _evict(session, move, reader):
-        return why
-    session.say(_line(move))
+    if reason := await _evict(session, move, reader):
+        return reason
+    session.say(_describe_move(move))
     try:
         async with asyncio.timeout(session.options.timeout or None):
             await gone(session.client, move.pod)
@@ -101,35 +115,38 @@ async def _rebalance(session: Session) -> int:
         raise UsageError(f"rebalance takes no arguments, got {session.words[0]!r}")
     changes = Changes(session)
     moved = 0
-    left_alone: set[str] = set()
+    # Owners for which a move has failed. Their pods are not moved again, or the loop might never end.
+    skipped_owner_uids: set[str] = set()
     if changes.client_only or changes.server_only:
-        for planned in await _plan(session, left_alone, heeds_budgets=True):
-            changes.line(_line(planned))
+        for planned in await _plan_moves(session, skipped_owner_uids, honors_budgets=True):
+            changes.line(_describe_move(planned))
             moved += 1
     else:
         # The plan can ignore budgets here, because the master checks them at each eviction.
-        while move := next(await _plan(session, left_alone, heeds_budgets=False), None):
-            if why := await _move(session, move):
-                session.warn(f"Warning: leaving {name_of(move.owner)} as it is: {why}")
-                left_alone.add(move.owner.metadata.uid)
+        while move := next(await _plan_moves(session, skipped_owner_uids, honors_budgets=False), None):
+            if reason := await _carry_out(session, move):
+                session.warn(f"Warning: leaving {name_of(move.owner)} as it is: {reason}")
+                skipped_owner_uids.add(move.owner.metadata.uid)
             else:
                 moved += 1
-    changes.line(f"{moved} pod{'s' * (moved > 1)} moved" if moved else "no pod moved")
+    noun = "pods" if moved > 1 else "pod"
+    changes.line(f"{moved} {noun} moved" if moved else "no pod moved")
     return 0
 
 
 COMMANDS = (
     Command(
         "rebalance",
-        "Spread pods over the nodes again, as after a machine has been away. It evicts one pod at a time "
-        "within its budgets, and waits for the replacement. Last ready pods and pods with data on their "
-        "node stay. It covers all namespaces, unless --namespace names one.",
+        "Spread pods over the nodes again, for example after a machine has been offline. It evicts one pod "
+        "at a time, within the disruption budgets, and waits for its replacement. It never moves a "
+        "workload's last ready pod, or a pod with data on its node. It covers all namespaces, unless "
+        "--namespace names one.",
         "[options]",
         (
             DRY_RUN,
             Flag(
                 "timeout",
-                "How long to wait for each pod; 0: without a limit.",
+                "How long to wait for each pod. 0 means no limit.",
                 shape="duration",
                 default=300.0,
             ),

@@ -1,4 +1,7 @@
-"""`orchestra replace` replaces whole objects by those of manifests."""
+"""Implements `orchestra replace`, which replaces whole objects with those of manifests, like kubectl's.
+
+`Changes` prints the result for each object, and knows the --dry-run mode: `client_only` or `server_only`.
+"""
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, NotFound, Reported, Unavailable, UsageError
 from orchestra.cli.command import Command
@@ -37,7 +40,7 @@ async def _replace(session: Session) -> int:
     failures = [*loaded.problems]
     for obj in loaded.objects:
         try:
-            changes.report(await _one(session, changes, loaded, obj), "replaced")
+            changes.report(await _replace_object(session, changes, loaded, obj), "replaced")
         except (Unavailable, DeadlineExceeded):
             raise
         except (ApiError, Reported) as error:
@@ -48,25 +51,27 @@ async def _replace(session: Session) -> int:
     return 0
 
 
-async def _one(session: Session, changes: Changes, loaded: Loaded, obj: ApiObject) -> ApiObject:
+async def _replace_object(session: Session, changes: Changes, loaded: Loaded, obj: ApiObject) -> ApiObject:
+    """Updates one object, or with --force deletes and creates it. Returns the stored object."""
     recreates = session.options.force and not changes.server_only
     if changes.client_only or recreates:
-        # Mistakes must show before the old object is deleted.
+        # Validates a custom object locally, so that errors show before the old object is deleted.
         await check_here(session, loaded, obj)
     if changes.client_only:
         return obj
     if recreates:
-        await _remove(session, changes, obj)
+        await _delete_existing(session, changes, obj)
     elif not obj.metadata.resourceVersion and not kind_of(obj).is_built_in:
-        # An update of a custom object has to name a version.
+        # Custom resources allow no unconditional update: it must have a resourceVersion.
         obj.metadata.resourceVersion = (await session.client.get(*target_of(obj))).metadata.resourceVersion
     write = session.client.create if recreates else session.client.update
+    # The wrapper adds the file and the line to each of the server's validation errors.
     return await judged(
         session, loaded, obj, lambda dry_run: write(obj, dry_run=dry_run), dry_run=changes.server_only
     )
 
 
-async def _remove(session: Session, changes: Changes, obj: ApiObject) -> None:
+async def _delete_existing(session: Session, changes: Changes, obj: ApiObject) -> None:
     """Deletes the existing object, if there is one, and waits until it is gone."""
     kind = kind_of(obj)
     name = obj.metadata.name
@@ -84,7 +89,7 @@ async def _remove(session: Session, changes: Changes, obj: ApiObject) -> None:
 COMMANDS = (
     Command(
         "replace",
-        "Replace resources by those of a file or standard input. Fields that it leaves out are removed.",
+        "Replace resources with those of a file or standard input. Fields that a manifest omits are removed.",
         "-f FILENAME [options]",
         (
             FILENAME,

@@ -1,4 +1,9 @@
-"""`orchestra rollout` shows and manages the rollout of deployments, daemon sets and stateful sets."""
+"""Implements `orchestra rollout` for Deployments, DaemonSets and StatefulSets, like `kubectl rollout`.
+
+Beyond kubectl, `rollout status` also prints the progress of image pulls, and explains why pods cannot be
+scheduled or are not ready. A revision's "holder" is the ReplicaSet or ControllerRevision that stores its pod
+template. `Changes` prints the results, and knows the --dry-run mode: `client_only` or `server_only`.
+"""
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
@@ -43,110 +48,123 @@ if TYPE_CHECKING:
     from orchestra.objects.kinds.families import RevisionedObject
 
 
-async def _workloads(
-    session: Session, what: str, kinds: Sequence[Kind] = ROLLED_OUT
+async def _find_workloads(
+    session: Session, command_name: str, kinds: Sequence[Kind] = ROLLED_OUT
 ) -> "Found[RevisionedObject]":
+    """Fetches the named workloads. Raises OrchestraError if one is of none of these kinds."""
     if not session.words and not session.options.filename:
         raise UsageError("required resource not specified")
     found = await find(session, need_names=False)
     for obj in found.objects:
         if kind_of(obj) not in kinds:
             raise OrchestraError(
-                f"{object_name(obj)}: {what} is for {', '.join(kind.plural for kind in kinds)}"
+                f"{object_name(obj)}: {command_name} is for {', '.join(kind.plural for kind in kinds)}"
             )
     return cast("Found[RevisionedObject]", found)
 
 
 async def _status(session: Session) -> int:
-    found = await _workloads(session, "rollout status")
+    found = await _find_workloads(session, "rollout status")
     found.raise_failures()
     if not found.objects:
         raise OrchestraError("no resources found")
-    waited = found.objects[0]
+    # The workload that is being waited for, which the error after a timeout explains.
+    current = found.objects[0]
+    # `hints.follow` records here what it has printed about unscheduled pods, so that the error does not
+    # repeat it.
     explained: set[str] = set()
     try:
         async with asyncio.timeout(session.options.timeout or None):
-            for waited in found.objects:
+            for current in found.objects:
                 explained.clear()
-                await _follow(session, waited, explained)
+                await _follow_rollout(session, current, explained)
     except TimeoutError:
-        raise await _with_reasons(
-            session, waited, "timed out waiting for the condition", bool(explained)
+        raise await _error_with_reasons(
+            session, current, "timed out waiting for the condition", bool(explained)
         ) from None
-    except _Stuck as error:
-        raise await _with_reasons(session, waited, str(error), bool(explained)) from None
+    except _RolloutStuck as error:
+        raise await _error_with_reasons(session, current, str(error), bool(explained)) from None
     return 0
 
 
-class _Stuck(OrchestraError):
-    """The rollout will not end by itself."""
+class _RolloutStuck(OrchestraError):
+    """The rollout will never complete without a change, for example after its progress deadline."""
 
 
-async def _with_reasons(
+async def _error_with_reasons(
     session: Session, obj: "RevisionedObject", message: str, is_explained: bool
 ) -> Reported:
-    """The error, with the reasons why pods are not ready, and `why`'s short form if that is new."""
+    """Returns the error with the reasons why pods are not ready.
+
+    It adds why pods cannot be scheduled, unless `is_explained` says that this was printed already.
+    """
     hint = [] if is_explained else await hints.short_form(session, obj)
     return Reported([f"error: {message}", *await unready_reasons(session.client, obj), *hint])
 
 
-async def _follow(session: Session, obj: "RevisionedObject", explained: set[str]) -> None:
-    """Prints each change of the rollout's status until it is complete. Prints the current one in any case."""
-    status, done = await _tell(session, obj, "")
+async def _follow_rollout(session: Session, obj: "RevisionedObject", explained: set[str]) -> None:
+    """Prints the rollout's current status, and with --watch each change until the rollout is complete."""
+    status, done = await _print_status(session, obj, "")
     if done or not session.options.watch:
         return
     labels = str(selector_from(obj.spec.selector))
-    pulls = Pulls(session.warn, session.warn).watch(session.client, obj.metadata.namespace, labels)
-    await first_of(_until_complete(session, obj, status), pulls, hints.follow(session, obj, explained))
+    pull_progress = Pulls(session.warn, session.warn).watch(session.client, obj.metadata.namespace, labels)
+    await first_of(
+        _until_complete(session, obj, status), pull_progress, hints.follow(session, obj, explained)
+    )
 
 
 async def _until_complete(session: Session, obj: "RevisionedObject", status: str) -> None:
-    async for now in changes_of(session.client, *target_of(obj)):
-        if now is None:
+    async for latest in changes_of(session.client, *target_of(obj)):
+        if latest is None:
             raise OrchestraError(f'object has been deleted: {kind_of(obj).resource} "{obj.metadata.name}"')
-        status, done = await _tell(session, now, status)
+        status, done = await _print_status(session, latest, status)
         if done:
             return
 
 
-async def _tell(session: Session, now: "RevisionedObject", last: str) -> tuple[str, bool]:
-    """Prints the rollout's status unless it is `last`. Returns it, and whether the rollout is complete."""
-    pinned = session.options.revision
-    if pinned and (revision := await running_revision(session.client, now)) not in (0, pinned):
-        raise OrchestraError(
-            f"desired revision ({pinned}) is different from the running revision ({revision})"
-        )
+async def _print_status(session: Session, obj: "RevisionedObject", last_line: str) -> tuple[str, bool]:
+    """Prints the status line unless it is `last_line`. Returns it, and whether the rollout is complete."""
+    if expected_revision := session.options.revision:
+        # It is 0 until the controller has recorded the revision.
+        revision = await running_revision(session.client, obj)
+        if revision not in (0, expected_revision):
+            raise OrchestraError(
+                f"desired revision ({expected_revision}) is different from the running revision ({revision})"
+            )
     try:
-        line, done = rollout_status(now)
-        if done and (state := sleep_text(now)):
-            line = f'{kind_of(now).singular} "{now.metadata.name}" is {state}'
+        line, done = rollout_status(obj)
+        # A workload that was scaled to zero for being idle is reported as asleep, and not as rolled out.
+        sleep_state = sleep_text(obj) if done else ""
+        if sleep_state:
+            line = f'{kind_of(obj).singular} "{obj.metadata.name}" is {sleep_state}'
     except ValueError as error:
-        raise _Stuck(str(error)) from None
-    if line != last:
+        raise _RolloutStuck(str(error)) from None
+    if line != last_line:
         session.say(line)
     return line, done
 
 
-def history_text(revisions: Sequence[Revision]) -> str:
-    """The table of revisions with their change causes."""
+def _history_table(revisions: Sequence[Revision]) -> str:
+    """Returns the table of revisions with their change causes."""
     rows = ["REVISION\tCHANGE-CAUSE", *(f"{each.number}\t{each.cause or '<none>'}" for each in revisions)]
     return align("\n".join(rows)) + "\n"
 
 
-def template_text(found: core.PodTemplateSpec, cause: str, now_ns: int) -> str:
+def _describe_template(template: core.PodTemplateSpec, cause: str, now_ns: int) -> str:
     """Describes the pod template of one revision."""
-    out = Description(now_ns)
+    description = Description(now_ns)
     shown = core.PodTemplateSpec()
-    shown.CopyFrom(found)
+    shown.CopyFrom(template)
     if cause:
         shown.metadata.annotations[CHANGE_CAUSE] = cause
-    describe_template(out, shown)
-    return text_of(out)
+    describe_template(description, shown)
+    return text_of(description)
 
 
 async def _history(session: Session) -> int:
     output = output_of(session.options.output)
-    found = await _workloads(session, "rollout history")
+    found = await _find_workloads(session, "rollout history")
     revision = session.options.revision
     if revision < 0:
         raise UsageError("revision must be a positive integer")
@@ -157,22 +175,24 @@ async def _history(session: Session) -> int:
             session.write(output.text([each.holder for each in chosen], as_list=not revision))
             continue
         if not revision:
-            session.write(f"{object_name(obj)} \n{history_text(revisions)}\n")
+            session.write(f"{object_name(obj)} \n{_history_table(revisions)}\n")
             continue
-        one = numbered(obj, revisions, revision)
-        text = template_text(one.template, one.cause, session.now_ns())
+        requested = numbered(obj, revisions, revision)
+        text = _describe_template(requested.template, requested.cause, session.now_ns())
         session.write(f"{object_name(obj)} with revision #{revision}\n{text}\n")
     found.raise_failures()
     return 0
 
 
-def _rollback_to(obj: "RevisionedObject", revisions: Sequence[Revision], revision: int) -> Revision:
-    """The revision to roll back to; 0 means the one before the present template."""
+def _choose_rollback_revision(
+    obj: "RevisionedObject", revisions: Sequence[Revision], revision: int
+) -> Revision:
+    """Returns the revision to roll back to. The number 0 means the one before the current template."""
     if revision:
         return numbered(obj, revisions, revision)
     # The controller may not have recorded the present template yet.
-    recorded = bool(revisions) and same_template(revisions[-1].template, obj.spec.template)
-    earlier = revisions[:-1] if recorded else revisions
+    is_recorded = bool(revisions) and same_template(revisions[-1].template, obj.spec.template)
+    earlier = revisions[:-1] if is_recorded else revisions
     if not earlier:
         raise OrchestraError(f'no rollout history found for {kind_of(obj).singular} "{obj.metadata.name}"')
     return earlier[-1]
@@ -186,28 +206,29 @@ async def _undo(session: Session) -> int:
     if session.options.to_revision < 0:
         raise UsageError("revision must be a positive integer")
     changes = Changes(session)
-    found = await _workloads(session, "rollout undo")
+    found = await _find_workloads(session, "rollout undo")
     for obj in found.objects:
-        await _undo_one(session, changes, obj)
+        await _roll_back(session, changes, obj)
     changes.finish()
     found.raise_failures()
     return 0
 
 
-async def _undo_one(session: Session, changes: Changes, obj: "RevisionedObject") -> None:
+async def _roll_back(session: Session, changes: Changes, obj: "RevisionedObject") -> None:
     name = obj.metadata.name
     if _is_paused(obj):
         raise OrchestraError(
             f"you cannot rollback a paused deployment; resume it first with "
             f"'orchestra rollout resume deployment/{name}' and try again"
         )
-    old = _rollback_to(obj, await revisions_of(session.client, obj), session.options.to_revision)
+    old = _choose_rollback_revision(obj, await revisions_of(session.client, obj), session.options.to_revision)
+    # A ReplicaSet's template has the label pod-template-hash, which must not get into the Deployment.
     template = bare_template(old.template) if kind_of(obj) is DEPLOYMENT else old.template
     if same_template(template, obj.spec.template):
         changes.report(obj, f"skipped rollback (current template already matches revision {old.number})")
         return
     if changes.client_only:
-        text = template_text(template, "", session.now_ns())
+        text = _describe_template(template, "", session.now_ns())
         session.write(f"{object_name(obj)} {text}")
         return
     patch = [
@@ -215,52 +236,53 @@ async def _undo_one(session: Session, changes: Changes, obj: "RevisionedObject")
         {"op": "replace", "path": "/spec/template", "value": to_json(template, fill_required=False)},
         {"op": "add", "path": "/metadata/annotations", "value": annotations_after_undo(obj, old)},
     ]
-    answer = await session.client.patch(*target_of(obj), patch, "json", dry_run=changes.server_only)
-    changes.report(answer, "rolled back")
+    updated = await session.client.patch(*target_of(obj), patch, "json", dry_run=changes.server_only)
+    changes.report(updated, "rolled back")
 
 
-def _patching(
+def _make_patch_handler(
     verb: str,
-    done: str,
+    past_tense: str,
     kinds: Sequence[Kind],
-    refusal: "Callable[[RevisionedObject], str]",
-    patch: Callable[[Session], object],
+    why_refused: "Callable[[RevisionedObject], str]",
+    build_patch: Callable[[Session], dict[str, Any]],
 ) -> Callable[[Session], Coroutine[Any, Any, int]]:
-    """The implementation of pause, resume and restart: checks and patches each workload."""
+    """Returns the function that runs `rollout pause`, `resume` or `restart`, by patching each workload.
+
+    `why_refused` returns the reason why a workload must not be patched, or "".
+    """
 
     async def run(session: Session) -> int:
         changes = Changes(session)
-        found = await _workloads(session, f"rollout {verb}", kinds)
-        failed = []
+        found = await _find_workloads(session, f"rollout {verb}", kinds)
+        error_lines = []
         for obj in found.objects:
-            reason = refusal(obj)
+            reason = why_refused(obj)
             if reason:
-                failed.append(f'error: {kind_of(obj).resource} "{obj.metadata.name}" {reason}')
+                error_lines.append(f'error: {kind_of(obj).resource} "{obj.metadata.name}" {reason}')
                 continue
-            answer = obj
+            updated = obj
             if not changes.client_only:
-                answer = await session.client.patch(
-                    *target_of(obj),
-                    patch(session),  # type: ignore[arg-type]
-                    dry_run=changes.server_only,
+                updated = await session.client.patch(
+                    *target_of(obj), build_patch(session), dry_run=changes.server_only
                 )
-            changes.report(answer, done)
+            changes.report(updated, past_tense)
         changes.finish()
-        session.warn_all(failed)
+        session.warn_all(error_lines)
         found.raise_failures()
-        return 1 if failed else 0
+        return 1 if error_lines else 0
 
     return run
 
 
-def _restart_patch(session: Session) -> object:
+def _restart_patch(session: Session) -> dict[str, Any]:
     now = datetime.fromtimestamp(session.now_ns() // NS_PER_SECOND, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     return {"spec": {"template": {"metadata": {"annotations": {RESTARTED_AT: now}}}}}
 
 
-_SOME = (FILENAME, RECURSIVE, SELECTOR)
+_SELECTION_FLAGS = (FILENAME, RECURSIVE, SELECTOR)
 _USAGE = "(TYPE NAME | TYPE/NAME) [options]"
-_CHANGING = (*_SOME, DRY_RUN, FIELD_MANAGER, OUTPUT)
+_CHANGE_FLAGS = (*_SELECTION_FLAGS, DRY_RUN, FIELD_MANAGER, OUTPUT)
 
 COMMANDS = (
     Command(
@@ -280,9 +302,9 @@ COMMANDS = (
                 "Show the status of a rollout until it is complete.",
                 _USAGE,
                 (
-                    *_SOME,
+                    *_SELECTION_FLAGS,
                     Flag("revision", "Fail if another revision is rolled out.", shape="int", bits=64),
-                    Flag("timeout", "How long to watch; 0: without a limit.", shape="duration"),
+                    Flag("timeout", "How long to watch. 0 means no limit.", shape="duration"),
                     Flag("watch", "Watch until the rollout is complete.", "w", shape="bool", default=True),
                 ),
                 "orchestra rollout status deploy/web --timeout=60s",
@@ -293,7 +315,7 @@ COMMANDS = (
                 "View the revisions of a workload.",
                 _USAGE,
                 (
-                    *_SOME,
+                    *_SELECTION_FLAGS,
                     OUTPUT,
                     Flag("revision", "Show this revision's pod template.", shape="int", bits=64),
                 ),
@@ -304,7 +326,15 @@ COMMANDS = (
                 "rollout undo",
                 "Go back to an earlier revision.",
                 _USAGE,
-                (*_CHANGING, Flag("to-revision", "The revision; 0: the previous one.", shape="int", bits=64)),
+                (
+                    *_CHANGE_FLAGS,
+                    Flag(
+                        "to-revision",
+                        "The revision to go back to. 0 means the previous one.",
+                        shape="int",
+                        bits=64,
+                    ),
+                ),
                 "orchestra rollout undo deploy/web\norchestra rollout undo deploy/web --to-revision=3",
                 _undo,
             ),
@@ -312,9 +342,9 @@ COMMANDS = (
                 "rollout pause",
                 "Pause a deployment. Later changes of the template are rolled out together at resume.",
                 _USAGE,
-                _CHANGING,
+                _CHANGE_FLAGS,
                 "orchestra rollout pause deploy/web",
-                _patching(
+                _make_patch_handler(
                     "pause",
                     "paused",
                     (DEPLOYMENT,),
@@ -326,9 +356,9 @@ COMMANDS = (
                 "rollout resume",
                 "Resume a paused deployment.",
                 _USAGE,
-                _CHANGING,
+                _CHANGE_FLAGS,
                 "orchestra rollout resume deploy/web",
-                _patching(
+                _make_patch_handler(
                     "resume",
                     "resumed",
                     (DEPLOYMENT,),
@@ -340,9 +370,9 @@ COMMANDS = (
                 "rollout restart",
                 "Replace all pods by new ones with the same template.",
                 _USAGE,
-                _CHANGING,
+                _CHANGE_FLAGS,
                 "orchestra rollout restart deploy/web",
-                _patching(
+                _make_patch_handler(
                     "restart",
                     "restarted",
                     ROLLED_OUT,

@@ -1,4 +1,8 @@
-"""`orchestra run` creates a pod from flags."""
+"""Implements `orchestra run`, which creates a pod with one container from flags, like `kubectl run`.
+
+Unlike with kubectl, --image is optional: without an image, the command runs from the node's own file system.
+`Changes` prints the result, and knows the --dry-run mode: `client_only` or `server_only`.
+"""
 
 import asyncio
 import contextlib
@@ -10,13 +14,14 @@ from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, 
 from orchestra.cli.resources import generated
 from orchestra.cli.resources.changes import Changes
 from orchestra.cli.session import Session
-from orchestra.cli.verbs.attaching import attach_when_running
-from orchestra.cli.verbs.overrides import OVERRIDES, overridden
+from orchestra.cli.verbs.attach import attach_when_running
+from orchestra.cli.verbs.overrides import OVERRIDE_FLAGS, apply_overrides
 from orchestra.client.waiting.watches import gone
 from orchestra.objects.kinds import POD
 from orchestra.pb import core
 
-_GONE_SECONDS: Final = 5
+# How long --rm waits for the deleted pod to disappear.
+_DELETION_WAIT_SECONDS: Final = 5
 
 
 async def _run(session: Session) -> int:
@@ -30,7 +35,7 @@ async def _run(session: Session) -> int:
         raise UsageError("nothing to run: give a command after --, or --image")
     # Without an image there is no entrypoint that could take arguments.
     as_command = options.command or not options.image
-    made = generated.pod(
+    new_pod = generated.pod(
         name,
         session.namespace,
         generated.container(
@@ -44,20 +49,22 @@ async def _run(session: Session) -> int:
         generated.key_values(options.labels, "label"),
         options.restart,
     )
-    made.metadata.annotations.update(generated.annotations(options.annotations))
-    attached = options.attach or options.stdin
-    if options.rm and not attached:
+    new_pod.metadata.annotations.update(generated.annotations(options.annotations))
+    attaches = options.attach or options.stdin
+    if options.rm and not attaches:
         raise UsageError("--rm should only be used for attached containers")
-    if attached and "dry-run" in session.given:
+    if attaches and "dry-run" in session.given:
         raise UsageError("--dry-run can't be used with attached containers options (--attach, --stdin)")
-    only = made.spec.containers[0]
+    container = new_pod.spec.containers[0]
     if options.stdin:
-        only.stdin = only.stdinOnce = True
+        container.stdin = container.stdinOnce = True
     if options.tty:
-        only.tty = True
-    made = overridden(session, made)
-    obj = made if changes.client_only else await session.client.create(made, dry_run=changes.server_only)
-    if attached:
+        container.tty = True
+    new_pod = apply_overrides(session, new_pod)
+    obj = (
+        new_pod if changes.client_only else await session.client.create(new_pod, dry_run=changes.server_only)
+    )
+    if attaches:
         return await _run_attached(session, obj)
     changes.report(obj, "created")
     changes.finish()
@@ -69,28 +76,29 @@ async def _run_attached(session: Session, pod: core.Pod) -> int:
     options = session.options
     metadata = pod.metadata
     try:
-        code = await attach_when_running(
+        exit_code = await attach_when_running(
             session,
             pod,
             pod.spec.containers[0].name,
             stdin=options.stdin,
             tty=options.tty,
-            seconds=options.pod_running_timeout,
+            timeout_seconds=options.pod_running_timeout,
         )
     finally:
         if options.rm:
             await session.client.delete(POD, metadata.namespace, metadata.name, uid=metadata.uid)
             session.hint(f'pod "{metadata.name}" deleted from {metadata.namespace} namespace')
-    if code is None or pod.spec.restartPolicy != "Never":
+    if exit_code is None or pod.spec.restartPolicy != "Never":
         return 0
     if options.rm:
-        # The next command may want the name. A finalizer or a second container must not hold this one up.
+        # Wait until the pod is gone, since the user's next command may reuse its name. The wait is short,
+        # because a finalizer or a second container can delay the deletion.
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(_GONE_SECONDS):
+            async with asyncio.timeout(_DELETION_WAIT_SECONDS):
                 await gone(session.client, pod)
-    if code:
-        session.warn(f"pod {metadata.namespace}/{metadata.name} terminated (exit code {code})")
-    return code
+    if exit_code:
+        session.warn(f"pod {metadata.namespace}/{metadata.name} terminated (exit code {exit_code})")
+    return exit_code
 
 
 COMMANDS = (
@@ -103,7 +111,7 @@ COMMANDS = (
             Flag("annotations", "An annotation of the pod (k=v); may be repeated.", shape="array"),
             Flag(
                 "command",
-                "With an image: the words after -- replace its command, and are not arguments.",
+                "With an image: the words after -- replace its entrypoint, instead of being its arguments.",
                 shape="bool",
             ),
             DRY_RUN,
@@ -112,7 +120,7 @@ COMMANDS = (
             Flag("image", "The image to run; without one the command runs from the node's files."),
             Flag("labels", "Labels of the pod (k=v,k=v; default: run=NAME).", "l"),
             OUTPUT,
-            *OVERRIDES,
+            *OVERRIDE_FLAGS,
             MANAGED_FIELDS,
             Flag(
                 "pod-running-timeout",
@@ -122,7 +130,7 @@ COMMANDS = (
             ),
             QUIET,
             Flag("rm", "Delete the pod when it ends or you detach.", shape="bool"),
-            Flag("stdin", "Pass standard input on, and stay attached.", "i", shape="bool"),
+            Flag("stdin", "Pass standard input to the container, and stay attached.", "i", shape="bool"),
             Flag("tty", "Give the container a terminal.", "t", shape="bool"),
             Flag(
                 "port",
@@ -130,7 +138,7 @@ COMMANDS = (
             ),
             Flag(
                 "restart",
-                "Always, OnFailure or Never.",
+                "The pod's restart policy: Always, OnFailure or Never.",
                 default="Always",
                 choices=("Always", "OnFailure", "Never"),
             ),

@@ -1,4 +1,8 @@
-"""`orchestra scale` sets the number of replicas."""
+"""Implements `orchestra scale`, which sets the replicas through the `scale` subresource, like kubectl's.
+
+It works on built-in workloads, and on custom objects whose definition has that subresource. `Changes` prints
+the result for each object, and knows the --dry-run mode: `client_only` or `server_only`.
+"""
 
 import asyncio
 from typing import Any
@@ -10,7 +14,7 @@ from orchestra.cli.printing.words import qualified
 from orchestra.cli.resources.changes import Changes
 from orchestra.cli.resources.finding import find, target_of
 from orchestra.cli.session import Session
-from orchestra.client.waiting.watches import changes as states
+from orchestra.client.waiting.watches import changes as watch_object
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import KINDS, ApiObject, kind_of
 from orchestra.pb import autoscaling
@@ -29,13 +33,14 @@ async def _scale(session: Session) -> int:
     if not found.objects and not found.failures:
         raise OrchestraError("no objects passed to scale")
     for obj in found.objects:
-        await _one(session, changes, obj)
+        await _scale_object(session, changes, obj)
     changes.finish()
     found.raise_failures()
     return 0
 
 
-async def _one(session: Session, changes: Changes, obj: Any) -> None:
+async def _scale_object(session: Session, changes: Changes, obj: Any) -> None:
+    """Checks the preconditions of the flags, scales one object, and with --timeout waits for its replicas."""
     options = session.options
     kind = kind_of(obj)
     metadata = obj.metadata
@@ -49,9 +54,9 @@ async def _one(session: Session, changes: Changes, obj: Any) -> None:
             f"cannot scale {qualified(kind)}/{metadata.name}: only these have replicas: {scalable}"
         )
     if options.current_replicas >= 0:
-        replicas = (
-            obj if kind.is_built_in else await session.client.get_scale(*target_of(obj))
-        ).spec.replicas
+        # A custom object keeps its replicas at a path of its own, which the subresource knows.
+        current_state = obj if kind.is_built_in else await session.client.get_scale(*target_of(obj))
+        replicas = current_state.spec.replicas
         if replicas != options.current_replicas:
             raise OrchestraError(f"Expected replicas to be {options.current_replicas}, was {replicas}")
     if options.resource_version and options.resource_version != metadata.resourceVersion:
@@ -67,6 +72,7 @@ async def _one(session: Session, changes: Changes, obj: Any) -> None:
         scale.spec.replicas = options.replicas
         current = options.current_replicas if options.current_replicas >= 0 else None
         await session.client.update_scale(kind, scale, current_replicas=current, dry_run=changes.server_only)
+    # The server returns only a Scale, but -o prints the whole object.
     scaled = obj
     if kind.is_built_in:
         scaled = copy_of(obj)
@@ -75,14 +81,14 @@ async def _one(session: Session, changes: Changes, obj: Any) -> None:
         scaled = await session.client.get(*target_of(obj))
     changes.report(scaled, "scaled")
     if options.timeout and not (changes.client_only or changes.server_only):
-        await _wait(session, obj)
+        await _wait_for_replicas(session, obj)
 
 
-async def _wait(session: Session, obj: ApiObject) -> None:
+async def _wait_for_replicas(session: Session, obj: ApiObject) -> None:
     """Waits until the controller has created or deleted the replicas."""
     wanted = session.options.replicas
 
-    async def is_settled(found: Any) -> bool:
+    async def has_wanted_replicas(found: Any) -> bool:
         if not kind_of(found).is_built_in:
             found = await session.client.get_scale(*target_of(found))
         elif found.status.observedGeneration < found.metadata.generation:
@@ -91,8 +97,8 @@ async def _wait(session: Session, obj: ApiObject) -> None:
 
     try:
         async with asyncio.timeout(session.options.timeout):
-            async for found in states(session.client, *target_of(obj)):
-                if found is None or await is_settled(found):
+            async for found in watch_object(session.client, *target_of(obj)):
+                if found is None or await has_wanted_replicas(found):
                     break
     except TimeoutError:
         raise OrchestraError("timed out waiting for the condition") from None
@@ -107,7 +113,7 @@ COMMANDS = (
             ALL,
             Flag(
                 "current-replicas",
-                "Scale only if this is the current number of replicas; -1: always.",
+                "Scale only if this is the current number of replicas. -1 means no precondition.",
                 shape="int",
                 default=-1,
             ),
@@ -118,7 +124,7 @@ COMMANDS = (
             Flag("replicas", "The new number of replicas.", shape="int"),
             Flag("resource-version", "Scale only if this is the current resourceVersion."),
             SELECTOR,
-            Flag("timeout", "How long to wait for the replicas; 0: do not wait.", shape="duration"),
+            Flag("timeout", "How long to wait for the replicas. 0 means not to wait.", shape="duration"),
         ),
         """
         # Six replicas

@@ -1,4 +1,9 @@
-"""`orchestra service` makes this machine keep its master or agent running."""
+"""Implements `orchestra service`, which runs this machine's master or agent as a system service.
+
+A "service" here is a unit of the init system, and not a Kubernetes Service. Its "role" is "master" (the
+control plane) or "agent" (which makes the machine a node). `hosts/services` does the work with systemd, or on
+other machines with Orchestra's own supervisor process. These commands are synchronous, and need no cluster.
+"""
 
 import os
 import sys
@@ -15,11 +20,11 @@ from orchestra.hosts.services.layout import ROLES, ServiceLayout
 from orchestra.hosts.services.service import ServiceStatus, SystemService
 
 # The exit code of `status` for a service that does not run, as with systemctl and init scripts.
-NOT_RUNNING = 3
+_EXIT_NOT_RUNNING = 3
 _TIMEOUT_MAX_SECONDS = 86_400
 
 
-def _service(session: Session, *, needs_root: bool = True) -> SystemService:
+def _service_from_arguments(session: Session, *, needs_root: bool = True) -> SystemService:
     if len(session.words) != 1 or session.words[0] not in ROLES:
         got = f', got "{" ".join(session.words)}"' if session.words else ""
         raise UsageError(f"name one role, master or agent{got}")
@@ -31,19 +36,20 @@ def _service(session: Session, *, needs_root: bool = True) -> SystemService:
     return detect_service(ServiceLayout(session.words[0]))
 
 
-def _installed(session: Session) -> SystemService:
-    service = _service(session)
+def _installed_service(session: Session) -> SystemService:
+    service = _service_from_arguments(session)
     if not service.definition_path.exists():
         role = service.layout.role
         raise OrchestraError(f"the {role} is not installed: run `orchestra service install {role}` first")
     return service
 
 
-def own_program(started_as: str) -> str:
+def program_path_for_service(started_as: str) -> str:
     """Returns the path by which a service should start this program.
 
-    For a release that a fleet has installed, the path leads through the link `current`, so that the service
-    runs the new release after an upgrade.
+    `started_as` is the path by which this process was started. `orchestra fleet` installs each version in
+    `releases/NAME`, with a symbolic link `current` to the active one. For such an installation the result
+    leads through that link, so that the service runs the new version after an upgrade.
     """
     match Path(started_as).resolve().parts:
         case (*home, "releases", _, "bin", name) if Path(*home, "current").is_symlink():
@@ -52,8 +58,8 @@ def own_program(started_as: str) -> str:
 
 
 def _install(session: Session) -> int:
-    service = _service(session)
-    program = os.path.abspath(session.options.program or own_program(sys.argv[0]))
+    service = _service_from_arguments(session)
+    program = os.path.abspath(session.options.program or program_path_for_service(sys.argv[0]))
     check_program_path(program)
     if not os.path.isfile(program) or not os.access(program, os.X_OK):
         raise OrchestraError(f"{program} is not a program: give the path of `orchestra` with --program")
@@ -63,17 +69,17 @@ def _install(session: Session) -> int:
     return 0
 
 
-def _start(session: Session, *, anew: bool = False) -> int:
+def _start(session: Session, *, restart: bool = False) -> int:
     if not 0 < session.options.timeout <= _TIMEOUT_MAX_SECONDS:
         raise UsageError("--timeout must be more than 0s and at most 24h")
-    service = _installed(session)
-    service.start(session.options.timeout, restart=anew)
+    service = _installed_service(session)
+    service.start(session.options.timeout, restart=restart)
     session.say(f"the {service.layout.role} is {service.status().text}")
     return 0
 
 
 def _reload(session: Session) -> int:
-    service = _installed(session)
+    service = _installed_service(session)
     role = service.layout.role
     status = service.status()
     if not status.pid:
@@ -84,7 +90,7 @@ def _reload(session: Session) -> int:
 
 
 def _stop(session: Session) -> int:
-    service = _service(session)
+    service = _service_from_arguments(session)
     service.stop()
     session.say(f"the {service.layout.role} is {_status_of(service).text}")
     return 0
@@ -96,17 +102,17 @@ def _status_of(service: SystemService) -> ServiceStatus:
 
 
 def _status(session: Session) -> int:
-    service = _service(session, needs_root=False)
+    service = _service_from_arguments(session, needs_root=False)
     status = _status_of(service)
     if not session.options.pid:
         session.say(f"the {service.layout.role} is {status.text}")
     elif status.pid:
         session.say(str(status.pid))
-    return 0 if status.pid else NOT_RUNNING
+    return 0 if status.pid else _EXIT_NOT_RUNNING
 
 
 def _logs(session: Session) -> int:
-    service = _installed(session)
+    service = _installed_service(session)
     if session.options.follow:
         command = service.follow_command(session.options.tail)
         os.execvp(command[0], command)
@@ -115,7 +121,7 @@ def _logs(session: Session) -> int:
 
 
 def _uninstall(session: Session) -> int:
-    service = _service(session)
+    service = _service_from_arguments(session)
     result = (
         "uninstalled; its configuration and data stay"
         if service.definition_path.exists()
@@ -127,26 +133,27 @@ def _uninstall(session: Session) -> int:
 
 
 def _supervise(session: Session) -> int:
+    """Replaces this process with the supervisor, which runs the master or the agent as its child."""
     from orchestra.hosts.services.supervised import SupervisedService
 
-    service = _installed(session)
+    service = _installed_service(session)
     if not isinstance(service, SupervisedService):
         raise OrchestraError(f"systemd does that here: run `orchestra service start {service.layout.role}`")
     command = service.foreground_command()
     os.execv(command[0], command)
 
 
-def _verb(name: str, summary: str, process: Callable[[Session], int], *flags: Flag) -> Command:
+def _subcommand(name: str, summary: str, process: Callable[[Session], int], *flags: Flag) -> Command:
     example = f"# For this machine's agent\norchestra service {name} agent"
     return Command(f"service {name}", summary, "master|agent [options]", flags, example, process=process)
 
 
-_TIMEOUT = Flag("timeout", "How long to wait until it is ready.", shape="duration", default=120.0)
+_TIMEOUT = Flag("timeout", "How long to wait until the service is ready.", shape="duration", default=120.0)
 
 COMMANDS = (
     Command(
         name="service",
-        summary="Keep this machine's master or agent running, from each boot on.\n"
+        summary="Run this machine's master or agent as a system service, which starts at each boot.\n"
         "For the cluster's Services, see `orchestra get services`.",
         usage="COMMAND master|agent [options]",
         examples="""
@@ -155,35 +162,42 @@ COMMANDS = (
     orchestra service start agent
     """,
         commands=(
-            _verb(
+            _subcommand(
                 "install",
-                "Have it start at each boot, with the flags in /etc/orchestra/ROLE.yaml.",
+                "Install the service, to start at each boot with the flags in /etc/orchestra/ROLE.yaml.",
                 _install,
                 Flag("program", "The path of the `orchestra` to run (default: this one)."),
             ),
-            _verb("start", "Start it, and wait until it is ready.", _start, _TIMEOUT),
-            _verb(
-                "restart", "Stop it and start it again. Pods run on.", partial(_start, anew=True), _TIMEOUT
+            _subcommand("start", "Start the service, and wait until it is ready.", _start, _TIMEOUT),
+            _subcommand(
+                "restart", "Restart the service. Pods keep running.", partial(_start, restart=True), _TIMEOUT
             ),
-            _verb("reload", "Have it read its configuration again.", _reload),
-            _verb("stop", "Stop it until the next start or boot. Pods run on.", _stop),
-            _verb(
+            _subcommand("reload", "Make the service read its configuration again.", _reload),
+            _subcommand("stop", "Stop the service until the next start or boot. Pods keep running.", _stop),
+            _subcommand(
                 "status",
-                "Say whether it runs: exit code 0 if it does, else 3.",
+                "Print whether the service is running. The exit code is 0 if it is, and otherwise 3.",
                 _status,
-                Flag("pid", "Print only its process id.", shape="bool"),
+                Flag("pid", "Print only its process ID.", shape="bool"),
             ),
-            _verb(
+            _subcommand(
                 "logs",
-                "Print its log.",
+                "Print the service's log.",
                 _logs,
-                Flag("tail", "How many of the last lines; -1 for all.", shape="int", default=100),
-                Flag("follow", "Go on printing what it logs.", short="f", shape="bool"),
+                Flag(
+                    "tail",
+                    "The number of lines to print from the end. -1 means all.",
+                    shape="int",
+                    default=100,
+                ),
+                Flag("follow", "Keep printing new lines as they are written.", short="f", shape="bool"),
             ),
-            _verb("uninstall", "Stop it for good. Its configuration, data and pods stay.", _uninstall),
-            _verb(
+            _subcommand(
+                "uninstall", "Stop and remove the service. Its configuration, data and pods stay.", _uninstall
+            ),
+            _subcommand(
                 "supervise",
-                "Keep it running in the foreground, for an init system other than systemd.",
+                "Keep the master or agent running in the foreground, for an init system other than systemd.",
                 _supervise,
             ),
         ),

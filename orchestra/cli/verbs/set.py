@@ -1,4 +1,8 @@
-"""`orchestra set` changes images, variables, resources, selectors and service accounts."""
+"""Implements `orchestra set image`, `resources`, `selector` and `serviceaccount`, which work like kubectl's.
+
+Each subcommand defines a function that changes an object in place. `change_all` fetches the named objects,
+calls that function on each, and sends the difference as a patch. `set env` is in `set_env.py`.
+"""
 
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
@@ -7,15 +11,15 @@ from orchestra.cli.printing.words import object_name
 from orchestra.cli.resources.generated import key_values
 from orchestra.cli.resources.setting import CONTAINERS, FLAGS, TARGETS, change_all, containers_of, pod_spec_of
 from orchestra.cli.session import Session
-from orchestra.cli.verbs.label import split_words
-from orchestra.cli.verbs.set_env import SET_ENV
+from orchestra.cli.verbs.label import split_names_and_edits
+from orchestra.cli.verbs.set_env import SET_ENV_COMMAND
 from orchestra.objects.kinds import SERVICE, ApiObject
 from orchestra.objects.quantity import parse_quantity
 from orchestra.objects.selectors import parse_label_selector
 
 
-async def _image(session: Session) -> int:
-    named, edits = split_words(session.words, "container")
+async def _set_image(session: Session) -> int:
+    object_words, edits = split_names_and_edits(session.words, "container")
     if edits.remove or not edits.set or not all(edits.set.values()):
         raise UsageError("name each image as CONTAINER=IMAGE, or as '*=IMAGE' for all containers")
     if "*" in edits.set and len(edits.set) > 1:
@@ -26,10 +30,10 @@ async def _image(session: Session) -> int:
             for container in containers_of(obj, name):
                 container.image = image
 
-    return await change_all(session, named, change, "image updated")
+    return await change_all(session, object_words, change, "image updated")
 
 
-def _amounts(text: str, flag: str) -> dict[str, str | None]:
+def _parse_quantities(text: str, flag: str) -> dict[str, str | None]:
     """Parses `cpu=1,memory=0` into quantities by resource. A 0 becomes None, which means removal."""
     try:
         pairs = key_values(text, flag).items()
@@ -38,34 +42,36 @@ def _amounts(text: str, flag: str) -> dict[str, str | None]:
         raise UsageError(f"invalid {flag}: {error}") from None
 
 
-async def _resources(session: Session) -> int:
+async def _set_resources(session: Session) -> int:
     options = session.options
-    wanted = {field: _amounts(getattr(options, field), f"--{field}") for field in ("limits", "requests")}
+    wanted = {
+        field: _parse_quantities(getattr(options, field), f"--{field}") for field in ("limits", "requests")
+    }
     if not any(wanted.values()):
         raise UsageError("--limits or --requests is required, such as --limits=cpu=200m,memory=512Mi")
 
     def change(obj: ApiObject) -> None:
         for container in containers_of(obj, options.containers):
             for field, amounts in wanted.items():
-                held = getattr(container.resources, field)
+                quantities = getattr(container.resources, field)
                 for name, amount in amounts.items():
                     if amount is not None:
-                        held[name].string = amount
-                    elif name in held:
-                        del held[name]
+                        quantities[name].string = amount
+                    elif name in quantities:
+                        del quantities[name]
 
     return await change_all(session, session.words, change, "resource requirements updated")
 
 
-def _last_word(session: Session, what: str) -> tuple[list[str], str]:
-    """Splits the arguments into the words that name objects, and the value that follows them."""
+def _split_last_argument(session: Session, description: str) -> tuple[list[str], str]:
+    """Splits the arguments into those that name objects, and the last one, which is the new value."""
     if len(session.words) < (1 if session.options.filename else 2) or not session.words[-1].strip():
-        raise UsageError(f"name the resources, then {what}")
+        raise UsageError(f"name the resources, then {description}")
     return session.words[:-1], session.words[-1]
 
 
-async def _selector(session: Session) -> int:
-    named, text = _last_word(session, "the selector")
+async def _set_selector(session: Session) -> int:
+    object_words, text = _split_last_argument(session, "the selector")
     selector = parse_label_selector(text)
     labels = selector.exact()
     if len(labels) != len(selector.requirements):
@@ -77,16 +83,16 @@ async def _selector(session: Session) -> int:
         obj.spec.selector.clear()
         obj.spec.selector.update(labels)
 
-    return await change_all(session, named, change, "selector updated")
+    return await change_all(session, object_words, change, "selector updated")
 
 
-async def _service_account(session: Session) -> int:
-    named, account = _last_word(session, "the service account")
+async def _set_service_account(session: Session) -> int:
+    object_words, account = _split_last_argument(session, "the service account")
 
     def change(obj: ApiObject) -> None:
         pod_spec_of(obj).serviceAccountName = account
 
-    return await change_all(session, named, change, "serviceaccount updated")
+    return await change_all(session, object_words, change, "serviceaccount updated")
 
 
 _SERVICE_ACCOUNT = Command(
@@ -95,7 +101,7 @@ _SERVICE_ACCOUNT = Command(
     f"{TARGETS} SERVICE_ACCOUNT [options]",
     FLAGS,
     "orchestra set serviceaccount deploy/web reader",
-    _service_account,
+    _set_service_account,
 )
 COMMANDS = (
     Command(
@@ -104,7 +110,7 @@ COMMANDS = (
         "SUBCOMMAND [options]",
         examples="orchestra set image deploy/web web=nginx:1.27\norchestra set env ds/exporter LEVEL=debug",
         commands=(
-            SET_ENV,
+            SET_ENV_COMMAND,
             Command(
                 "set image",
                 "Update the images of a pod or a pod template.",
@@ -117,7 +123,7 @@ COMMANDS = (
                 # Print a changed manifest, without a cluster
                 orchestra set image -f web.yaml web=nginx:1.27 --local -o yaml
                 """,
-                _image,
+                _set_image,
             ),
             Command(
                 "set resources",
@@ -126,11 +132,11 @@ COMMANDS = (
                 (
                     *FLAGS,
                     CONTAINERS,
-                    Flag("limits", "Such as cpu=200m,memory=512Mi. 0 removes a limit."),
-                    Flag("requests", "Such as cpu=100m,memory=256Mi. 0 removes a request."),
+                    Flag("limits", "The limits, such as cpu=200m,memory=512Mi. 0 removes a limit."),
+                    Flag("requests", "The requests, such as cpu=100m,memory=256Mi. 0 removes a request."),
                 ),
                 "orchestra set resources deploy/web -c web --limits=cpu=200m,memory=512Mi",
-                _resources,
+                _set_resources,
             ),
             Command(
                 "set selector",
@@ -138,7 +144,7 @@ COMMANDS = (
                 f"{TARGETS} KEY_1=VAL_1,...,KEY_N=VAL_N [options]",
                 (*FLAGS, Flag("resource-version", "Change the service only if this is its resourceVersion.")),
                 "orchestra set selector svc/web app=web,colour=green",
-                _selector,
+                _set_selector,
             ),
             _SERVICE_ACCOUNT,
             _SERVICE_ACCOUNT._replace(name="set sa", summary="Short for serviceaccount."),

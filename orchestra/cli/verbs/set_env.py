@@ -1,4 +1,9 @@
-"""`orchestra set env` sets, removes and lists the variables of containers."""
+"""Implements `orchestra set env`, which sets, removes and lists containers' environment variables.
+
+It works like `kubectl set env`. An "edit" is `NAME=VALUE`, which sets a variable, or `NAME-`, which removes
+it. `change_all` fetches the named objects, applies a function to each, and sends the difference as a patch.
+`set.py` registers the command.
+"""
 
 import re
 from collections.abc import Collection, Sequence
@@ -14,38 +19,43 @@ from orchestra.cli.session import Session
 from orchestra.objects.kinds import CONFIG_MAP, SECRET, ApiObject, Kind, kind_of
 from orchestra.pb import core
 
-_KEY_REFERENCES: dict[Kind, str] = {CONFIG_MAP: "configMapKeyRef", SECRET: "secretKeyRef"}
+# The field of EnvVarSource that refers to a key of each kind.
+_REFERENCE_FIELD_BY_KIND: dict[Kind, str] = {CONFIG_MAP: "configMapKeyRef", SECRET: "secretKeyRef"}
 
 
-async def _env(session: Session) -> int:
+async def _set_env(session: Session) -> int:
     options = session.options
     named = [word for word in session.words if "=" not in word and not word.endswith("-")]
     edits = [*options.env, *(word for word in session.words if word not in named)]
     if "-" in edits and "-" in options.filename:
         raise UsageError("standard input can hold the manifests or the variables, not both")
-    edits = [each for edit in edits for each in (_input_lines() if edit == "-" else (edit,))]
+    # The edit "-" stands for the lines of standard input.
+    edits = [each for edit in edits for each in (_read_edits_from_stdin() if edit == "-" else (edit,))]
     removals = [edit for edit in edits if "=" not in edit and edit.endswith("-")]
-    variables = [*await _imported(session), *environment([edit for edit in edits if edit not in removals])]
+    variables = [
+        *await _variables_from_source(session),
+        *environment([edit for edit in edits if edit not in removals]),
+    ]
     for variable in variables:
         variable.name = options.prefix + variable.name
     removed = {edit[:-1] for edit in removals}
-    if both := removed & {variable.name for variable in variables}:
-        raise UsageError(f"can not both modify and remove {min(both)} in the same command")
+    if conflicting := removed & {variable.name for variable in variables}:
+        raise UsageError(f"can not both modify and remove {min(conflicting)} in the same command")
     if options.list:
         if variables or removed or options.output:
             raise UsageError("--list takes no changes and no --output")
-        return await _list(session, named)
+        return await _list_variables(session, named)
     if not variables and not removed:
         raise UsageError("at least one change is required: NAME=VALUE sets, NAME- removes; --list prints")
 
     def change(obj: ApiObject) -> None:
         for container in containers_of(obj, options.containers):
-            _update(container, variables, removed, overwrite=options.overwrite)
+            _update_container(container, variables, removed, overwrite=options.overwrite)
 
     return await change_all(session, named, change, "env updated")
 
 
-def _input_lines() -> list[str]:
+def _read_edits_from_stdin() -> list[str]:
     from orchestra.cli.resources.files import read_bytes
 
     try:
@@ -55,18 +65,21 @@ def _input_lines() -> list[str]:
     return [line for line in lines if line and not line.startswith("#")]
 
 
-async def _imported(session: Session) -> list[core.EnvVar]:
-    """Returns a variable for each key that --from and --keys name. Each refers to its key."""
+async def _variables_from_source(session: Session) -> list[core.EnvVar]:
+    """Returns a variable for each key of the ConfigMap or Secret of --from, or for those of --keys.
+
+    Each variable refers to its key with `valueFrom`, and does not copy the value.
+    """
     source = getattr(session.options, "from")
     keys = session.options.keys
     if not source:
         if keys:
             raise UsageError("--keys needs --from=configmap/NAME or --from=secret/NAME")
         return []
-    named = select([source]).targets if "/" in source else ()
-    if len(named) != 1 or named[0][0] not in _KEY_REFERENCES:
+    sources = select([source]).targets if "/" in source else ()
+    if len(sources) != 1 or sources[0][0] not in _REFERENCE_FIELD_BY_KIND:
         raise UsageError(f'--from takes configmap/NAME or secret/NAME, not "{source}"')
-    kind, name = named[0]
+    kind, name = sources[0]
     stored = await session.client.get(
         cast("Kind[core.Secret | core.ConfigMap]", kind), session.namespace, name
     )
@@ -80,39 +93,41 @@ async def _imported(session: Session) -> list[core.EnvVar]:
             raise OrchestraError(
                 f"two keys of {source} would both become {variable.name}: choose with --keys"
             )
-        reference = getattr(variable.valueFrom, _KEY_REFERENCES[kind])
+        reference = getattr(variable.valueFrom, _REFERENCE_FIELD_BY_KIND[kind])
         reference.localObjectReference.name = name
         reference.key = key
         variables[variable.name] = variable
     return list(variables.values())
 
 
-def _update(
+def _update_container(
     container: core.Container, variables: Sequence[core.EnvVar], removed: Collection[str], *, overwrite: bool
 ) -> None:
-    """Sets and removes a container's variables. Each keeps its place, as values may refer to earlier ones."""
+    """Sets and removes a container's variables. The order is kept, as values may refer to earlier ones."""
     new = {variable.name: variable for variable in variables}
     for old in container.env:
         if not overwrite and new.get(old.name, old) != old:
             raise OrchestraError(f"'{old.name}' already has a value, and --overwrite is false")
     present = {old.name for old in container.env}
-    kept = [new.get(old.name, old) for old in container.env if old.name not in removed]
+    remaining = [new.get(old.name, old) for old in container.env if old.name not in removed]
     del container.env[:]
-    container.env.extend([*kept, *(variable for name, variable in new.items() if name not in present)])
+    container.env.extend([*remaining, *(variable for name, variable in new.items() if name not in present)])
 
 
-async def _list(session: Session, named: Sequence[str]) -> int:
+async def _list_variables(session: Session, named: Sequence[str]) -> int:
     found = await targets(session, named)
     for obj in found.objects:
         for container in containers_of(obj, session.options.containers):
             session.say(f"# {kind_of(obj).kind} {obj.metadata.name}, container {container.name}")
             for variable in container.env:
-                session.say(await _line(session, obj.metadata.namespace or session.namespace, variable))
+                session.say(
+                    await _describe_variable(session, obj.metadata.namespace or session.namespace, variable)
+                )
     found.raise_failures()
     return 0
 
 
-async def _line(session: Session, namespace: str, variable: core.EnvVar) -> str:
+async def _describe_variable(session: Session, namespace: str, variable: core.EnvVar) -> str:
     """Returns a variable as `NAME=value`, or as a comment that says where its value comes from."""
     source = variable.valueFrom
     if source.HasField("fieldRef"):
@@ -124,7 +139,7 @@ async def _line(session: Session, namespace: str, variable: core.EnvVar) -> str:
     if not source.ListFields():
         return f"{variable.name}={variable.value}"
     kind: Kind[Any] = SECRET if source.HasField("secretKeyRef") else CONFIG_MAP
-    reference = getattr(source, _KEY_REFERENCES[kind])
+    reference = getattr(source, _REFERENCE_FIELD_BY_KIND[kind])
     name = reference.localObjectReference.name
     comment = f"# {variable.name} from {kind.singular} {name}, key {reference.key}"
     if not session.options.resolve:
@@ -138,7 +153,7 @@ async def _line(session: Session, namespace: str, variable: core.EnvVar) -> str:
     return f"{variable.name}={value.decode(errors='backslashreplace') if kind is SECRET else value}"
 
 
-SET_ENV = Command(
+SET_ENV_COMMAND = Command(
     "set env",
     "Update or list the variables of a pod template: NAME=VALUE sets, NAME- removes.",
     f"{TARGETS} NAME_1=VAL_1 ... NAME_N- [options]",
@@ -146,13 +161,16 @@ SET_ENV = Command(
         *FLAGS,
         CONTAINERS,
         Flag(
-            "env", "NAME=VALUE, or - for such lines on standard input; may be repeated.", "e", shape="array"
+            "env",
+            "NAME=VALUE, or - to read such lines from standard input; may be repeated.",
+            "e",
+            shape="array",
         ),
-        Flag("from", "configmap/NAME or secret/NAME: a variable refers to each of its keys."),
-        Flag("keys", "Only these keys of --from.", shape="list"),
+        Flag("from", "Set a variable for each key of this configmap/NAME or secret/NAME."),
+        Flag("keys", "Use only these keys of --from.", shape="list"),
         Flag("list", "Print the variables.", shape="bool"),
         Flag("overwrite", "Allow values to be replaced.", shape="bool", default=True),
-        Flag("prefix", "Put this before the names of the variables that are set."),
+        Flag("prefix", "A prefix for the names of the variables that are set."),
         Flag("resolve", "With --list: print the values of config maps and secrets.", shape="bool"),
     ),
     """
@@ -162,5 +180,5 @@ SET_ENV = Command(
     orchestra set env deploy/web --from=secret/db --keys=password --prefix=DB_
     orchestra set env deploy/web --list
     """,
-    _env,
+    _set_env,
 )

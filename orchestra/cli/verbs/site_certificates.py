@@ -1,4 +1,11 @@
-"""The subcommands of `orchestra certificate` for the certificates of Ingresses and Gateways."""
+"""Implements `orchestra certificate list`, `retry`, `root` and `permit`, which concern HTTPS certificates.
+
+The cluster obtains certificates for Ingresses and Gateways, as cert-manager would. They come from an ACME
+authority, or for private ("home") names such as `web.localhost` from the cluster's own CA. That CA's root
+certificate has name constraints, which list the domains that it is permitted to sign for. The controller
+writes each certificate's status (a `Standing`) into an annotation of the Ingress or Gateway. `certificate.py`
+registers the commands.
+"""
 
 import time
 from collections.abc import Callable
@@ -23,86 +30,108 @@ _HEADER = ("SECRET", "FOR", "HOSTS", "ISSUER", "EXPIRES", "NEXT ATTEMPT", "PROBL
 _NONE = "<none>"
 
 
-async def askers(client: Client, namespace: str, skipped: Callable[[str], None]) -> list[ApiObject]:
-    """Lists the Ingresses and Gateways of a namespace, or with "" of all.
+async def list_ingresses_and_gateways(
+    client: Client, namespace: str, on_skipped: Callable[[str], None]
+) -> list[ApiObject]:
+    """Lists the Ingresses and Gateways of a namespace, or of all namespaces if it is "".
 
-    `skipped` is called for each kind that the user may not list.
+    If the user may not list Gateways, `on_skipped` is called with a text for a warning.
     """
     found: list[ApiObject] = list((await client.list(INGRESS, namespace)).items)
     try:
         kind = CustomKind(await client.kind(f"gateways.{gateways.GROUP}"))
         found += (await client.list(kind, namespace)).items
     except Forbidden:
-        skipped("the certificates of Gateways (your role does not allow it)")
+        on_skipped("the certificates of Gateways (your role does not allow it)")
     except (NotFound, NotSupported):
+        # The Gateway API is not installed.
         pass
     return found
 
 
-def _row(obj: ApiObject, standing: https.Standing, now: int) -> list[str]:
-    expires = f"in {duration(standing.expires - now)}" if standing.expires > now else "expired"
-    again = f"in {duration(standing.next - now)}" if standing.next > now else "now"
-    is_ordered = standing.issuer and not standing.problem and not standing.next
+def _certificate_row(obj: ApiObject, status: https.Standing, now_seconds: int) -> list[str]:
+    """Returns the cells of one certificate: the namespace, and then the columns of _HEADER."""
+    # The times are seconds since the epoch, or 0 if there is none. `next` is that of the renewal or the
+    # retry.
+    expires = f"in {duration(status.expires - now_seconds)}" if status.expires > now_seconds else "expired"
+    next_attempt = f"in {duration(status.next - now_seconds)}" if status.next > now_seconds else "now"
+    is_being_issued = status.issuer and not status.problem and not status.next
+    # An ACME issuer is a URL, of which the host is shown. A certificate that the user provides has no issuer.
+    issuer = status.issuer.removeprefix("https://").partition("/")[0]
+    if not issuer:
+        issuer = "<other>" if status.expires else _NONE
     return [
         obj.metadata.namespace,
-        standing.secret or _NONE,
+        status.secret or _NONE,
         f"{kind_of(obj).kind.lower()}/{obj.metadata.name}",
-        ",".join(standing.hosts) or _NONE,
-        standing.issuer.removeprefix("https://").partition("/")[0]
-        or ("<other>" if standing.expires else _NONE),
-        expires if standing.expires else _NONE,
-        again if standing.next or is_ordered else _NONE,
-        standing.problem or _NONE,
+        ",".join(status.hosts) or _NONE,
+        issuer,
+        expires if status.expires else _NONE,
+        next_attempt if status.next or is_being_issued else _NONE,
+        status.problem or _NONE,
     ]
 
 
 async def _list(session: Session) -> int:
     session.take_no_words()
-    found = await askers(session.client, session.namespace, lambda what: session.warn(f"Left out: {what}"))
+    found = await list_ingresses_and_gateways(
+        session.client, session.namespace, lambda what: session.warn(f"Left out: {what}")
+    )
     options = session.options
-    now = session.now_ns() // NS_PER_SECOND
-    first = 0 if options.all_namespaces else 1
+    now_seconds = session.now_ns() // NS_PER_SECOND
+    # The column NAMESPACE is shown only with -A.
+    first_column = 0 if options.all_namespaces else 1
     rows = [
-        _row(obj, it, now)[first:] for obj in found for it in https.read_standings(obj.metadata.annotations)
+        _certificate_row(obj, status, now_seconds)[first_column:]
+        for obj in found
+        for status in https.read_standings(obj.metadata.annotations)
     ]
     if rows:
-        session.write(plain_table(("NAMESPACE", *_HEADER)[first:], rows, headers=not options.no_headers))
+        session.write(
+            plain_table(("NAMESPACE", *_HEADER)[first_column:], rows, headers=not options.no_headers)
+        )
     else:
-        where = "" if options.all_namespaces else f" in {session.namespace} namespace"
-        session.warn(f"No Ingress or Gateway{where} asks for a certificate.")
+        suffix = "" if options.all_namespaces else f" in {session.namespace} namespace"
+        session.warn(f"No Ingress or Gateway{suffix} asks for a certificate.")
     return 0
 
 
-async def _root(session: Session) -> int:
+async def _print_root(session: Session) -> int:
     session.take_no_words()
     session.write((await session.client.home_root()).decode())
     return 0
 
 
-async def _permit(session: Session) -> int:
+async def _permit_domains(session: Session) -> int:
+    """Issues the CA's root certificate again, with the same key and more permitted domains."""
     from orchestra.security.pki import local_ca
 
     if not session.words:
         raise UsageError("one or more domains must be specified: certificate permit DOMAIN")
     for domain in session.words:
+        # `dns_subdomain` returns a message if the name is invalid. A numeric last label means an IP address.
         if dns_subdomain(domain) or domain.rpartition(".")[2].isdigit():
             raise UsageError(f'"{domain}" is not a domain in lower case, such as home.example.org')
+    # This call creates the CA and its Secret if they do not exist yet.
     await session.client.home_root()
     secret = await session.client.get(SECRET, "kube-system", https.AUTHORITY_SECRET)
     key = secret.data["tls.key"]
     domains = local_ca.permitted_domains(secret.data["tls.crt"], key)
-    new = [each for each in session.words if not any(https.is_in_domain(each, it) for it in domains)]
-    if new:
-        secret.data["tls.crt"] = local_ca.root_certificate(key, [*domains, *new])
+    new_domains = [
+        each for each in session.words if not any(https.is_in_domain(each, parent) for parent in domains)
+    ]
+    if new_domains:
+        secret.data["tls.crt"] = local_ca.root_certificate(key, [*domains, *new_domains])
         await session.client.update(secret)
     for domain in session.words:
-        session.say(f"{domain} permitted" if domain in new else f"{domain} is permitted already")
-    if new:
+        session.say(f"{domain} permitted" if domain in new_domains else f"{domain} is permitted already")
+    if new_domains:
         session.hint("For these names, clients have to trust the new root: orchestra certificate root")
     return 0
 
 
 async def _retry(session: Session) -> int:
+    """Ends the back-off after a failure, by writing a new value (the time) into the retry annotation."""
     if not session.words:
         raise UsageError("an Ingress or a Gateway must be specified: certificate retry ingress/NAME")
     found = await find(session, custom=True)
@@ -110,10 +139,10 @@ async def _retry(session: Session) -> int:
         "metadata": {"annotations": {https.RETRY: format_micros(*divmod(time.time_ns(), NS_PER_SECOND))}}
     }
     for obj in found.objects:
-        its = obj.metadata
-        if https.STANDINGS not in its.annotations:
+        metadata = obj.metadata
+        if https.STANDINGS not in metadata.annotations:
             raise OrchestraError(f"{object_name(obj)} asks for no certificate")
-        await session.client.patch(kind_of(obj), its.namespace, its.name, patch, "merge")
+        await session.client.patch(kind_of(obj), metadata.namespace, metadata.name, patch, "merge")
         session.say(f"{object_name(obj)} is tried again, as soon as the authority's limits allow")
     found.raise_failures()
     return 0
@@ -130,15 +159,15 @@ COMMANDS = (
     ),
     Command(
         "certificate permit",
-        "Let the cluster's authority certify the names of further domains.",
+        "Permit the cluster's own certificate authority to sign for more domains.",
         "DOMAIN... [options]",
         (),
         "orchestra certificate permit home.example.org",
-        _permit,
+        _permit_domains,
     ),
     Command(
         "certificate retry",
-        "End the wait after a certificate has failed.",
+        "Retry a failed certificate now, without waiting for the next scheduled attempt.",
         "(ingress | gateway)/NAME... [options]",
         (),
         "orchestra certificate retry ingress/web",
@@ -146,10 +175,10 @@ COMMANDS = (
     ),
     Command(
         "certificate root",
-        "Print the root that browsers have to trust for names at home, as PEM.",
+        "Print the root certificate that browsers have to trust for private host names, as PEM.",
         "[options]",
         (),
         "orchestra certificate root > orchestra.crt",
-        _root,
+        _print_root,
     ),
 )

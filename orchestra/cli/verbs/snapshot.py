@@ -1,20 +1,23 @@
-"""`orchestra snapshot` saves a cluster to a file, and restores a new one from it.
+"""The flags and the help texts of `orchestra snapshot`, whose subcommands `snapshot_commands.py` implements.
 
-This module has only the flags and the help of its subcommands.
+The verb resembles `etcdctl snapshot`. A backup is one file with a snapshot of the key-value store of the
+masters (control plane servers), and optionally the images of their registry and the data of persistent
+volumes. Secrets in it are encrypted, and their keys are saved in a separate file. "Scheduled backups" are
+those that the masters write regularly to a folder or an S3 bucket.
 """
 
 from orchestra.cli.command import Command
 from orchestra.cli.daemons.backup_flags import S3_FLAGS
 from orchestra.cli.flags import NO_HEADERS, Flag
-from orchestra.cli.verbs import snapshot_commands as do
+from orchestra.cli.verbs import snapshot_commands
 
-_OUTPUT = Flag("output", "json or yaml.", "o")
+_OUTPUT = Flag("output", "The output format: json or yaml.", "o")
 _KEY_FILE = Flag("key-file", "The file with the keys of the backup's Secrets (default: FILE.keys).")
 
 COMMANDS = (
     Command(
         "snapshot",
-        "Save the store to a file, check such a file, and restore a new cluster from it.",
+        "Back up the cluster to a file, verify such a file, and restore a new cluster from it.",
         "SUBCOMMAND [options]",
         examples="""
         # Save the whole state of the cluster
@@ -26,11 +29,11 @@ COMMANDS = (
         commands=(
             Command(
                 "snapshot keys",
-                "Save the keys that a restore needs. Scheduled backups never hold them.",
+                "Save the encryption keys that a restore needs. Scheduled backups never include them.",
                 "FILE",
                 (),
                 "orchestra snapshot keys cluster.keys",
-                do.export_keys,
+                snapshot_commands.export_keys,
             ),
             Command(
                 "snapshot list",
@@ -38,11 +41,11 @@ COMMANDS = (
                 "FOLDER|s3://BUCKET/FOLDER",
                 (*S3_FLAGS, NO_HEADERS, _OUTPUT),
                 "orchestra snapshot list /mnt/backups",
-                do.list_stored,
+                snapshot_commands.list_scheduled,
             ),
             Command(
                 "snapshot restore",
-                "Create the data directory of a new cluster from a backup, or from a folder's newest.",
+                "Create a new cluster's data directory from a backup, or from the newest backup in a folder.",
                 "FILE|FOLDER|s3://... --data-dir=DIR [--name=NAME] [--initial-cluster=m1=HOST:PORT,...]",
                 (
                     Flag("data-dir", "The directory to create, for `orchestra master --data-dir`."),
@@ -54,21 +57,25 @@ COMMANDS = (
                     ),
                     Flag(
                         "initial-cluster-token",
-                        "A token that differs between clusters with the same file and list.",
+                        "A token to tell apart new clusters with the same backup and --initial-cluster.",
                     ),
                     Flag("name", "The master's name.", default="m1"),
                     _KEY_FILE,
-                    Flag("no-keys", "The keys are lost: leave out Secrets and credentials.", shape="bool"),
+                    Flag(
+                        "no-keys",
+                        "Restore without the keys, which leaves out Secrets and credentials.",
+                        shape="bool",
+                    ),
                     *S3_FLAGS,
                     NO_HEADERS,
                     _OUTPUT,
                 ),
                 "orchestra snapshot restore backup.snapshot --data-dir ./restored",
-                do.restore,
+                snapshot_commands.restore,
             ),
             Command(
                 "snapshot restore-volumes",
-                "Bring back from a backup the volumes whose data is lost, or replace those of some claims.",
+                "Restore from a backup all volumes whose data is lost, or replace the named claims' data.",
                 "FILE|FOLDER|s3://... [CLAIM...] [--to=NODE]",
                 (
                     Flag(
@@ -76,14 +83,12 @@ COMMANDS = (
                         "Also delete pods without a controller, which are not replaced.",
                         shape="bool",
                     ),
-                    Flag("to", "The node that gets the data (default: the volume's own, if it exists)."),
-                    Flag(
-                        "timeout", "How long to wait for each volume; 0: without a limit.", shape="duration"
-                    ),
+                    Flag("to", "The node that gets the data (default: the volume's own node, if it exists)."),
+                    Flag("timeout", "How long to wait for each volume. 0 means no limit.", shape="duration"),
                     *S3_FLAGS,
                 ),
                 "orchestra snapshot restore-volumes backup.snapshot",
-                do.volumes,
+                snapshot_commands.restore_volume_data,
             ),
             Command(
                 "snapshot save",
@@ -92,11 +97,15 @@ COMMANDS = (
                 (
                     Flag(
                         "data-dir",
-                        "The data directory of a stopped master. It is only read. For use after the majority "
-                        "of masters is lost permanently.",
+                        "Read the data directory of a stopped master, without changing it. Use this after "
+                        "the majority of the masters is lost permanently.",
                     ),
                     _KEY_FILE,
-                    Flag("no-keys", "Write no key file: one that is as new is kept elsewhere.", shape="bool"),
+                    Flag(
+                        "no-keys",
+                        "Write no key file, because you have saved the current keys already.",
+                        shape="bool",
+                    ),
                     Flag("no-images", "Leave out the images that were pushed to the masters.", shape="bool"),
                     Flag(
                         "volumes",
@@ -113,15 +122,15 @@ COMMANDS = (
                     # and of these the one with the highest index.
                     orchestra snapshot save backup.snapshot --data-dir /var/lib/orchestra
                     """,
-                do.save,
+                snapshot_commands.save,
             ),
             Command(
                 "snapshot status",
-                "Check a file, and print its revision and size.",
+                "Verify a backup, and print its revision and size.",
                 "FILE|FOLDER|s3://...",
                 (*S3_FLAGS, NO_HEADERS, _OUTPUT),
                 "orchestra snapshot status backup.snapshot -o json",
-                do.status,
+                snapshot_commands.status,
             ),
         ),
     ),

@@ -1,4 +1,11 @@
-"""What the subcommands of `orchestra snapshot` do."""
+"""Implements the subcommands of `orchestra snapshot`, whose flags and help texts are in `snapshot.py`.
+
+A backup file begins with a snapshot of the Raft-replicated key-value store of the masters (control plane
+servers). Its "annex" follows, with the images of the masters' registry and the data of persistent volumes.
+The
+"keyring" has the keys of the cluster's certificate authority and of encrypted Secrets, and is saved in a
+separate key file. An "open" cluster has neither TLS nor encryption, and its keyring is empty, with version 0.
+"""
 
 import asyncio
 from functools import partial
@@ -20,32 +27,32 @@ if TYPE_CHECKING:
     from orchestra.store.replication.storage.bootstrap import Bootstrap
 
 _COLUMNS = ("HASH", "REVISION", "KEYS", "SIZE")
-# The names of its files have colons.
-_DATA_DIR = "the data directory of a master"
+# For the error on Windows, where a data directory cannot exist because its file names contain colons.
+_DATA_DIR_DESCRIPTION = "the data directory of a master"
 
 
-def _file(session: Session) -> Path:
+def _file_argument(session: Session) -> Path:
     if len(session.words) != 1:
         raise UsageError("exactly one FILE is required")
     return Path(session.words[0])
 
 
-def _form(session: Session) -> str:
-    form = str(session.options.output)
-    if form not in ("", "json", "yaml"):
+def _output_format(session: Session) -> str:
+    output_format = str(session.options.output)
+    if output_format not in ("", "json", "yaml"):
         raise UsageError("--output must be 'yaml' or 'json'")
-    return form
+    return output_format
 
 
-def _tell(
-    session: Session, file: Path, info: "BackupInfo", more: dict[str, object] | None = None
+def _print_summary(
+    session: Session, file: Path, info: "BackupInfo", extra_fields: dict[str, object] | None = None
 ) -> "Contents":
-    """Prints a summary of a backup. `more` holds additional fields for -o json and yaml."""
-    from orchestra.cli.verbs.backup_contents import tell_contents
+    """Prints a summary of a backup, and returns its contents. `extra_fields` are added for -o."""
+    from orchestra.cli.verbs.backup_contents import print_contents
 
-    contents = tell_contents(session, file)
-    form = _form(session)
-    if form:
+    contents = print_contents(session, file)
+    output_format = _output_format(session)
+    if output_format:
         from orchestra.cli.printing.structured import STRUCTURED
 
         fields = {
@@ -59,9 +66,9 @@ def _tell(
             "images": contents.images._asdict(),
             "volumes": contents.volumes._asdict(),
             "customResources": contents.custom,
-            **(more or {}),
+            **(extra_fields or {}),
         }
-        session.write(STRUCTURED[form](fields))
+        session.write(STRUCTURED[output_format](fields))
         return contents
     from orchestra.cli.printing.tables import plain_table
 
@@ -72,35 +79,35 @@ def _tell(
 
 async def save(session: Session) -> int:
     """Saves a running cluster, or a stopped master, to a file."""
-    path = _file(session)
-    _form(session)
+    path = _file_argument(session)
+    _output_format(session)
     if path.is_dir():
         raise OrchestraError(f"{path}: is a directory, not a file to write")
     if not path.parent.is_dir():
         raise OrchestraError(f"{path}: there is no directory {path.parent}")
-    place = file_to_replace(path)
-    if file_to_replace(_key_file(session, path)).resolve() == place.resolve():
+    resolved_path = file_to_replace(path)
+    if file_to_replace(_key_file_path(session, path)).resolve() == resolved_path.resolve():
         raise UsageError("--key-file names the backup itself: the keys need a file of their own")
     if "data-dir" in session.given:
-        return await _save_offline(session, path, place)
-    from orchestra.cli.verbs.backup_contents import save_items
+        return await _save_offline(session, path, resolved_path)
+    from orchestra.cli.verbs.backup_contents import save_images_and_volumes
     from orchestra.store.replication.backups.backup import BackupWriter
 
     # The file is created only when the first part arrives.
-    parts = session.client.snapshot()
+    chunks = session.client.snapshot()
     writer: BackupWriter | None = None
     try:
-        async for part in parts:
+        async for chunk in chunks:
             if writer is None:
-                writer = BackupWriter(place)
-            await in_thread(writer.write, part)
+                writer = BackupWriter(resolved_path)
+            await in_thread(writer.write, chunk)
         if writer is None:
             raise OrchestraError(
                 "the master sent an empty snapshot: try again, or name another master with --server"
             )
-        # After the store, so that they are not older than it.
-        keyring = await _keyring(session)
-        await save_items(session, writer.annex)
+        # The keys are fetched after the store, so that they include every key that the snapshot needs.
+        keyring = await _fetch_keyring(session)
+        await save_images_and_volumes(session, writer.annex)
         keys = _save_keys(session, path, keyring)
         info = await in_thread(writer.commit)
     except BaseException:
@@ -108,52 +115,56 @@ async def save(session: Session) -> int:
             writer.abort()
         raise
     finally:
-        await parts.aclose()
+        await chunks.aclose()
     if not session.options.output:
         session.say(f"Snapshot saved at {path}")
-    contents = _tell(session, place, info)
-    _tell_keys(session, keys)
-    return int(bool(contents.problems) and session.options.volumes)
+    contents = _print_summary(session, resolved_path, info)
+    _remind_of_key_file(session, keys)
+    # An incomplete backup is a failure only if the user has asked for volumes.
+    return 1 if contents.problems and session.options.volumes else 0
 
 
-async def _keyring(session: Session) -> Keyring:
+async def _fetch_keyring(session: Session) -> Keyring:
     if session.options.no_keys:
         return Keyring()
     try:
         return await session.client.export_keyring()
     except NotSupported:
-        # A master of 0.3.0.
+        # A master of Orchestra 0.3.0 has no keys.
         return Keyring()
     except Forbidden:
         raise OrchestraError("only a cluster-admin gets the keys that open a backup: add --no-keys") from None
 
 
-def _key_file(session: Session, backup: Path) -> Path:
+def _key_file_path(session: Session, backup: Path) -> Path:
     return Path(session.options.key_file or f"{backup}.keys")
 
 
 def _save_keys(session: Session, backup: Path, keyring: Keyring) -> Path | None:
+    """Writes the backup's key file, and returns its path. Returns None if no keys are to be saved."""
     from orchestra.security.access.backup_keys import save_keyring
 
     if not keyring.version or session.options.no_keys:
         return None
+    # A file that --key-file names may be shared with other backups, which must stay readable with it.
     save_keyring(
-        file_to_replace(_key_file(session, backup)), keyring, is_shared=bool(session.options.key_file)
+        file_to_replace(_key_file_path(session, backup)), keyring, is_shared=bool(session.options.key_file)
     )
-    return _key_file(session, backup)
+    return _key_file_path(session, backup)
 
 
-def _tell_keys(session: Session, keys: Path | None) -> None:
+def _remind_of_key_file(session: Session, keys: Path | None) -> None:
     if keys is not None and session.err.isatty():
         session.warn(
-            f"A restore also needs {keys}. Keep it in another place: it opens the Secrets, and the cluster."
+            f"A restore also needs {keys}. Keep it in another place: it gives access to the Secrets and the "
+            "cluster."
         )
 
 
-async def _save_offline(session: Session, path: Path, place: Path) -> int:
-    """Saves the store of a master that is not running. `place` is `path` without symbolic links."""
+async def _save_offline(session: Session, path: Path, resolved_path: Path) -> int:
+    """Saves the store of a master that is not running. `resolved_path` is `path` without symbolic links."""
     if IS_WINDOWS:
-        raise needs_linux(_DATA_DIR, "run this on the stopped master")
+        raise needs_linux(_DATA_DIR_DESCRIPTION, "run this on the stopped master")
     if not session.options.data_dir:
         raise UsageError("--data-dir names no directory")
     if session.options.volumes:
@@ -163,8 +174,9 @@ async def _save_offline(session: Session, path: Path, place: Path) -> int:
     from orchestra.store.replication.backups.offline import save_offline
 
     data_dir = Path(session.options.data_dir)
+    # The "pieces" of images are their blobs and manifests.
     items = None if session.options.no_images else partial(piece_items, data_dir)
-    saved = await asyncio.to_thread(save_offline, data_dir, place, items=items)
+    saved = await asyncio.to_thread(save_offline, data_dir, resolved_path, items=items)
     keys = _save_keys(session, path, keyring_in(data_dir))
     info = saved.info
     uncommitted = saved.uncommitted
@@ -178,8 +190,8 @@ async def _save_offline(session: Session, path: Path, place: Path) -> int:
                 "since they may have been acknowledged"
             )
         session.say(committed)
-    _tell(session, place, info, {"member": saved.name, "uncommitted": uncommitted})
-    _tell_keys(session, keys)
+    _print_summary(session, resolved_path, info, {"member": saved.name, "uncommitted": uncommitted})
+    _remind_of_key_file(session, keys)
     return 0
 
 
@@ -187,45 +199,53 @@ async def export_keys(session: Session) -> int:
     """Saves the keys that a restore needs."""
     from orchestra.security.access.backup_keys import save_keyring
 
-    path = _file(session)
-    refuse_keys_among_backups(place := file_to_replace(path))
+    path = _file_argument(session)
+    resolved_path = file_to_replace(path)
+    refuse_keys_among_backups(resolved_path)
     keyring = await session.client.export_keyring()
     if not keyring.version:
         raise OrchestraError("the cluster is open: it has no keys, and its backups need none")
-    save_keyring(place, keyring, is_shared=True, remedy="name another file")
-    session.say(f"Keys saved at {path}. Keep them apart from the backups: they open Secrets and the cluster.")
+    save_keyring(resolved_path, keyring, is_shared=True, remedy="name another file")
+    session.say(
+        f"Keys saved at {path}. Keep them apart from the backups: they give access to Secrets and the "
+        "cluster."
+    )
     return 0
 
 
-async def list_stored(session: Session) -> int:
-    """Lists scheduled backups."""
-    await print_backups(session, _form(session))
+async def list_scheduled(session: Session) -> int:
+    """Lists the backups that the masters have written on their schedule to a folder or an S3 bucket."""
+    await print_backups(session, _output_format(session))
     return 0
 
 
 async def status(session: Session) -> int:
     """Checks a backup, and prints what it holds."""
-    _form(session)
+    _output_format(session)
     from orchestra.store.replication.backups.backup import check_backup
 
     async with local_backup(session) as path:
-        _tell(session, path, check_backup(path))
+        _print_summary(session, path, check_backup(path))
     return 0
 
 
 async def restore(session: Session) -> int:
     """Makes the data directory of a new master from a backup."""
     options = session.options
-    _form(session)
+    _output_format(session)
     if IS_WINDOWS:
-        raise needs_linux(_DATA_DIR, "run this on the new master, or use `orchestra fleet up --restore FILE`")
+        raise needs_linux(
+            _DATA_DIR_DESCRIPTION, "run this on the new master, or use `orchestra fleet up --restore FILE`"
+        )
     if not options.data_dir:
         raise UsageError("--data-dir is required: a new directory for the restored master")
     from orchestra.cli.verbs.backup_contents import restore_images
     from orchestra.store.replication.backups.backup import check_backup
 
-    async with local_backup(session, must_be_named=len(_names(session)) > 1) as path:
-        bootstrap = _bootstrap(session, check_backup(path).hash)
+    # Several masters must restore the same backup, so "the newest in a folder" is not precise enough for
+    # them.
+    async with local_backup(session, must_be_named=len(_initial_master_names(session)) > 1) as path:
+        bootstrap = _new_cluster_identity(session, check_backup(path).hash)
         info = _make_data_dir(session, path, bootstrap)
         restore_images(path, Path(options.data_dir))
         if not options.output:
@@ -233,9 +253,9 @@ async def restore(session: Session) -> int:
                 f"Snapshot restored to {options.data_dir}, as member {bootstrap.member_id:016x} "
                 f"({bootstrap.name}) of the new cluster {bootstrap.cluster_id}"
             )
-        contents = _tell(session, path, info)
+        contents = _print_summary(session, path, info)
     if not options.output:
-        others = [name for name in _names(session) if name != bootstrap.name]
+        others = [name for name in _initial_master_names(session) if name != bootstrap.name]
         for name in others:
             session.say(f"Do the same, with the same file, for {name}")
         session.say(
@@ -248,15 +268,19 @@ async def restore(session: Session) -> int:
     return 0
 
 
-async def volumes(session: Session) -> int:
-    """Brings volumes back from a backup."""
+async def restore_volume_data(session: Session) -> int:
+    """Restores the data of volumes from the backup of the first argument. Further arguments name claims."""
     from orchestra.cli.verbs.volume_backups import restore_volumes
 
-    async with local_backup(session, text="".join(session.words[:1])) as path:
+    async with local_backup(session, text=session.words[0] if session.words else "") as path:
         return await restore_volumes(session, path, session.words[1:])
 
 
 def _make_data_dir(session: Session, path: Path, bootstrap: "Bootstrap") -> "BackupInfo":
+    """Creates a master's data directory with the backup's store and its keys.
+
+    With --no-keys, everything that the lost keys protect is left out, and the cluster gets new keys.
+    """
     import tempfile
 
     from orchestra.security.access import backup_keys
@@ -266,16 +290,19 @@ def _make_data_dir(session: Session, path: Path, bootstrap: "Bootstrap") -> "Bac
 
     data_dir = Path(session.options.data_dir)
     store = store_of(path)
-    if not (session.options.no_keys and (trust := backup_keys.trust_in(store))):
-        # Only a file that was saved by hand has its keys beside it.
-        has_keys = session.options.key_file or path == _file(session)
-        keys = backup_keys.restored_keys(store, _key_file(session, path) if has_keys else None)
+    # The Trust record describes the cluster's keys. The store of an open cluster has none.
+    trust = backup_keys.trust_in(store) if session.options.no_keys else None
+    if not trust:
+        # Only a backup that is named as a local file has its keys beside it. Scheduled backups have none.
+        has_keys = session.options.key_file or path == _file_argument(session)
+        keys = backup_keys.restored_keys(store, _key_file_path(session, path) if has_keys else None)
         info = restore_backup(SystemDisk(), path, data_dir, bootstrap)
-    elif len(_names(session)) > 1:
+    elif len(_initial_master_names(session)) > 1:
         raise UsageError("--no-keys restores one master: let the others join it")
     else:
         with tempfile.TemporaryDirectory() as folder:
-            copy_without(path, backup_keys.needing_keys(trust), copy := Path(folder, "backup"))
+            copy = Path(folder, "backup")
+            copy_without(path, backup_keys.needing_keys(trust), copy)
             keys = backup_keys.new_keys()
             info = restore_backup(SystemDisk(), copy, data_dir, bootstrap)
         lost = ", ".join(("Secrets", *trust.encrypted))
@@ -287,12 +314,16 @@ def _make_data_dir(session: Session, path: Path, bootstrap: "Bootstrap") -> "Bac
     return info
 
 
-def _names(session: Session) -> list[str]:
+def _initial_master_names(session: Session) -> list[str]:
     return [word.partition("=")[0] for word in session.options.initial_cluster]
 
 
-def _bootstrap(session: Session, content: str) -> "Bootstrap":
-    """The identity of the new cluster, which always differs from that of the saved one."""
+def _new_cluster_identity(session: Session, backup_hash: str) -> "Bootstrap":
+    """Returns the IDs and the members of the new cluster. Its ID always differs from the saved cluster's.
+
+    Several masters must derive the same IDs independently, so they use the backup's hash as the default
+    token.
+    """
     options = session.options
     from orchestra.cli.daemons.master_flags import initial_cluster
     from orchestra.store.replication.storage.bootstrap import several_members, single_member
@@ -304,5 +335,5 @@ def _bootstrap(session: Session, content: str) -> "Bootstrap":
         raise UsageError(
             f"--initial-cluster names {', '.join(members)}, not the master to restore: --name={options.name}"
         )
-    token = options.initial_cluster_token or content
+    token = options.initial_cluster_token or backup_hash
     return several_members({name: (address,) for name, address in members.items()}, options.name, token)

@@ -1,4 +1,9 @@
-"""Lists and fetches the backups in a folder or an S3-like store, for `orchestra snapshot`."""
+"""Lists and downloads scheduled backups, for `orchestra snapshot` and `orchestra fleet up --restore`.
+
+With --backup-to, the masters (control plane servers) regularly write backups to a "location": a folder, or a
+folder in an S3-compatible bucket. A `Place` is an opened location. Each backup's file name has the time when
+it was taken, and a "series" ID, which tells the backups of different clusters apart.
+"""
 
 import contextlib
 import os
@@ -16,22 +21,22 @@ from orchestra.master.backups.plan import SUFFIX, backups_among
 from orchestra.store.persistence.errors import StorageError
 
 
-async def print_backups(session: Session, form: str) -> None:
-    """Prints the backups in the place that the line names. `form` is json, yaml, or "" for a table."""
+async def print_backups(session: Session, output_format: str) -> None:
+    """Prints the backups at the location of the argument. An empty `output_format` means a table."""
     if len(session.words) != 1:
         raise UsageError("exactly one FOLDER or s3://BUCKET/FOLDER is required: the masters' --backup-to")
     location = location_of(session.words[0], session.options)
-    async with open_place(location) as place:
-        found = backups_among(await place.sizes())
+    async with open_place(location) as storage:
+        found = backups_among(await storage.sizes())
     rows = [
         (each.name, each.series, f"{datetime.fromtimestamp(each.taken, UTC):%Y-%m-%dT%H:%M:%SZ}", each.size)
         for each in found
     ]
-    if form:
+    if output_format:
         from orchestra.cli.printing.structured import STRUCTURED
 
         items = [dict(zip(("name", "series", "taken", "totalSize"), row, strict=True)) for row in rows]
-        session.write(STRUCTURED[form]({"items": items}))
+        session.write(STRUCTURED[output_format]({"items": items}))
     elif rows:
         from orchestra.cli.printing.tables import plain_table
 
@@ -45,7 +50,11 @@ async def print_backups(session: Session, form: str) -> None:
 async def local_backup(
     session: Session, *, must_be_named: bool = False, text: str = ""
 ) -> AsyncIterator[Path]:
-    """Yields the backup that `text` or the line's one word names, as a file. A folder means its newest."""
+    """Yields the path of a local file with the backup that `text`, or else the command's argument, names.
+
+    A backup in S3 is downloaded, and deleted again after the block. A folder stands for its newest backup,
+    unless `must_be_named` forbids that.
+    """
     if not text and len(session.words) != 1:
         raise UsageError("exactly one FILE is required, or a folder of scheduled backups")
     text = text or session.words[0]
@@ -58,33 +67,38 @@ async def local_backup(
     location = location_of(text, session.options)
     if must_be_named and not name:
         raise UsageError(f"all masters need the same backup: name one of `orchestra snapshot list {text}`")
-    with tempfile.TemporaryDirectory() as scratch:
-        async with open_place(location) as place:
+    with tempfile.TemporaryDirectory() as download_dir:
+        async with open_place(location) as storage:
             if not name:
-                name = await _newest(place, text)
+                name = await _newest_backup_name(storage, text)
                 session.warn(f"The newest backup is {name}")
             if isinstance(location, Path):
                 file = location / name
             else:
-                await place.get(name, file := Path(scratch, name))
+                file = Path(download_dir, name)
+                await storage.get(name, file)
         try:
             yield file
         except StorageError as error:
-            raise OrchestraError(str(error).replace(scratch, str(location))) from error
+            # The message should name the backup's real location, and not the temporary copy.
+            raise OrchestraError(str(error).replace(download_dir, str(location))) from error
 
 
-async def _newest(place: Place, shown: str) -> str:
-    found = backups_among(await place.sizes())
+async def _newest_backup_name(storage: Place, location_text: str) -> str:
+    found = backups_among(await storage.sizes())
     if not found:
-        raise OrchestraError(f"{shown}: is a directory without scheduled backups: name a backup's file")
+        raise OrchestraError(
+            f"{location_text}: is a directory without scheduled backups: name a backup's file"
+        )
     if len({each.series for each in found}) > 1:
         raise OrchestraError(
-            f"{shown}: has backups of several clusters: name one of `orchestra snapshot list {shown}`"
+            f"{location_text}: has backups of several clusters: name one of "
+            f"`orchestra snapshot list {location_text}`"
         )
     return found[-1].name
 
 
 def refuse_keys_among_backups(key_file: Path) -> None:
-    """Raises OrchestraError if the key file would lie beside the scheduled backups that it opens."""
+    """Raises OrchestraError if the key file would be stored beside the scheduled backups that it decrypts."""
     if backups_among({path.name: 0 for path in key_file.parent.glob(f"*{SUFFIX}")}):
         raise OrchestraError(f"{key_file.parent}: holds backups, which the keys open: name another folder")

@@ -1,4 +1,7 @@
-"""`orchestra taint` sets and removes taints of nodes."""
+"""Implements `orchestra taint`, which sets and removes the taints of nodes, like `kubectl taint`.
+
+`Changes` prints the result for each node, and knows the --dry-run mode: `client_only` or `server_only`.
+"""
 
 from collections.abc import Sequence
 from typing import Final, NamedTuple
@@ -14,90 +17,99 @@ from orchestra.objects.codec import to_json
 from orchestra.objects.kinds import NODE
 from orchestra.pb import core
 
-EFFECTS: Final = ("NoSchedule", "PreferNoSchedule", "NoExecute")
+_EFFECTS: Final = ("NoSchedule", "PreferNoSchedule", "NoExecute")
 
 
-class Edit(NamedTuple):
-    """A change: `key=value:Effect` adds a taint, `key:Effect-` removes it, `key-` removes all of the key."""
+class _TaintEdit(NamedTuple):
+    """One argument: `key=value:Effect` adds a taint, `key:Effect-` removes it, and `key-` removes the key."""
 
     key: str
     value: str
+    # It is "" for a removal of the key with any effect.
     effect: str
     remove: bool
 
 
-def edit_of(word: str) -> Edit:
-    """Parses a change. Raises: UsageError."""
+def _parse_edit(word: str) -> _TaintEdit:
+    """Parses an argument that adds or removes a taint. Raises: UsageError."""
     remove = word.endswith("-")
     pair, _, effect = word.removesuffix("-").partition(":")
     key, _, value = pair.partition("=")
-    if not key or (effect not in EFFECTS and not (remove and not effect)):
+    removes_any_effect = remove and not effect
+    if not key or (effect not in _EFFECTS and not removes_any_effect):
         raise UsageError(
             f'invalid taint "{word}": expected KEY=VALUE:EFFECT, KEY:EFFECT- or KEY-, with the effect '
-            f"{', '.join(EFFECTS)}"
+            f"{', '.join(_EFFECTS)}"
         )
-    return Edit(key, value, effect, remove)
+    return _TaintEdit(key, value, effect, remove)
 
 
-def edited(taints: Sequence[core.Taint], edits: Sequence[Edit], *, overwrite: bool) -> list[core.Taint]:
-    """A node's taints after the edits.
+def _apply_edits(
+    taints: Sequence[core.Taint], edits: Sequence[_TaintEdit], *, overwrite: bool
+) -> list[core.Taint]:
+    """Returns a node's taints after the edits.
 
     Raises: OrchestraError for an added taint that exists already, and for a removed one that does not exist.
     """
-    left = list(taints)
+    result = list(taints)
     for edit in edits:
-        same = [taint for taint in left if taint.key == edit.key and edit.effect in ("", taint.effect)]
-        if edit.remove and not same:
-            raise OrchestraError(f'taint "{edit.key}{":" * bool(edit.effect)}{edit.effect}" not found')
-        if same and not edit.remove and not overwrite:
+        matching = [taint for taint in result if taint.key == edit.key and edit.effect in ("", taint.effect)]
+        if edit.remove and not matching:
+            name = f"{edit.key}:{edit.effect}" if edit.effect else edit.key
+            raise OrchestraError(f'taint "{name}" not found')
+        if matching and not edit.remove and not overwrite:
             raise OrchestraError(
                 f"already has {edit.key} taint(s) with same effect(s) and --overwrite is false"
             )
-        left = [taint for taint in left if taint not in same]
+        result = [taint for taint in result if taint not in matching]
         if not edit.remove:
-            left.append(core.Taint(key=edit.key, value=edit.value, effect=edit.effect))
-    return left
+            result.append(core.Taint(key=edit.key, value=edit.value, effect=edit.effect))
+    return result
 
 
 async def _taint(session: Session) -> int:
     options = session.options
     changes = Changes(session)
     words = session.words
-    # Names of nodes contain neither ":" nor "=" and do not end with "-".
-    first = next((at for at, word in enumerate(words) if ":" in word or "=" in word or word.endswith("-")), 0)
-    edits = [edit_of(word) for word in words[first:]] if first else []
+    # The edits begin at the first argument that cannot be a node's name. The index is 0 if there is none.
+    first_edit = next(
+        (index for index, word in enumerate(words) if ":" in word or "=" in word or word.endswith("-")), 0
+    )
+    edits = [_parse_edit(word) for word in words[first_edit:]] if first_edit else []
     if not edits:
         raise UsageError("at least one taint update is required: taint node NAME KEY=VALUE:EFFECT")
-    session.words = words[:first]
+    session.words = words[:first_edit]
     found = await find(session)
-    failed = [line for failure in found.failures for line in sentences(failure)]
+    error_lines = [line for failure in found.failures for line in sentences(failure)]
     for node in found.objects:
         name = node.metadata.name
         if not isinstance(node, core.Node):
             raise UsageError("only nodes have taints: taint node NAME KEY=VALUE:EFFECT")
         try:
-            taints = edited(node.spec.taints, edits, overwrite=options.overwrite)
+            taints = _apply_edits(node.spec.taints, edits, overwrite=options.overwrite)
         except OrchestraError as error:
-            failed.append(f"error: node {name} {error}")
+            error_lines.append(f"error: node {name} {error}")
             continue
-        answer = node
+        updated = node
         if not changes.client_only:
+            # The patch replaces the whole list, so it must fail if the node has changed in the meantime.
             patch = {
                 "metadata": {"resourceVersion": node.metadata.resourceVersion},
                 "spec": {"taints": [to_json(taint) for taint in taints]},
             }
-            answer = await session.client.patch(NODE, "", name, patch, "merge", dry_run=changes.server_only)
-        changes.report(answer, "untainted" if all(edit.remove for edit in edits) else "tainted")
+            updated = await session.client.patch(NODE, "", name, patch, "merge", dry_run=changes.server_only)
+        changes.report(updated, "untainted" if all(edit.remove for edit in edits) else "tainted")
     changes.finish()
-    if failed:
-        raise Reported(failed)
+    if error_lines:
+        raise Reported(error_lines)
     return 0
 
 
 COMMANDS = (
     Command(
         "taint",
-        "Keep pods off nodes unless they tolerate it: KEY=VALUE:EFFECT sets, KEY:EFFECT- and KEY- remove.",
+        "Update the taints of nodes, which keep away pods that do not tolerate them. KEY=VALUE:EFFECT sets a "
+        "taint, and KEY:EFFECT- or KEY- removes it.",
         "node NAME KEY_1=VAL_1:EFFECT_1 ... KEY_N- [options]",
         (
             ALL,

@@ -1,4 +1,7 @@
-"""`orchestra top` prints the CPU and memory usage of nodes and pods."""
+"""Implements `orchestra top`, which prints the CPU and memory usage of nodes and pods, like `kubectl top`.
+
+The masters (control plane servers) get the figures from the nodes themselves, so no metrics-server is needed.
+"""
 
 from collections.abc import Sequence
 
@@ -11,38 +14,40 @@ from orchestra.objects.kinds import NODE, POD, kind_named
 from orchestra.pb import metrics_v1_pb2 as metrics
 
 _MIB = 1 << 20
-_LINE = "________"
+_SUM_SEPARATOR = "________"
 
 
-def _cells(usage: metrics.Usage) -> list[str]:
+def _usage_cells(usage: metrics.Usage) -> list[str]:
     return [f"{usage.cpu_millis}m", f"{usage.memory_bytes // _MIB}Mi"]
 
 
-def _share(part: int, whole: int) -> str:
+def _percentage(part: int, whole: int) -> str:
     return f"{part * 100 // whole}%" if whole else "<unknown>"
 
 
-def _weight(usage: metrics.Usage, by: str) -> int:
-    """The sort key for --sort-by, highest usage first."""
-    return -(usage.cpu_millis if by == "cpu" else usage.memory_bytes) if by else 0
+def _sort_key(usage: metrics.Usage, by: str) -> int:
+    """Returns the key that sorts the highest usage first. `by` is "cpu", "memory", or "" for no order."""
+    if not by:
+        return 0
+    return -(usage.cpu_millis if by == "cpu" else usage.memory_bytes)
 
 
 def node_rows(nodes: Sequence[metrics.NodeUsage], by: str = "") -> list[list[str]]:
-    """A row for each node. Nodes without measurements come last."""
+    """Returns a table row for each node, sorted as --sort-by says. Nodes without measurements come last."""
     rows = []
-    ordered = sorted(nodes, key=lambda n: (not n.HasField("usage"), _weight(n.usage, by), n.name))
+    ordered = sorted(nodes, key=lambda n: (not n.HasField("usage"), _sort_key(n.usage, by), n.name))
     for node in ordered:
         if not node.HasField("usage"):
             rows.append([node.name, *["<unknown>"] * 4])
             continue
-        cpu, memory = _cells(node.usage)
+        cpu, memory = _usage_cells(node.usage)
         rows.append(
             [
                 node.name,
                 cpu,
-                _share(node.usage.cpu_millis, node.allocatable_cpu_millis),
+                _percentage(node.usage.cpu_millis, node.allocatable_cpu_millis),
                 memory,
-                _share(node.usage.memory_bytes, node.allocatable_memory_bytes),
+                _percentage(node.usage.memory_bytes, node.allocatable_memory_bytes),
             ]
         )
     return rows
@@ -51,25 +56,28 @@ def node_rows(nodes: Sequence[metrics.NodeUsage], by: str = "") -> list[list[str
 def pod_rows(
     pods: Sequence[metrics.PodUsage], *, by: str = "", containers: bool = False, total: bool = False
 ) -> list[list[str]]:
-    """A row [namespace, pod, (container,) cpu, memory] for each pod or container, then their sum."""
+    """Returns a table row for each pod, or with `containers` for each container. `total` adds their sum.
+
+    The cells are the namespace, the pod, the container if requested, the CPU usage and the memory usage.
+    """
     rows: list[list[str]] = []
     summed = metrics.Usage()
-    for pod in sorted(pods, key=lambda p: (_weight(p.usage, by), p.namespace, p.name)):
+    for pod in sorted(pods, key=lambda p: (_sort_key(p.usage, by), p.namespace, p.name)):
         name = [pod.namespace, pod.name]
         if containers:
-            parts = sorted(pod.containers, key=lambda c: (_weight(c.usage, by), c.name))
-            rows += [[*name, part.name, *_cells(part.usage)] for part in parts]
+            parts = sorted(pod.containers, key=lambda c: (_sort_key(c.usage, by), c.name))
+            rows += [[*name, part.name, *_usage_cells(part.usage)] for part in parts]
         else:
-            rows.append([*name, *_cells(pod.usage)])
+            rows.append([*name, *_usage_cells(pod.usage)])
         summed.cpu_millis += pod.usage.cpu_millis
         summed.memory_bytes += pod.usage.memory_bytes
     if total:
         empty = [""] * (3 if containers else 2)
-        rows += [[*empty, _LINE, _LINE], [*empty, *_cells(summed)]]
+        rows += [[*empty, _SUM_SEPARATOR, _SUM_SEPARATOR], [*empty, *_usage_cells(summed)]]
     return rows
 
 
-async def _nodes(session: Session, name: str) -> int:
+async def _top_nodes(session: Session, name: str) -> int:
     options = session.options
     nodes = await session.client.node_usage(name, labels=options.selector)
     if not nodes:
@@ -81,7 +89,7 @@ async def _nodes(session: Session, name: str) -> int:
     return 0
 
 
-async def _pods(session: Session, name: str) -> int:
+async def _top_pods(session: Session, name: str) -> int:
     options = session.options
     answer = await session.client.pod_usage(
         session.namespace, name, labels=options.selector, fields=options.field_selector
@@ -91,8 +99,8 @@ async def _pods(session: Session, name: str) -> int:
     if not answer.pods:
         if name:
             raise Reported([f"Metrics not available for pod {session.namespace}/{name}"])
-        where = "" if options.all_namespaces else f" in {session.settings.namespace} namespace."
-        session.warn(f"No resources found{where}")
+        suffix = "" if options.all_namespaces else f" in {session.settings.namespace} namespace."
+        session.warn(f"No resources found{suffix}")
         return 0
     names = ["POD", "NAME"] if options.containers else ["NAME"]
     rows = pod_rows(answer.pods, by=options.sort_by, containers=options.containers, total=options.sum)
@@ -115,7 +123,9 @@ async def _top(session: Session) -> int:
         raise UsageError("name cannot be provided when a selector is specified")
     if name and options.all_namespaces:
         raise UsageError("a resource cannot be retrieved by name across all namespaces")
-    return await (_nodes if kind is NODE else _pods)(session, name)
+    if kind is NODE:
+        return await _top_nodes(session, name)
+    return await _top_pods(session, name)
 
 
 COMMANDS = (

@@ -1,4 +1,16 @@
-"""`orchestra up`: a whole cluster on this machine, in the foreground, until Ctrl-C."""
+"""Implements `orchestra up`, which runs a whole cluster on this machine, in the foreground, until Ctrl-C.
+
+It starts a child process for each master (control plane server) and each agent (node), applies the manifests
+of -f, and prints how to reach the applications. With --watch, it also builds and runs a folder, and does so
+again whenever a file in it is saved. The work is done in `hosts/local`, by these classes:
+
+- `ResumableCluster` supervises the child processes.
+- `HAProxyProvider` downloads HAProxy, which serves Ingresses, if the machine has none.
+- `LocalhostIngresses` creates Ingresses with names such as `web.localhost` for web Services.
+
+While nothing needs its attention, `up` "hibernates" to free its memory: it replaces itself with a tiny
+program, and continues as `up_resume.py` when there is work again.
+"""
 
 import asyncio
 import os
@@ -28,7 +40,7 @@ from orchestra.cli.flags import (
 from orchestra.cli.images.building_flags import BASE, BUILDER, INCLUDE, PYTHON, registries_file
 from orchestra.cli.kubeconfig.locations import paths_with_own_entries
 from orchestra.cli.session import Session
-from orchestra.cli.verbs.up_progress import Progress, run_and_report
+from orchestra.cli.verbs.up_progress import ProgressPrinter, run_and_report
 from orchestra.cli.verbs.up_report import print_state
 from orchestra.hosts.local.cluster import DEFAULT_PORT, MASTERS_MAX, LocalCluster
 from orchestra.hosts.local.haproxy_provider import HAProxyProvider
@@ -44,11 +56,11 @@ if TYPE_CHECKING:
     from orchestra.client import Client
 
 
-def process(session: Session) -> int:
-    """Runs the cluster."""
+def _run_up(session: Session) -> int:
+    """Checks the flags, runs the cluster until it is stopped, and returns the exit code."""
     options = session.options
     if session.words:
-        raise UsageError(f"up takes no words, got {session.words[0]!r}: give manifests with -f")
+        raise UsageError(f"up takes no arguments, got {session.words[0]!r}: give manifests with -f")
     if not 1 <= options.masters <= MASTERS_MAX:
         raise UsageError(f"--masters must be between 1 and {MASTERS_MAX}")
     if not 0 <= options.agents <= 200:
@@ -60,14 +72,14 @@ def process(session: Session) -> int:
             f"warning: {options.masters} masters tolerate no more failures than {options.masters - 1}: use "
             "an odd number"
         )
-    _check_watch(session)
-    objects = _objects(session)
+    _check_watch_flags(session)
+    objects = _load_manifests(session)
     if objects is None:
         return 1
     if options.fix:
         _install_nft(session)
     logging.configure(options.v)
-    return run_until_stopped(lambda stop: _up(session, objects, stop))
+    return run_until_stopped(lambda stop: _run_cluster(session, objects, stop))
 
 
 def _install_nft(session: Session) -> None:
@@ -90,7 +102,7 @@ def _install_nft(session: Session) -> None:
             raise OrchestraError(f"cannot install the package nftables: {error}") from None
 
 
-def _check_watch(session: Session) -> None:
+def _check_watch_flags(session: Session) -> None:
     options = session.options
     if not options.watch:
         if session.trailing or any(
@@ -111,8 +123,8 @@ def _check_watch(session: Session) -> None:
         raise UsageError("--app-port must be between 1 and 65535")
 
 
-def _objects(session: Session) -> list[ApiObject] | None:
-    """The objects in the manifests; None, after printing their errors, if there are any."""
+def _load_manifests(session: Session) -> list[ApiObject] | None:
+    """Returns the objects of -f, in the order to apply them. After printing errors it returns None."""
     if not session.options.filename:
         return []
     from orchestra.cli.resources.custom import defined_kinds, resolve
@@ -122,15 +134,15 @@ def _objects(session: Session) -> list[ApiObject] | None:
     resolve(loaded, defined_kinds(loaded), "add its CustomResourceDefinition to the files")
     session.warn_all((*loaded.warnings, *loaded.problems))
     settings = session.settings
-    # The namespace of a context is one of another cluster.
+    # The current context's default namespace is ignored, because that context is for another cluster.
     namespace = settings.namespace if settings.namespace_given else DEFAULT_NAMESPACE
     set_namespaces(loaded.objects, namespace, settings.namespace_given)
     return None if loaded.problems else namespaces_first(loaded.objects)
 
 
-async def _up(session: Session, objects: Sequence[ApiObject], stop: asyncio.Event) -> int:
+async def _run_cluster(session: Session, objects: Sequence[ApiObject], stop: asyncio.Event) -> int:
     options = session.options
-    progress = Progress(time.monotonic())
+    progress = ProgressPrinter(time.monotonic())
     cluster = ResumableCluster(
         options.agents,
         masters=options.masters,
@@ -141,7 +153,7 @@ async def _up(session: Session, objects: Sequence[ApiObject], stop: asyncio.Even
         runtime=options.runtime,
         master_flags=[
             f"--node-eviction-grace={options.node_eviction_grace:g}s",
-            *["--insecure"] * options.insecure,
+            *(["--insecure"] if options.insecure else []),
             *network_flags.passed_on(options),
             *acme_flags.passed_on(options),
         ],
@@ -149,9 +161,10 @@ async def _up(session: Session, objects: Sequence[ApiObject], stop: asyncio.Even
             f"--network={options.network}",
             f"--images={options.images}",
             "--node-log-dir=log",
-            *[f"--registries={registries_file(session)}"] * ("registries" in session.given),
+            *([f"--registries={registries_file(session)}"] if "registries" in session.given else []),
         ],
         keeps_volumes=True,
+        # With several masters, a load balancer (`up_balancer.py`) gives them one common port.
         balanced=True,
         verbosity=options.v,
         report=progress.say,
@@ -159,11 +172,16 @@ async def _up(session: Session, objects: Sequence[ApiObject], stop: asyncio.Even
 
     async def work(haproxy: HAProxyProvider) -> None:
         progress.say(
-            f"starting {_count(options.masters, 'master')} and {_count(options.agents, 'agent')}, "
+            f"starting {_pluralize(options.masters, 'master')} and {_pluralize(options.agents, 'agent')}, "
             f"logs in {cluster.data_dir}"
         )
-        parts = session, cluster, progress, haproxy
-        await keep_running(cluster, stop, partial(_bring_up, *parts, objects), partial(_serve, *parts, stop))
+        shared_arguments = session, cluster, progress, haproxy
+        await keep_running(
+            cluster,
+            stop,
+            partial(_bring_up, *shared_arguments, objects),
+            partial(_maintain, *shared_arguments, stop),
+        )
 
     return await run_and_report(cluster, progress, work)
 
@@ -171,40 +189,44 @@ async def _up(session: Session, objects: Sequence[ApiObject], stop: asyncio.Even
 async def _bring_up(
     session: Session,
     cluster: LocalCluster,
-    progress: Progress,
+    progress: ProgressPrinter,
     haproxy: HAProxyProvider,
     objects: Sequence[ApiObject],
 ) -> None:
+    """Waits for the nodes, applies the objects, and prints the state of the cluster."""
     from orchestra.client import Client, Credentials
 
     async with Client(cluster.server, credentials=Credentials()) as client:
         await wait_for_nodes(client, cluster, progress.show)
-        progress.say(await _listeners(client, cluster))
+        progress.say(await _describe_listeners(client, cluster))
         if paths_with_own_entries(os.environ):
+            # A kubeconfig may have entries for an earlier local cluster, which need this one's credentials.
             from orchestra.cli.kubeconfig.renewal import KnownCluster, renew_entries, warn_of_stopped_cluster
 
             known = KnownCluster(list(cluster.servers.values()))
             await renew_entries(known, Credentials(), progress.say)
             warn_of_stopped_cluster(known, progress.say)
-        # Before the applications start, because they may fail for these reasons.
+        # Missing features of the nodes are reported first, because applications may fail for these reasons.
         for text in await find_node_limitations(client, cluster.data_dir):
             progress.say(f"warning: {text}")
         names = LocalhostIngresses(client, haproxy, progress.say, creates_ingresses=session.options.localhost)
-        # The proxy starts after the applications, so that it takes no port of theirs on the machine.
-        await names.create_for(await deploy(client, cluster, objects, progress.show, progress.say))
-        by_name = await names.report_urls() if cluster.agents else []
+        # The first Ingress starts the ingress proxy. That comes last, so that the proxy takes no host port
+        # that an application needs.
+        services = await deploy(client, cluster, objects, progress.show, progress.say)
+        await names.create_for(services)
+        host_name_lines = await names.report_urls() if cluster.agents else []
         progress.clear()
-        await print_state(client, cluster, by_name)
+        await print_state(client, cluster, host_name_lines)
 
 
-async def _serve(
+async def _maintain(
     session: Session,
     cluster: ResumableCluster,
-    progress: Progress,
+    progress: ProgressPrinter,
     haproxy: HAProxyProvider,
     stop: asyncio.Event,
 ) -> None:
-    """What `up` does while the cluster runs."""
+    """Runs once the cluster is up: provides HAProxy on demand, and watches the folder or else hibernates."""
     from orchestra.client import Client, Credentials
 
     async with Client(cluster.server, credentials=Credentials()) as client:
@@ -212,7 +234,7 @@ async def _serve(
             names = LocalhostIngresses(
                 client, haproxy, progress.say, creates_ingresses=session.options.localhost
             )
-            work = _watch(session, cluster, progress, client, names)
+            work = _run_watched_folder(session, cluster, progress, client, names)
         else:
             work = hibernate_when_idle(
                 cluster, haproxy, stop, began=progress.began, verbosity=session.options.v
@@ -220,9 +242,14 @@ async def _serve(
         await first_of(haproxy.run(client), work)
 
 
-async def _watch(
-    session: Session, cluster: LocalCluster, progress: Progress, client: "Client", names: LocalhostIngresses
+async def _run_watched_folder(
+    session: Session,
+    cluster: LocalCluster,
+    progress: ProgressPrinter,
+    client: "Client",
+    names: LocalhostIngresses,
 ) -> None:
+    """Builds and deploys the folder of --watch, and does so again whenever one of its files changes."""
     from orchestra.cli.errors import sentences
     from orchestra.cli.images.shipping import shipping
     from orchestra.cli.verbs.push import workload_name
@@ -234,21 +261,22 @@ async def _watch(
     output = WatchCallbacks(
         progress.say, session.write, lambda error: progress.say("\n".join(sentences(error)))
     )
-    ship = partial(shipping, session, progress.say, cluster.server, client)
-    await WatchedFolder(app, cluster, client, ship, output).run(names)
+    open_registries = partial(shipping, session, progress.say, cluster.server, client)
+    await WatchedFolder(app, cluster, client, open_registries, output).run(names)
 
 
-def _count(number: int, what: str) -> str:
-    return f"{number} {what}{'s' * (number != 1)}"
+def _pluralize(number: int, noun: str) -> str:
+    return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
 
 
-async def _listeners(client: "Client", cluster: LocalCluster) -> str:
-    nodes = f"{_count(len(cluster.agents), 'node')} Ready"
+async def _describe_listeners(client: "Client", cluster: LocalCluster) -> str:
+    nodes = f"{_pluralize(len(cluster.agents), 'node')} Ready"
     if len(cluster.masters) == 1:
         return f"the master listens on {cluster.server}, {nodes}"
     leader = (await client.status()).leader
     addresses = ", ".join(
-        f"{name} on {address}{' (leads)' * (name == leader)}" for name, address in cluster.servers.items()
+        f"{name} on {address} (leads)" if name == leader else f"{name} on {address}"
+        for name, address in cluster.servers.items()
     )
     return f"masters listen: {addresses}; {nodes}"
 
@@ -275,8 +303,8 @@ COMMANDS = (
             ),
             Flag(
                 "port",
-                "The first master's port on 127.0.0.1; the others follow (default: other ports if one is in "
-                "use).",
+                "The first master's port on 127.0.0.1. Further masters use the following ports. Without this "
+                "flag, other ports are chosen if one is in use.",
                 shape="int",
                 default=DEFAULT_PORT,
             ),
@@ -294,11 +322,13 @@ COMMANDS = (
             REGISTRIES,
             Flag(
                 "localhost",
-                "Give the web Services of -f and --watch names such as web.localhost.",
+                "Give the web Services of -f and --watch host names such as web.localhost.",
                 shape="bool",
                 default=True,
             ),
-            Flag("watch", "A folder to run, and to run anew when a file in it is saved."),
+            Flag(
+                "watch", "A folder to run as an application, and to redeploy whenever a file in it is saved."
+            ),
             Flag("app-port", "The port on which the watched program listens.", shape="int", default=8080),
             BASE,
             BUILDER,
@@ -310,7 +340,7 @@ COMMANDS = (
     # A cluster that runs the web application
     orchestra up -f examples/web.yaml
 
-    # A cluster that runs a folder, anew whenever you save a file
+    # A cluster that runs a folder, and redeploys it whenever you save a file
     orchestra up --watch examples/app
 
     # A cluster that survives the loss of a master
@@ -319,7 +349,7 @@ COMMANDS = (
     # Five nodes, with state that is kept
     orchestra up --agents 5 --data-dir ./cluster
     """,
-        process=process,
+        process=_run_up,
         takes_command=True,
     ),
 )

@@ -1,8 +1,9 @@
-"""The load balancer in front of the masters of `orchestra up --masters 3`.
+"""The TCP load balancer in front of the masters (control plane servers) of `orchestra up --masters 3`.
 
-It gives a local cluster one port that survives the loss of a master, so that its kubeconfig is static. It
-needs no privileges, and passes each connection on unopened. `LocalCluster` runs it as a process of its own,
-because `up` itself hibernates. Its arguments are the HOST:PORT to listen on, and those of the masters.
+It gives a local cluster one port that survives the loss of a master, so that a kubeconfig can name a single
+address. It needs no privileges, and forwards the bytes without terminating TLS. `LocalCluster` runs this
+module as a process of its own, because the `up` process unloads itself from memory while it is idle. The
+arguments are the HOST:PORT to listen on, followed by the HOST:PORT of each master.
 """
 
 import asyncio
@@ -18,17 +19,18 @@ from orchestra.base.system.open_files_limit import raise_open_files_limit
 from orchestra.cli.relay import Relay, pass_on, untrusted
 
 
-class Balancer(Relay):
+class _MasterBalancer(Relay):
     """Passes every connection to a master that is ready."""
 
     connections_max = 4096
 
-    async def _serve(self, peer: socket.socket) -> None:
-        # A broken connection needs no word here: its client says so, or tries again.
-        with peer, contextlib.suppress(OSError):
-            peer.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    async def _serve(self, client_socket: socket.socket) -> None:
+        # A broken connection is not logged here: the client reports it, or retries.
+        with client_socket, contextlib.suppress(OSError):
+            client_socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            # The base class chooses a ready master's address, or "" if none answers.
             if master := await self._master_for_this():
-                await pass_on(peer, b"", master)
+                await pass_on(client_socket, b"", master)
 
 
 async def _run(address: str, masters: list[str], stop: asyncio.Event) -> int:
@@ -37,8 +39,10 @@ async def _run(address: str, masters: list[str], stop: asyncio.Event) -> int:
     except OSError as error:
         print(f"error: cannot listen on {address}: {error.strerror}", file=sys.stderr)
         return 1
+    # A master trusts local processes of its own system user. `untrusted` exempts this one, since any local
+    # user can connect through it.
     with listener, untrusted():
-        await first_of(stop.wait(), Balancer(masters).serve(listener))
+        await first_of(stop.wait(), _MasterBalancer(masters).serve(listener))
     return 0
 
 

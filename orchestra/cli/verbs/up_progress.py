@@ -1,4 +1,8 @@
-"""The lines of progress that `orchestra up` prints, before and after a hibernation."""
+"""Prints the progress of `orchestra up`, and stops its local cluster at the end.
+
+`up.py` uses this module, and so does `up_resume.py`, as which the command continues after it has hibernated
+(unloaded itself from memory while idle).
+"""
 
 import os
 import sys
@@ -12,14 +16,14 @@ from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.hosts.local.haproxy_provider import HAProxyProvider
 
 
-class Progress:
-    """Prints progress. On a terminal, a line of `show` replaces the one before."""
+class ProgressPrinter:
+    """Prints lines with the elapsed time. On a terminal, each temporary line overwrites the previous one."""
 
     def __init__(self, began: float) -> None:
-        """`began` is when `up` began, on the monotonic clock."""
-        self._live = sys.stdout.isatty()
+        """Creates a printer for a command that started at `began`, in seconds on the monotonic clock."""
+        self._is_terminal = sys.stdout.isatty()
         self.began = began
-        self._shown = ""
+        self._temporary_line = ""
 
     def say(self, line: str) -> None:
         """Prints a permanent line."""
@@ -28,25 +32,29 @@ class Progress:
 
     def show(self, line: str) -> None:
         """Prints a temporary line, if it has changed."""
-        if line == self._shown:
+        if line == self._temporary_line:
             return
-        self._shown = line
-        if self._live:
+        self._temporary_line = line
+        if self._is_terminal:
+            # The escape sequence returns to the start of the line, and erases it.
             print(f"\r\x1b[K[{time.monotonic() - self.began:5.1f}s] {line}", end="", flush=True)
         else:
             print(f"[{time.monotonic() - self.began:5.1f}s] {line}", flush=True)
 
     def clear(self) -> None:
         """Removes the temporary line."""
-        if self._live and self._shown:
+        if self._is_terminal and self._temporary_line:
             print("\r\x1b[K", end="", flush=True)
-        self._shown = ""
+        self._temporary_line = ""
 
 
 async def run_and_report(
-    cluster: LocalCluster, progress: Progress, work: Callable[[HAProxyProvider], Awaitable[None]]
+    cluster: LocalCluster, progress: ProgressPrinter, work: Callable[[HAProxyProvider], Awaitable[None]]
 ) -> int:
-    """Runs the cluster until `work` ends, then stops it and prints the outcome. Returns the exit code."""
+    """Runs the cluster until `work` ends, then stops it and prints the outcome. Returns the exit code.
+
+    `work` gets the object that downloads HAProxy for the cluster's Ingresses, if the machine has none.
+    """
     failed = False
     try:
         async with cluster, aclosing(HAProxyProvider(progress.say)) as haproxy:
@@ -56,6 +64,7 @@ async def run_and_report(
         progress.clear()
         print(f"error: {error}", file=sys.stderr)
         failed = True
+    # A cluster whose data directory was temporary is gone permanently, so its kubeconfig entries are removed.
     if not cluster.data_dir.exists() and paths_with_own_entries(os.environ):
         from orchestra.cli.kubeconfig.renewal import KnownCluster, remove_entries
 

@@ -1,6 +1,9 @@
-"""The program that `orchestra up` continues as after a hibernation. See `hosts/local/hibernation.py`.
+"""The program as which `orchestra up` continues after a hibernation.
 
-Its one argument is the descriptor of the file with the saved state.
+`orchestra up` runs a local cluster as child processes. While it is idle, it "hibernates" to free its memory:
+it saves its state in a file, and replaces itself (exec) with a tiny waiting program. When there is work
+again, such as a signal or a child that has exited, that program execs this module, which takes over the same
+children. See `hosts/local/hibernation.py`. The only argument is the file descriptor of the saved state.
 """
 
 import asyncio
@@ -12,8 +15,9 @@ from orchestra.aio.waiting import first_of
 from orchestra.base import log as logging
 from orchestra.base.startup.garbage_collection import skip_last_collections
 from orchestra.cli.line import PIPE_CLOSED, report
-from orchestra.cli.verbs.up_progress import Progress, run_and_report
+from orchestra.cli.verbs.up_progress import run_and_report
 from orchestra.hosts.local.haproxy_provider import HAProxyProvider
+from orchestra.cli.verbs.up_progress import ProgressPrinter
 from orchestra.hosts.local.hibernation import (
     SavedState,
     hibernate_when_idle,
@@ -24,17 +28,20 @@ from orchestra.hosts.local.resumable import ResumableCluster
 
 
 async def _resume(state: SavedState, stop: asyncio.Event) -> int:
+    # The signals were blocked across the exec, so that none was lost before its handler existed.
     unblock_stop_signals()
-    progress = Progress(state["began"])
+    progress = ProgressPrinter(state["began"])
     cluster = ResumableCluster.resumed(state["cluster"], progress.say)
-    return await run_and_report(cluster, progress, partial(_serve, state, cluster, stop))
+    return await run_and_report(cluster, progress, partial(_maintain, state, cluster, stop))
 
 
-async def _serve(
+async def _maintain(
     state: SavedState, cluster: ResumableCluster, stop: asyncio.Event, haproxy: HAProxyProvider
 ) -> None:
+    """Supervises the cluster until it is stopped or fails, and hibernates again when it is idle."""
     work = [hibernate_when_idle(cluster, haproxy, stop, began=state["began"], verbosity=state["verbosity"])]
     if state["awaits_route"]:
+        # HAProxy is downloaded only once the cluster has its first Ingress or Gateway route.
         work.append(_provide_haproxy(cluster, haproxy))
     await first_of(stop.wait(), cluster.failed.wait(), *work)
     if cluster.failed.is_set():
@@ -49,14 +56,14 @@ async def _provide_haproxy(cluster: ResumableCluster, haproxy: HAProxyProvider) 
 
 
 def main() -> int:
-    """Returns the exit code of `up`."""
+    """Resumes the cluster, and returns the exit code of `up`."""
     state = load_state(int(sys.argv[1]))
     logging.configure(state["verbosity"])
     try:
         return run_until_stopped(partial(_resume, state))
     except BrokenPipeError:
         return PIPE_CLOSED
-    except Exception as error:  # noqa: BLE001 - the last place that can turn a defect into a sentence
+    except Exception as error:  # noqa: BLE001 - even a bug should print a message, and no traceback
         return report(error, "up", sys.stderr, bool(state["verbosity"]))
 
 

@@ -1,4 +1,4 @@
-"""`orchestra version` prints the versions of the client and the server."""
+"""Implements `orchestra version`, which prints the Orchestra versions of the command line and the server."""
 
 import platform
 
@@ -16,37 +16,37 @@ async def _version(session: Session) -> int:
     options = session.options
     if options.output not in ("", *STRUCTURED):
         raise UsageError("--output must be 'yaml' or 'json'")
-    here = f"{platform.system().lower()}/{platform.machine()}"
-    client = _fields(__version__, platform.python_version(), here)
-    answer: dict[str, object] = {"clientVersion": client}
-    failed: ApiError | None = None
+    local_platform = f"{platform.system().lower()}/{platform.machine()}"
+    client = _version_fields(__version__, platform.python_version(), local_platform)
+    versions: dict[str, object] = {"clientVersion": client}
+    server_error: ApiError | None = None
     if not options.client:
         try:
             server = await session.client.version()
-            answer["serverVersion"] = _fields(server.version, server.python, server.platform)
+            versions["serverVersion"] = _version_fields(server.version, server.python, server.platform)
         except ApiError as error:
-            failed = error
+            server_error = error
     if options.output:
-        session.write(STRUCTURED[options.output](answer))
+        session.write(STRUCTURED[options.output](versions))
     else:
         session.say(f"Client Version: v{__version__}")
-        if not options.client and failed is None:
+        if not options.client and server_error is None:
             session.say(f"Server Version: v{server.version}")
-    if failed is not None:
-        session.warn_all(sentences(failed))
+    if server_error is not None:
+        session.warn_all(sentences(server_error))
         return 1
     return 0
 
 
-def _fields(version: str, python: str, where: str) -> dict[str, str]:
-    """A version with kubectl's field names."""
+def _version_fields(version: str, python: str, platform_name: str) -> dict[str, str]:
+    """Returns a version for -o json and yaml, with the field names of `kubectl version`."""
     major, minor = version.split(".")[:2]
     return {
         "major": major,
         "minor": minor,
         "gitVersion": f"v{version}",
         "pythonVersion": python,
-        "platform": where,
+        "platform": platform_name,
     }
 
 
@@ -57,7 +57,7 @@ COMMANDS = (
         "[options]",
         (
             Flag("client", "Print only the client's version, without asking a master.", shape="bool"),
-            Flag("output", "json or yaml.", "o"),
+            Flag("output", "The output format: json or yaml.", "o"),
         ),
         "orchestra version\norchestra version --client -o json",
         _version,

@@ -1,4 +1,15 @@
-"""`orchestra volume` lists claims with their copies, and snapshots, restores and moves their data."""
+"""Implements `orchestra volume`, which lists, snapshots, restores and moves the data of persistent volumes.
+
+The volumes that Orchestra provisions are folders on one node, and the commands name them by their
+PersistentVolumeClaim ("claim"). An annotation of each PersistentVolume holds a `Copies` record, with:
+
+- the volume's snapshots, and its "replica", a regularly updated copy on another node;
+- the "task" that is in progress, such as a move;
+- "chores": data that nodes still have to clean up.
+
+A command only writes a task into that record and watches it. A controller in the leading master (control
+plane server) does the work.
+"""
 
 import time
 from typing import Final
@@ -10,7 +21,7 @@ from orchestra.cli.flags import ALL_NAMESPACES, NO_HEADERS, Flag
 from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
-from orchestra.cli.verbs.volume_tasks import Claim, progress_of
+from orchestra.cli.verbs.volume_tasks import ClaimedVolume, describe_progress
 from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME
 from orchestra.objects.printers.ages import since_ns
@@ -21,19 +32,22 @@ from orchestra.objects.volumes.failover_readiness import NO_FAILOVER
 from orchestra.pb import storage
 
 _FORCE: Final = Flag("force", "Also delete pods without a controller, which are not replaced.", shape="bool")
-_WAITING: Final = (
-    Flag("timeout", "How long to wait; 0: without a limit. The task goes on.", shape="duration"),
+_WAIT_FLAGS: Final = (
+    Flag(
+        "timeout", "How long to wait. 0 means no limit. The task continues after a timeout.", shape="duration"
+    ),
     Flag("wait", "Wait until the task has ended.", shape="bool", default=True),
 )
 
 
-def _words(session: Session, *wanted: str) -> list[str]:
-    """Returns one argument for each of `wanted`, the first of which is the claim's name.
+def _parse_arguments(session: Session, *wanted: str) -> list[str]:
+    """Returns one argument for each placeholder in `wanted`. The first one is always the claim's name.
 
-    An entry in brackets, such as "[NAME]", is optional, and yields "" if it is left out.
+    A placeholder in brackets, such as "[NAME]", is optional, and its argument is "" if it is left out.
     """
     words = list(session.words)
-    if not sum(not each.startswith("[") for each in wanted) <= len(words) <= len(wanted) or "" in words:
+    required_count = sum(not each.startswith("[") for each in wanted)
+    if not required_count <= len(words) <= len(wanted) or "" in words:
         raise UsageError(f"expected {' '.join(wanted)}")
     words += [""] * (len(wanted) - len(words))
     for prefix in ("pvc/", "persistentvolumeclaim/", "persistentvolumeclaims/"):
@@ -41,10 +55,10 @@ def _words(session: Session, *wanted: str) -> list[str]:
     return words
 
 
-async def _ask(session: Session, name: str, verb: str, node: str = "", snapshot: str = "") -> int:
+async def _run_task(session: Session, name: str, verb: str, node: str = "", snapshot: str = "") -> int:
     """Requests a task and waits for its end. If the same task is already under way, it waits for that one."""
-    claim = Claim(session, session.namespace, name)
-    volume, task = await claim.ask(verb, node, snapshot)
+    claim = ClaimedVolume(session, session.namespace, name)
+    volume, task = await claim.request_task(verb, node, snapshot)
     if not session.options.wait:
         session.say(f"persistentvolumeclaim/{name}: {title(task)} requested")
         return 0
@@ -56,30 +70,30 @@ async def _ask(session: Session, name: str, verb: str, node: str = "", snapshot:
 
 
 async def _move(session: Session) -> int:
-    (claim,) = _words(session, "CLAIM")
+    (claim,) = _parse_arguments(session, "CLAIM")
     if not session.options.to:
         raise UsageError("--to NODE is required")
-    return await _ask(session, claim, record.MOVE, session.options.to)
+    return await _run_task(session, claim, record.MOVE, session.options.to)
 
 
 async def _snapshot(session: Session) -> int:
-    claim, name = _words(session, "CLAIM", "[NAME]")
+    claim, name = _parse_arguments(session, "CLAIM", "[NAME]")
     name = name or time.strftime("%Y%m%d-%H%M%S", time.gmtime())
-    return await _ask(session, claim, record.SNAPSHOT, session.options.to, name)
+    return await _run_task(session, claim, record.SNAPSHOT, session.options.to, name)
 
 
 async def _restore(session: Session) -> int:
-    claim, name = _words(session, "CLAIM", "SNAPSHOT")
-    return await _ask(session, claim, record.RESTORE, session.options.to, name)
+    claim, name = _parse_arguments(session, "CLAIM", "SNAPSHOT")
+    return await _run_task(session, claim, record.RESTORE, session.options.to, name)
 
 
-async def _remove(session: Session) -> int:
-    claim, name = _words(session, "CLAIM", "SNAPSHOT")
-    return await _ask(session, claim, record.REMOVE, snapshot=name)
+async def _remove_snapshot(session: Session) -> int:
+    claim, name = _parse_arguments(session, "CLAIM", "SNAPSHOT")
+    return await _run_task(session, claim, record.REMOVE, snapshot=name)
 
 
 async def _cancel(session: Session) -> int:
-    (claim,) = _words(session, "CLAIM")
+    (claim,) = _parse_arguments(session, "CLAIM")
 
     def change(copies: Copies) -> Task:
         if copies.task is None:
@@ -87,10 +101,13 @@ async def _cancel(session: Session) -> int:
         copies.task.cancelled = True
         return copies.task
 
-    target = Claim(session, session.namespace, claim)
-    volume, task = await target.change(change)
-    if session.options.wait and not (ended := await target.follow(volume, task)).failed:
-        raise OrchestraError(f'too late: claim "{claim}" {ended.message}')
+    target = ClaimedVolume(session, session.namespace, claim)
+    volume, task = await target.update_record(change)
+    if session.options.wait:
+        ended = await target.follow(volume, task)
+        # A cancelled task ends as failed.
+        if not ended.failed:
+            raise OrchestraError(f'too late: claim "{claim}" {ended.message}')
     session.say(f"persistentvolumeclaim/{claim}: {title(task)} cancelled")
     return 0
 
@@ -108,8 +125,8 @@ def _volume_row(volume: storage.PersistentVolume) -> list[str]:
     copies = read_copies(volume)
     spec = volume.spec
     status = volume.status.phase + (f", not copied: {copies.problem}" if copies.problem else "")
-    if why := volume.metadata.annotations.get(NO_FAILOVER):
-        status += f", no failover: {why}"
+    if reason := volume.metadata.annotations.get(NO_FAILOVER):
+        status += f", no failover: {reason}"
     if copies.chores:
         status += f", to clear up on {','.join(sorted({chore.node for chore in copies.chores}))}"
     return [
@@ -120,30 +137,32 @@ def _volume_row(volume: storage.PersistentVolume) -> list[str]:
         spec.storageClassName,
         f"{copies.replica.node} ({_age(copies.replica)})" if copies.replica else "<none>",
         str(len(copies.snapshots)),
-        progress_of(copies.task) if copies.task else status,
+        describe_progress(copies.task) if copies.task else status,
     ]
 
 
 async def _list(session: Session) -> int:
-    (claim,) = _words(session, "[CLAIM]")
+    """Lists the volumes, or the replica and the snapshots of one claim."""
+    (claim,) = _parse_arguments(session, "[CLAIM]")
     if claim:
         columns = ["SNAPSHOT", "NODE", "SIZE", "CHECKSUM", "AGE"]
-        nothing = f'Claim "{claim}" has no snapshots.'
-        volume = await Claim(session, session.namespace, claim).volume()
+        empty_message = f'Claim "{claim}" has no snapshots.'
+        volume = await ClaimedVolume(session, session.namespace, claim).fetch()
         rows = [_copy_row(copy) for copy in read_copies(volume).all()]
     else:
         columns = ["NAMESPACE", "CLAIM", "NODE", "CAPACITY", "CLASS", "REPLICA", "SNAPSHOTS", "STATUS"]
         found = await session.client.list(PERSISTENT_VOLUME, "")
+        # Only the volumes that Orchestra has provisioned have a node.
         rows = sorted(_volume_row(volume) for volume in found.items if volumes.node_of(volume))
-        nothing = "No volumes found."
+        empty_message = "No volumes found."
         if not session.options.all_namespaces:
             columns = columns[1:]
             rows = [row[1:] for row in rows if row[0] == session.namespace]
-            nothing = f"No volumes found in {session.namespace} namespace."
+            empty_message = f"No volumes found in {session.namespace} namespace."
     if rows:
         session.write(plain_table(columns, rows, headers=not session.options.no_headers))
     else:
-        session.hint(nothing)
+        session.hint(empty_message)
     return 0
 
 
@@ -156,15 +175,15 @@ COMMANDS = (
         # Before an upgrade, and after one that went wrong
         orchestra volume snapshot data-db-0 before-upgrade
         orchestra volume restore data-db-0 before-upgrade
-        # Take the data and its pod to another machine
+        # Move the data and its pod to another machine
         orchestra volume move data-db-0 --to pi-attic
         """,
         commands=(
             Command(
                 "volume cancel",
-                "End a move, snapshot or restore that is under way. The data stays as it was.",
+                "Cancel a move, snapshot or restore that is in progress. The data stays as it was.",
                 "CLAIM",
-                _WAITING,
+                _WAIT_FLAGS,
                 "orchestra volume cancel data-db-0",
                 _cancel,
             ),
@@ -178,11 +197,11 @@ COMMANDS = (
             ),
             Command(
                 "volume move",
-                "Move a claim's data to another node. Its pods are deleted for the last difference only, "
-                "and their other claims move too. "
-                "The old node deletes its data once the new one has it with the same checksum.",
+                "Move a claim's data to another node. Its pods keep running during most of the copy, and are "
+                "deleted only to copy the last changes. Their other claims move too. The old node deletes "
+                "its data once the new node has it with the same checksum.",
                 "CLAIM --to=NODE",
-                (_FORCE, Flag("to", "The node that gets the data."), *_WAITING),
+                (_FORCE, Flag("to", "The node that gets the data."), *_WAIT_FLAGS),
                 "orchestra volume move data-db-0 --to pi-attic",
                 _move,
             ),
@@ -194,11 +213,13 @@ COMMANDS = (
                 (
                     Flag(
                         "force",
-                        "Also delete pods without a controller, and take a damaged snapshot.",
+                        "Also delete pods without a controller, and accept a damaged snapshot.",
                         shape="bool",
                     ),
-                    Flag("to", "The volume's new node, for example because its own is lost."),
-                    *_WAITING,
+                    Flag(
+                        "to", "The node to restore onto, for example because the volume's own node is lost."
+                    ),
+                    *_WAIT_FLAGS,
                 ),
                 "orchestra volume restore data-db-0 before-upgrade",
                 _restore,
@@ -207,15 +228,15 @@ COMMANDS = (
                 "volume rm",
                 "Delete a snapshot.",
                 "CLAIM SNAPSHOT",
-                _WAITING,
+                _WAIT_FLAGS,
                 "orchestra volume rm data-db-0 before-upgrade",
-                _remove,
+                _remove_snapshot,
             ),
             Command(
                 "volume snapshot",
-                "Copy a claim's data as it is at one moment. Its pods pause for the last difference.",
+                "Take a consistent copy of a claim's data. Its pods pause while the last changes are copied.",
                 "CLAIM [NAME] [--to=NODE]",
-                (Flag("to", "The node that keeps the snapshot (default: the volume's own)."), *_WAITING),
+                (Flag("to", "The node that keeps the snapshot (default: the volume's node)."), *_WAIT_FLAGS),
                 "orchestra volume snapshot data-db-0 monday --to pi-attic",
                 _snapshot,
             ),

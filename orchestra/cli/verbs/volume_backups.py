@@ -1,6 +1,9 @@
-"""`orchestra snapshot restore-volumes` brings the data of volumes back from a backup.
+"""Implements `orchestra snapshot restore-volumes`, which restores persistent volumes from a backup.
 
-The data becomes a snapshot on the volume's node, which is then restored as any other.
+The "annex" is the part of a backup file that holds the volumes' data. Each volume is uploaded to a node as a
+temporary volume snapshot, which is then restored in the same way as by `orchestra volume restore`. A "claim"
+is a PersistentVolumeClaim, and `Copies` is the record of a volume's snapshots, in an annotation of its
+PersistentVolume.
 """
 
 import asyncio
@@ -12,7 +15,7 @@ from pathlib import Path
 
 from orchestra.base.errors import NotFound, OrchestraError
 from orchestra.cli.session import Session
-from orchestra.cli.verbs.volume_tasks import Claim
+from orchestra.cli.verbs.volume_tasks import ClaimedVolume
 from orchestra.control.controllers.storage.plans.copies.restore_placement import new_nodes
 from orchestra.objects import volumes
 from orchestra.objects.kinds import NODE, POD
@@ -26,54 +29,72 @@ from orchestra.store.replication.backups.backup import check_backup
 
 
 async def restore_volumes(session: Session, file: Path, claims: Sequence[str]) -> int:
-    """Restores the volumes of these claims, or all that are lost. One failure does not stop the others."""
+    """Restores the volumes of these claims, or without claims all volumes whose data is lost.
+
+    One failure does not stop the others. Returns the exit code.
+    """
     await asyncio.to_thread(check_backup, file)
     failures = 0
 
-    def fail(saved: SavedVolume, why: object) -> None:
+    def report_failure(saved: SavedVolume, reason: object) -> None:
         nonlocal failures
         failures += 1
-        session.warn(f"error: claim {saved.namespace}/{saved.claim}: {why}")
+        session.warn(f"error: claim {saved.namespace}/{saved.claim}: {reason}")
 
     with closing(Annex(SystemDisk(), file)) as annex:
         wanted: dict[SavedVolume, storage.PersistentVolume] = {}
-        for saved, problem in _saved(session, annex, claims).items():
+        for saved, problem in _volumes_in_backup(session, annex, claims).items():
             try:
-                volume = await _volume(session, saved, is_named=bool(claims))
+                volume = await _volume_to_restore(session, saved, is_named=bool(claims))
                 if volume is not None and problem:
-                    fail(saved, f"the backup lacks its volume: {problem}")
+                    report_failure(saved, f"the backup lacks its volume: {problem}")
                 elif volume is not None:
                     wanted[saved] = volume
             except OrchestraError as error:
-                fail(saved, error)
+                report_failure(saved, error)
         nodes = (await session.client.list(NODE, "")).items
         pods = (await session.client.list(POD, "")).items
-        places = new_nodes(list(wanted.values()), nodes, pods)
+        new_node_by_old = new_nodes(list(wanted.values()), nodes, pods)
         for saved, volume in wanted.items():
             try:
-                await _restore(session, annex, saved, session.options.to or places[volumes.node_of(volume)])
+                await _restore_volume(
+                    session, annex, saved, session.options.to or new_node_by_old[volumes.node_of(volume)]
+                )
             except OrchestraError as error:
-                fail(saved, error)
-    return int(failures > 0)
+                report_failure(saved, error)
+    return 1 if failures else 0
 
 
-def _saved(session: Session, annex: Annex, claims: Sequence[str]) -> dict[SavedVolume, str]:
-    """Returns the backup's volumes of these claims, or all, each with the reason why it is missing or ""."""
-    found = {saved: item.problem for item in annex.items(VOLUMES) if (saved := saved_volume(item.name))}
+def _volumes_in_backup(session: Session, annex: Annex, claims: Sequence[str]) -> dict[SavedVolume, str]:
+    """Returns the backup's volumes of these claims, or all of its volumes if no claim is named.
+
+    Each volume maps to the reason why its data could not be saved, or to "" if the backup has the data.
+    """
+    found = {}
+    for item in annex.items(VOLUMES):
+        if saved := saved_volume(item.name):
+            found[saved] = item.problem
     if not found:
         raise OrchestraError("this backup holds no volumes: `orchestra snapshot save --volumes` saves them")
-    own = {saved.claim: saved for saved in found if saved.namespace == session.namespace}
-    if unknown := [claim for claim in claims if claim not in own]:
-        held = ", ".join(f"{saved.namespace}/{saved.claim}" for saved in found)
-        raise OrchestraError(f'this backup holds no claim "{session.namespace}/{unknown[0]}", but {held}')
-    return {own[claim]: found[own[claim]] for claim in claims} or found
+    in_namespace = {saved.claim: saved for saved in found if saved.namespace == session.namespace}
+    if unknown := [claim for claim in claims if claim not in in_namespace]:
+        contents = ", ".join(f"{saved.namespace}/{saved.claim}" for saved in found)
+        raise OrchestraError(f'this backup holds no claim "{session.namespace}/{unknown[0]}", but {contents}')
+    if not claims:
+        return found
+    return {in_namespace[claim]: found[in_namespace[claim]] for claim in claims}
 
 
-async def _volume(session: Session, saved: SavedVolume, *, is_named: bool) -> storage.PersistentVolume | None:
-    """Returns the claim's present volume if it is to be restored. Otherwise it says why not."""
+async def _volume_to_restore(
+    session: Session, saved: SavedVolume, *, is_named: bool
+) -> storage.PersistentVolume | None:
+    """Returns the claim's current PersistentVolume if it should be restored. Otherwise it prints why not.
+
+    A volume that still has its data is replaced only if the user has named its claim (`is_named`).
+    """
     title = f"claim {saved.namespace}/{saved.claim}"
     try:
-        volume = await Claim(session, saved.namespace, saved.claim).volume()
+        volume = await ClaimedVolume(session, saved.namespace, saved.claim).fetch()
     except NotFound:
         if is_named:
             raise
@@ -85,11 +106,13 @@ async def _volume(session: Session, saved: SavedVolume, *, is_named: bool) -> st
     return None
 
 
-async def _restore(session: Session, annex: Annex, saved: SavedVolume, node: str) -> None:
+async def _restore_volume(session: Session, annex: Annex, saved: SavedVolume, node: str) -> None:
+    """Uploads a volume's data to `node` as a snapshot, restores that snapshot, and deletes it again."""
     if not node:
         raise OrchestraError("no ready node can run its pods: name one with --to")
+    # Fails if there is no such node.
     await session.client.get(NODE, "", node)
-    claim = Claim(session, saved.namespace, saved.claim)
+    claim = ClaimedVolume(session, saved.namespace, saved.claim)
     name = f"from-backup-{secrets.token_hex(4)}"
 
     def add_snapshot(copies: Copies) -> None:
@@ -100,12 +123,13 @@ async def _restore(session: Session, annex: Annex, saved: SavedVolume, node: str
         while chunk := await asyncio.to_thread(next, reader, b""):
             yield chunk
 
-    volume, _ = await claim.change(add_snapshot)
+    volume, _ = await claim.update_record(add_snapshot)
     try:
         await session.client.put_volume(volume, name, chunks())
-        ended = await claim.follow(*await claim.ask(record.RESTORE, node, name), quietly=True)
+        volume, task = await claim.request_task(record.RESTORE, node, name)
+        ended = await claim.follow(volume, task, quietly=True)
         if ended.failed:
             raise OrchestraError(ended.message)
     finally:
-        await claim.change(lambda copies: copies.drop_snapshot(name))
+        await claim.update_record(lambda copies: copies.drop_snapshot(name))
     session.say(f"claim {saved.namespace}/{saved.claim} is restored on node {node}")

@@ -1,6 +1,9 @@
-"""Writes a task into a claim's PersistentVolume and watches it, for the commands that copy volumes.
+"""Requests and follows tasks on persistent volumes, for `orchestra volume` and `snapshot restore-volumes`.
 
-The leading master does the work, so a task goes on when the command ends.
+A "task" is a move, snapshot, restore or snapshot removal of the volume of one PersistentVolumeClaim
+("claim"). It is stored in the volume's `Copies` record, an annotation of the PersistentVolume, which has at
+most one task at a time. A controller in the leading master (control plane server) does the work, so a task
+continues after the command has ended.
 """
 
 import asyncio
@@ -20,8 +23,8 @@ from orchestra.pb import storage
 
 T = TypeVar("T")
 
-_TRIES: Final = 10
-_STAGES: Final = {
+_UPDATE_ATTEMPTS_MAX: Final = 10
+_STAGE_DESCRIPTIONS: Final = {
     record.ASKED: "waiting for the leading master",
     record.COPYING: "copying while the pods run",
     record.STOPPING: "stopping the pods",
@@ -29,21 +32,22 @@ _STAGES: Final = {
 }
 
 
-def progress_of(task: Task) -> str:
-    """Says what a task is doing, or what it waits for."""
-    return f"{title(task)}: {f'waiting, {task.problem}' if task.problem else _STAGES.get(task.stage)}"
+def describe_progress(task: Task) -> str:
+    """Returns a line with the task's current stage, or with the problem that holds it up."""
+    state = f"waiting, {task.problem}" if task.problem else _STAGE_DESCRIPTIONS.get(task.stage)
+    return f"{title(task)}: {state}"
 
 
 @dataclass(frozen=True)
-class Claim:
-    """A claim whose volume a command works on. Its methods raise OrchestraError."""
+class ClaimedVolume:
+    """The volume of the claim with this namespace and name. All methods raise OrchestraError."""
 
     session: Session
     namespace: str
     name: str
 
-    async def volume(self) -> storage.PersistentVolume:
-        """Returns the claim's volume, which must be one that Orchestra has made."""
+    async def fetch(self) -> storage.PersistentVolume:
+        """Fetches the claim's PersistentVolume, which must be one that Orchestra has provisioned."""
         client = self.session.client
         claim = await client.get(PERSISTENT_VOLUME_CLAIM, self.namespace, self.name)
         if claim.spec.volumeName:
@@ -57,11 +61,15 @@ class Claim:
                 return volume
         raise OrchestraError(f'claim "{self.name}" has no volume yet: it gets one with its first pod')
 
-    async def change(self, change: Callable[[Copies], T]) -> tuple[str, T]:
-        """Lets `change` edit the volume's record. Returns the volume's name, and the result of `change`."""
-        for _ in range(_TRIES):
-            volume = await self.volume()
-            result = change(copies := read_copies(volume))
+    async def update_record(self, change: Callable[[Copies], T]) -> tuple[str, T]:
+        """Lets `update_record` edit the volume's record in place, and retries after a conflict.
+
+        Returns the PersistentVolume's name, and the result of `update_record`.
+        """
+        for _ in range(_UPDATE_ATTEMPTS_MAX):
+            volume = await self.fetch()
+            copies = read_copies(volume)
+            result = change(copies)
             write_copies(volume, copies)
             try:
                 await self.session.client.update(volume)
@@ -70,12 +78,20 @@ class Claim:
             return volume.metadata.name, result
         raise OrchestraError(f'the volume of claim "{self.name}" keeps changing: try again')
 
-    async def ask(self, verb: str, node: str = "", name: str = "") -> tuple[str, Task]:
-        """Requests a task, unless the same one is under way. Returns the volume's name and the task."""
-        asked = Task(secrets.token_hex(4), verb, node, name, getattr(self.session.options, "force", False))
+    async def request_task(self, verb: str, node: str = "", name: str = "") -> tuple[str, Task]:
+        """Requests a task, unless the same one is in progress. Returns the volume's name and the task.
+
+        `verb` is the type of the task, `node` the destination or "" for the default, and `name` the
+        snapshot's.
+        """
+        requested = Task(
+            secrets.token_hex(4), verb, node, name, getattr(self.session.options, "force", False)
+        )
 
         def change(copies: Copies) -> Task:
-            task = copies.task = copies.task or asked
+            if copies.task is None:
+                copies.task = requested
+            task = copies.task
             if (task.verb, task.node, task.name) != (verb, node or task.node, name):
                 raise OrchestraError(
                     f'claim "{self.name}" is busy with the {title(task)}: '
@@ -83,12 +99,12 @@ class Claim:
                 )
             return task
 
-        return await self.change(change)
+        return await self.update_record(change)
 
     async def follow(self, volume: str, task: Task, *, quietly: bool = False) -> record.Ended:
-        """Prints a task's stages, and returns how it has ended."""
+        """Prints a task's stages until it ends, and returns the result. `quietly` prints only problems."""
         session = self.session
-        said = set()
+        printed_lines = set()
 
         def has_ended(found: storage.PersistentVolume | None) -> bool:
             if found is None or volumes.is_to_erase(found):
@@ -96,10 +112,10 @@ class Claim:
             current = read_copies(found).task
             if current is None or current.id != task.id:
                 return True
-            is_news = current.stage != record.ASKED and progress_of(current) not in said
-            if is_news and not current.cancelled and (current.problem or not quietly):
-                said.add(progress_of(current))
-                session.say(progress_of(current))
+            is_new_line = current.stage != record.ASKED and describe_progress(current) not in printed_lines
+            if is_new_line and not current.cancelled and (current.problem or not quietly):
+                printed_lines.add(describe_progress(current))
+                session.say(describe_progress(current))
             return False
 
         try:

@@ -1,7 +1,12 @@
-"""`orchestra wait` waits until objects have a condition or a value, exist, or are gone."""
+"""Implements `orchestra wait`, which works like `kubectl wait`.
+
+It waits until objects have a status condition or a value at a JSONPath, are created, or are deleted. After a
+timeout on a condition, it also explains why the pods are not ready. A `ParsedObject` is a custom object,
+whose `content` is plain JSON. Built-in objects are protobuf messages.
+"""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, cast
 
 from orchestra.base.errors import OrchestraError, Reported, UsageError
@@ -28,52 +33,55 @@ from orchestra.objects.syntax.jsonpath import relaxed_path, show
 if TYPE_CHECKING:
     from orchestra.pb import batch
 
-# With more objects, a timeout is reported without the reasons of each.
+# If the command waits for more objects than this, a timeout is reported without explanations.
 _EXPLAINED_MAX = 10
 _WEEK_SECONDS = 7 * 24 * 3600.0
 
 
-def holds_of(text: str) -> Callable[[ApiObject], bool]:
-    """Parses --for into a test: `condition=Ready[=False]` or `jsonpath={.a}[=b]`.
+def parse_condition(text: str) -> Callable[[ApiObject], bool]:
+    """Parses `condition=Ready[=False]` or `jsonpath={.a}[=b]` from --for into a predicate on objects.
 
     Raises: UsageError.
     """
-    what, _, rest = text.partition("=")
-    if what == "condition" and rest:
+    form, _, rest = text.partition("=")
+    if form == "condition" and rest:
         name, _, value = rest.partition("=")
         wanted = (value or "true").casefold()
 
-        def conditioned(obj: ApiObject) -> bool:
+        def has_condition(obj: ApiObject) -> bool:
             if isinstance(obj, ParsedObject):
-                return _status_of(obj, name) == wanted
+                return _custom_condition_status(obj, name) == wanted
             found = getattr(getattr(obj, "status", None), "conditions", ())
-            if not _observed(obj):
+            if not _is_status_current(obj):
                 return False
             return any(c.type.casefold() == name.casefold() and c.status.casefold() == wanted for c in found)
 
-        return conditioned
-    if what == "jsonpath" and rest:
+        return has_condition
+    if form == "jsonpath" and rest:
         end = rest.rfind("}")
         if not rest.startswith("{") or end < 0 or rest[end + 1 : end + 2] not in ("", "="):
             raise UsageError("jsonpath wait format must be --for=jsonpath='{.status.readyReplicas}'=3")
         steps = relaxed_path(rest[: end + 1])
+        has_expected_value = end + 1 < len(rest)
         wanted = rest[end + 2 :]
 
-        def valued(obj: ApiObject) -> bool:
+        def has_value(obj: ApiObject) -> bool:
             found = [show(value) for value in find_path(steps, manifest(obj))]
-            return wanted in found if rest[end + 1 :] else any(found)
+            return wanted in found if has_expected_value else any(found)
 
-        return valued
+        return has_value
     raise UsageError(
         f'unrecognized condition: "{text}" (create, delete, condition=NAME, jsonpath={{PATH}}=VALUE)'
     )
 
 
-def _status_of(obj: ParsedObject, name: str) -> str:
-    """The status of a condition in small letters; "" if it is missing or belongs to an older generation."""
+def _custom_condition_status(obj: ParsedObject, name: str) -> str:
+    """Returns a condition's status in lower case, or "" if it is missing or is of an older generation."""
     status = obj.content.get("status")
     conditions = status.get("conditions") if isinstance(status, dict) else None
-    for each in conditions if isinstance(conditions, list) else ():
+    if not isinstance(conditions, list):
+        return ""
+    for each in conditions:
         if isinstance(each, dict) and str(each.get("type")).casefold() == name.casefold():
             observed = each.get("observedGeneration", obj.content["status"].get("observedGeneration"))
             is_old = isinstance(observed, int) and observed < obj.metadata.generation
@@ -81,8 +89,8 @@ def _status_of(obj: ParsedObject, name: str) -> str:
     return ""
 
 
-def _observed(obj: ApiObject) -> bool:
-    """False while the status belongs to an older generation of the object."""
+def _is_status_current(obj: ApiObject) -> bool:
+    """Whether the status describes the object's latest generation, or has no observedGeneration."""
     status = getattr(obj, "status", None)
     if status is None or not any(f.name == "observedGeneration" for f in status.DESCRIPTOR.fields):
         return True
@@ -91,52 +99,64 @@ def _observed(obj: ApiObject) -> bool:
     return bool(status.observedGeneration >= obj.metadata.generation)
 
 
-async def _until(session: Session, kind: Kind, namespace: str, name: str, wanted: str) -> str:
-    """Waits for one object. Returns the line to print."""
+async def _wait_for_object(session: Session, kind: Kind, namespace: str, name: str, wanted: str) -> str:
+    """Waits until one object meets `wanted`, the value of --for. Returns the line to print."""
     if wanted == "create":
         obj = await until(session.client, kind, scope(kind, namespace), name, lambda found: found is not None)
         assert obj is not None
         return f"{object_name(obj)} condition met"
-    holds = holds_of(wanted)
+    predicate = parse_condition(wanted)
 
-    def met(found: ApiObject | None) -> bool:
-        if found is None or holds(found):
-            return found is not None
-        # The conditions of a finished Job are final.
-        if (
-            kind is JOB
-            and wanted.startswith("condition=")
-            and (outcome := outcome_of(cast("batch.Job", found)))
-        ):
-            raise OrchestraError(outcome)
+    def is_met(found: ApiObject | None) -> bool:
+        if found is None:
+            return False
+        if predicate(found):
+            return True
+        if kind is JOB and wanted.startswith("condition="):
+            # The conditions of a finished Job are final, so waiting any longer is useless.
+            outcome = outcome_of(cast("batch.Job", found))
+            if outcome:
+                raise OrchestraError(outcome)
         return False
 
-    await until(session.client, kind, scope(kind, namespace), name, met)
+    await until(session.client, kind, scope(kind, namespace), name, is_met)
     return f"{typed_name(kind, name)} condition met"
 
 
-async def _gone(session: Session, obj: ApiObject) -> str:
+async def _wait_for_deletion(session: Session, obj: ApiObject) -> str:
     await gone(session.client, obj)
     return f"{object_name(obj)} condition met"
 
 
+def _effective_timeout_seconds(flag_seconds: float) -> float:
+    """Returns the time limit for the value of --timeout."""
+    if flag_seconds < 0:
+        return _WEEK_SECONDS
+    if flag_seconds == 0:
+        # In kubectl, 0 means to check only once. This leaves enough time to read the object.
+        return 5.0
+    return max(flag_seconds, 0.001)
+
+
 async def _wait(session: Session) -> int:
-    wanted = session.options.__dict__["for"]
+    wanted = getattr(session.options, "for")
     if not wanted:
         raise UsageError("--for is required: create, delete, condition=NAME, jsonpath={PATH}=VALUE")
     if wanted not in ("create", "delete"):
-        holds_of(wanted)
-    seconds = session.options.timeout
-    deadline = _WEEK_SECONDS if seconds < 0 else max(seconds, 0.001 if seconds else 5.0)
-    found, missing = await _find(session, wanted)
+        # Reports a syntax error before any request is made.
+        parse_condition(wanted)
+    timeout_seconds = _effective_timeout_seconds(session.options.timeout)
+    found, missing = await _find_targets(session, wanted)
     waits = (
-        [_gone(session, obj) for obj in found.objects]
+        [_wait_for_deletion(session, obj) for obj in found.objects]
         if wanted == "delete"
         else [
-            _until(session, kind_of(o), o.metadata.namespace, o.metadata.name, wanted) for o in found.objects
+            _wait_for_object(session, kind_of(o), o.metadata.namespace, o.metadata.name, wanted)
+            for o in found.objects
         ]
     )
-    waits += [_until(session, kind, session.namespace, name, wanted) for kind, name in missing]
+    waits += [_wait_for_object(session, kind, session.namespace, name, wanted) for kind, name in missing]
+    # For each of `waits`: the kind, the name, and the object if it exists already.
     names: list[tuple[Kind, str, ApiObject | None]] = [
         (kind_of(obj), obj.metadata.name, obj) for obj in found.objects
     ]
@@ -146,11 +166,11 @@ async def _wait(session: Session) -> int:
             return 0
         raise Reported(["error: no matching resources found"])
 
-    async def one(wait: object) -> None:
-        async with asyncio.timeout(deadline):
-            session.say(await wait)  # type: ignore[misc]
+    async def wait_and_print(wait: Awaitable[str]) -> None:
+        async with asyncio.timeout(timeout_seconds):
+            session.say(await wait)
 
-    answers = await asyncio.gather(*map(one, waits), return_exceptions=True)
+    answers = await asyncio.gather(*map(wait_and_print, waits), return_exceptions=True)
     lines = []
     for (kind, name, obj), answer in zip(names, answers, strict=True):
         if isinstance(answer, TimeoutError):
@@ -160,7 +180,9 @@ async def _wait(session: Session) -> int:
                 from orchestra.cli.why.hints import short_form
 
                 lines += await unready_reasons(session.client, obj)
-                lines += await short_form(session, obj) if len(names) == 1 else []
+                if len(names) == 1:
+                    # Explains why a pod cannot be scheduled.
+                    lines += await short_form(session, obj)
         elif isinstance(answer, Exception):
             lines += sentences(answer)
         elif answer is not None:
@@ -170,8 +192,8 @@ async def _wait(session: Session) -> int:
     return 0
 
 
-async def _find(session: Session, wanted: str) -> tuple[Found, list[tuple[Kind, str]]]:
-    """The objects, and for --for=create the names to wait for instead."""
+async def _find_targets(session: Session, wanted: str) -> tuple[Found, list[tuple[Kind, str]]]:
+    """Returns the existing objects to wait for, and for --for=create each awaited kind and name."""
     if wanted == "create" and session.words:
         selection = await select_served(session, session.words)
         if selection.targets:
@@ -193,10 +215,14 @@ COMMANDS = (
             ALL_NAMESPACES,
             FIELD_SELECTOR,
             FILENAME,
-            Flag("for", "create, delete, condition=NAME[=VALUE], or jsonpath={PATH}[=VALUE]."),
+            Flag(
+                "for", "What to wait for: create, delete, condition=NAME[=VALUE], or jsonpath={PATH}[=VALUE]."
+            ),
             RECURSIVE,
             SELECTOR,
-            Flag("timeout", "How long to wait; negative: a week.", shape="duration", default=30.0),
+            Flag(
+                "timeout", "How long to wait. A negative value means a week.", shape="duration", default=30.0
+            ),
         ),
         """
         orchestra wait pod/web-1 --for=condition=Ready --timeout=60s

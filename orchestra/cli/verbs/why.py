@@ -1,7 +1,14 @@
-"""`orchestra why` explains why a site or an application is down, and where the scheduler puts its pods.
+"""Implements `orchestra why`, which explains why a site or an application is down, or a pod gets no node.
 
-The chain of causes comes from the leader, as for the dashboard and the doctor. The scheduler's answer is
-rehearsed here (control/why), because it also covers manifests that are not applied yet.
+The "subject" is what the user asks about: a URL, an object, or a manifest. Its answer has up to two parts:
+
+- The "diagnosis" is a chain of causes, such as from a host name through a Service to a crashing container.
+  The leading master (control plane server) computes it, as it does for the dashboard and `orchestra doctor`.
+- The "placement" says which nodes can take the pods of a pod or workload, and why the others cannot. This
+  process computes it by simulating the scheduler (`control/why`), so that it also covers manifests that are
+  not applied.
+
+A `Reading` caches the cluster's objects for the simulation, and collects notes on what the user may not read.
 """
 
 import re
@@ -39,15 +46,19 @@ from orchestra.objects.kinds import NODE, POD, ApiObject, kind_named, kind_of
 from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.pb.insight_v1_pb2 import BAD
 
-# The exit code if a pod gets no node, or another subject is not well. 1 and 2 mean that there is no answer.
-FAULT: Final = 3
-_ASKED_MAX: Final = 100
-# The beginning of a host name, an address or a URL. A pod's name and a type's may have dots too.
+# The exit code if a pod gets no node, or another subject is unhealthy. 1 and 2 mean that there is no answer.
+_EXIT_UNHEALTHY: Final = 3
+_SUBJECTS_MAX: Final = 100
+# Matches the start of a host name, an address or a URL. But names of pods and resource types may have dots
+# too.
 _LIKE_A_HOST: Final = re.compile(r"[^/]*[.:]|localhost(/|$)")
 
 
-async def _named(session: Session) -> list[ApiObject] | str:
-    """Returns the objects that the words name, or else the URL."""
+async def _resolve_arguments(session: Session) -> list[ApiObject] | str:
+    """Returns the objects that the arguments name, or the argument itself if it is a host name or a URL.
+
+    An ambiguous argument counts as a host name only if no pod or resource type has that name.
+    """
     words = session.words
     if not words:
         raise UsageError("name a pod, a host, an object such as deploy/web, or a manifest with -f FILE")
@@ -70,12 +81,12 @@ async def _named(session: Session) -> list[ApiObject] | str:
     found.raise_failures()
     if not found.objects:
         raise OrchestraError(f"no resources found in the namespace {session.namespace}")
-    if len(found.objects) > _ASKED_MAX:
-        raise UsageError(f"why explains at most {_ASKED_MAX} objects at once")
+    if len(found.objects) > _SUBJECTS_MAX:
+        raise UsageError(f"why explains at most {_SUBJECTS_MAX} objects at once")
     return found.objects
 
 
-def _manifests(session: Session) -> dict[str, list[ApiObject]]:
+def _load_manifests(session: Session) -> dict[str, list[ApiObject]]:
     """Returns the objects of each file. Custom objects make no pods themselves, and so are left out."""
     if session.words:
         raise UsageError("name either objects or files, not both")
@@ -90,76 +101,88 @@ def _manifests(session: Session) -> dict[str, list[ApiObject]]:
     return by_file
 
 
-async def _as_applied(session: Session, reading: Reading, obj: ApiObject) -> ApiObject:
-    """Returns a workload as `apply` would leave it. A pod that differs from the stored one is a new one."""
-    its = obj.metadata
+async def _as_applied(session: Session, cluster: Reading, obj: ApiObject) -> ApiObject:
+    """Returns a manifest's object as `apply` would store it, with its defaults.
+
+    A pod that differs from the stored pod is returned as it is written, and so is simulated as a new pod.
+    """
+    metadata = obj.metadata
     is_pod = kind_of(obj) is POD
-    its.ClearField("resourceVersion")
-    if not its.name and its.generateName:
-        its.name = f"{its.generateName}new"
+    metadata.ClearField("resourceVersion")
+    if not metadata.name and metadata.generateName:
+        metadata.name = f"{metadata.generateName}new"
     try:
         applied, outcome = await session.client.apply(obj, dry_run=True)
     except (Forbidden, NotFound, Invalid) as error:
+        # Without a dry run (the user lacks the right, the namespace is missing, or a pod's immutable fields
+        # differ), the defaults are filled in locally.
         if not (is_pod or is_denied(error) or isinstance(error, NotFound)):
             raise
         applied = checked_here(obj)
         outcome = "created"
-        for stored in await reading.stored(kind_of(obj), its.namespace):
-            if stored.metadata.name == its.name:
+        for stored in await cluster.stored(kind_of(obj), metadata.namespace):
+            if stored.metadata.name == metadata.name:
                 applied.metadata.uid = stored.metadata.uid
     return obj if is_pod and outcome != "unchanged" else applied
 
 
-async def _from_manifests(session: Session) -> tuple[list[Result], Reading]:
-    by_file = _manifests(session)
-    reading = Reading(session, [obj for each in by_file.values() for obj in each])
+async def _simulate_manifests(session: Session) -> tuple[list[Result], Reading]:
+    """Returns the placement of each pod and workload in the files of -f."""
+    by_file = _load_manifests(session)
+    cluster = Reading(session, [obj for each in by_file.values() for obj in each])
     objects: list[ApiObject] = []
+    # The file of each object, by the object's id().
     files: dict[int, str] = {}
-    for name, written in by_file.items():
-        for obj in filter(_makes_pods, written):
-            if len(objects) == _ASKED_MAX:
-                raise UsageError(f"why explains at most {_ASKED_MAX} pods and workloads at once")
-            objects.append(await _as_applied(session, reading, obj))
+    for name, file_objects in by_file.items():
+        for obj in filter(_makes_pods, file_objects):
+            if len(objects) == _SUBJECTS_MAX:
+                raise UsageError(f"why explains at most {_SUBJECTS_MAX} pods and workloads at once")
+            objects.append(await _as_applied(session, cluster, obj))
             files[id(objects[-1])] = name
     if not objects:
         raise OrchestraError("the manifests have no pod and no workload")
-    return await _rehearse(session, reading, objects, files), reading
+    return await _simulate_scheduling(session, cluster, objects, files), cluster
 
 
 def _makes_pods(obj: ApiObject) -> bool:
     return kind_of(obj) in (POD, *WORKLOADS)
 
 
-async def _rehearse(
-    session: Session, reading: Reading, objects: Sequence[ApiObject], files: dict[int, str]
+async def _simulate_scheduling(
+    session: Session, cluster: Reading, objects: Sequence[ApiObject], files: dict[int, str]
 ) -> list[Result]:
-    """Returns the scheduler's answer for each pod or workload."""
-    results = await ask(reading, objects, files, may_write=True)
+    """Returns the placement of each pod or workload. `files` has each manifest's file name, by its id()."""
+    results = await ask(cluster, objects, files, may_write=True)
     for index, result in enumerate(results):
         if result.hidden and result.fits is False:
+            # The user may not list all that the simulation needs, so the real scheduler's event is added.
             results[index] = replace(result, event=await nearest_event(session, result.answer.pod))
-    known = {node.metadata.name for node in await reading.stored(NODE)}
-    if reading.may_list(NODE) and (unknown := sorted(set(session.options.node) - known)):
+    known = {node.metadata.name for node in await cluster.stored(NODE)}
+    unknown = sorted(set(session.options.node) - known)
+    if cluster.may_list(NODE) and unknown:
         raise OrchestraError(f'there is no node "{unknown[0]}"')
     return results
 
 
-class _Item(NamedTuple):
+class _SubjectAnswer(NamedTuple):
     """The answer about one subject."""
 
     # The kind, the namespace and the name. A URL has the kind "URL".
     subject: tuple[str, str, str]
     diagnosis: Diagnosis
-    # The scheduler's answer, for a pod or a workload.
+    # None unless the subject is a pod or a workload.
     placement: Result | None = None
 
     @property
     def is_good(self) -> bool | None:
-        """What the exit code says. For pods and workloads that is only whether they get nodes."""
+        """Whether the subject is healthy, or None if that is unknown. It decides the exit code.
+
+        For a pod or a workload, all that counts is whether its pods get nodes.
+        """
         return not self.diagnosis.is_unwell if self.placement is None else self.placement.fits
 
     def text(self, session: Session) -> str:
-        """Returns the chain of causes, the scheduler's answer, or both, whichever tells what is wrong."""
+        """Returns the diagnosis, the placement, or both, whichever shows what is wrong."""
         chain = "\n".join(lines_of(self.diagnosis, session.namespace, session.cluster_flags)) + "\n"
         if self.placement is None:
             return chain
@@ -186,14 +209,14 @@ def _subject_of(obj: ApiObject) -> tuple[str, str, str]:
     return kind_of(obj).kind, obj.metadata.namespace, obj.metadata.name
 
 
-async def _diagnose(session: Session, obj: ApiObject, reading: Reading) -> Diagnosis:
+async def _diagnose(session: Session, obj: ApiObject, cluster: Reading) -> Diagnosis:
     try:
         explanation = await session.client.explain(ref_of(obj))
     except ApiError as error:
-        # The scheduler's answer stands without the chain, as with masters before 0.5.0.
+        # A pod or a workload still has its placement to show. Masters before 0.5.0 offer no diagnosis at all.
         if not _makes_pods(obj):
             raise
-        reading.note(f"Only the placement of {object_name(obj)} was examined: {error.message}")
+        cluster.note(f"Only the placement of {object_name(obj)} was examined: {error.message}")
         return Diagnosis()
     if not explanation.steps:
         raise OrchestraError(
@@ -203,12 +226,12 @@ async def _diagnose(session: Session, obj: ApiObject, reading: Reading) -> Diagn
     return await with_logs(session, explanation)
 
 
-async def _items(session: Session) -> tuple[list[_Item], Reading]:
+async def _answer_all(session: Session) -> tuple[list[_SubjectAnswer], Reading]:
     if filenames(session):
-        results, reading = await _from_manifests(session)
-        return [_Item(_subject_of(each.asked), Diagnosis(), each) for each in results], reading
-    named = await _named(session)
-    reading = Reading(session)
+        results, cluster = await _simulate_manifests(session)
+        return [_SubjectAnswer(_subject_of(each.asked), Diagnosis(), each) for each in results], cluster
+    named = await _resolve_arguments(session)
+    cluster = Reading(session)
     if isinstance(named, str):
         try:
             explanation = await session.client.explain_url(named)
@@ -218,21 +241,21 @@ async def _items(session: Session) -> tuple[list[_Item], Reading]:
             ) from None
         except NotFound as error:
             raise OrchestraError(error.message) from None
-        return [_Item(("URL", "", named), await with_logs(session, explanation))], reading
+        return [_SubjectAnswer(("URL", "", named), await with_logs(session, explanation))], cluster
     workloads = list(filter(_makes_pods, named))
-    results = await _rehearse(session, reading, workloads, {}) if workloads else []
+    results = await _simulate_scheduling(session, cluster, workloads, {}) if workloads else []
     placements = {id(each.asked): each for each in results}
-    diagnoses = await session.gather(_diagnose(session, obj, reading) for obj in named)
+    diagnoses = await session.gather(_diagnose(session, obj, cluster) for obj in named)
     pairs = zip(named, diagnoses, strict=True)
-    return [_Item(_subject_of(obj), found, placements.get(id(obj))) for obj, found in pairs], reading
+    return [_SubjectAnswer(_subject_of(obj), found, placements.get(id(obj))) for obj, found in pairs], cluster
 
 
 async def _why(session: Session) -> int:
     options = session.options
     if options.output and options.output not in STRUCTURED:
         raise UsageError("--output must be 'yaml' or 'json'")
-    items, reading = await _items(session)
-    notes = list(reading.notes)
+    items, cluster = await _answer_all(session)
+    notes = list(cluster.notes)
     if options.output:
         data = [item.data(session) for item in items]
         session.write(STRUCTURED[options.output]({"items": data, "notes": notes}))
@@ -242,7 +265,9 @@ async def _why(session: Session) -> int:
             text += "\n" + "".join(f"Note: {note}\n" for note in notes)
         session.write(printable(text))
     verdicts = {item.is_good for item in items}
-    return FAULT if False in verdicts else int(None in verdicts)
+    if False in verdicts:
+        return _EXIT_UNHEALTHY
+    return 1 if None in verdicts else 0
 
 
 COMMANDS = (
@@ -251,14 +276,14 @@ COMMANDS = (
         "Explain why a site or an application is down, from the host name through the Service and its port "
         "to the container's last log lines. For pods, workloads, and manifests that are not applied yet, "
         "also explain node by node where the scheduler puts them, and find the smallest change that lets "
-        "them run. It changes nothing. For these, the exit code is 3 if a pod gets no node. For any other "
-        "subject it is 3 unless all is well.",
+        "them run. It changes nothing. The exit code is 3 if a pod gets no node, or if any other kind of "
+        "subject is unhealthy.",
         "(HOST | URL | POD | TYPE/NAME | TYPE NAME | -f FILE) [options]",
         (
             FILENAME,
             Flag("node", "Show only this node. It may be repeated.", shape="list"),
-            Flag("output", "json or yaml.", "o"),
-            Flag("quiet", "Print nothing.", "q", shape="bool"),
+            Flag("output", "The output format: json or yaml.", "o"),
+            Flag("quiet", "Print nothing, and only set the exit code.", "q", shape="bool"),
             RECURSIVE,
         ),
         """

@@ -7,7 +7,7 @@ from typing import Any, cast
 from orchestra.aio.rpc.server import RpcServer
 from orchestra.cli.printing.members import status
 from orchestra.cli.session import Session
-from orchestra.cli.verbs.member import members_seen
+from orchestra.cli.verbs.member import fetch_members_with_health
 from orchestra.client import Client
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import api_v1_pb2_grpc as api_grpc
@@ -37,7 +37,9 @@ async def test_without_a_leader_each_master_is_asked() -> None:
     master.address = f"127.0.0.1:{await server.start('127.0.0.1:0')}"
     try:
         async with asyncio.timeout(DEADLINE_SECONDS), Client(master.address) as client:
-            seen = await members_seen(cast(Session, SimpleNamespace(client=client, credentials=None)))
+            seen = await fetch_members_with_health(
+                cast(Session, SimpleNamespace(client=client, credentials=None))
+            )
     finally:
         await server.stop(0)
     assert [status(member) for member in seen.members] == ["started", "unreachable", "unstarted"]

@@ -6,7 +6,7 @@ import pytest
 
 from orchestra.cli.printing.descriptions import describe
 from orchestra.cli.printing.tables import TableOptions, TablePrinter
-from orchestra.cli.verbs.diff import compared, file_name
+from orchestra.cli.verbs.diff import comparable_yaml, file_name
 from orchestra.objects.kinds import kind_of
 from orchestra.objects.printers.fields import words
 from tests.unit.cli.written import NOW_NS, ago, golden, obj
@@ -112,12 +112,12 @@ def test_diff_of_secret_shows_no_value() -> None:
         type: Opaque
         data: {password: bmV3, user: YWRtaW4=, more: bmV3}
     """)
-    before, after = compared(SECRET, changed)
+    before, after = comparable_yaml(SECRET, changed)
     assert "  password: '*** (before)'\n  user: '***'\n" in before
     assert "  more: '***'\n  password: '*** (after)'\n  user: '***'\n" in after
     assert "hunter2" not in before
-    assert compared(None, changed)[0] == ""
-    assert compared(SECRET, SECRET)[0] == compared(SECRET, SECRET)[1]
+    assert comparable_yaml(None, changed)[0] == ""
+    assert comparable_yaml(SECRET, SECRET)[0] == comparable_yaml(SECRET, SECRET)[1]
     assert file_name(changed) == "v1.Secret.default.db"
 
 

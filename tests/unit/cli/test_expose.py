@@ -1,7 +1,7 @@
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra.cli.verbs.expose import exposed
+from orchestra.cli.verbs.expose import build_service
 from orchestra.objects.codec import to_json
 from tests.unit.cli.written import obj
 
@@ -17,7 +17,7 @@ DEPLOYMENT = obj("""
 
 
 def test_declared_ports_and_labels_are_exposed() -> None:
-    made = exposed(DEPLOYMENT)
+    made = build_service(DEPLOYMENT)
     assert (made.metadata.name, dict(made.metadata.labels)) == ("web", {"team": "a"})
     assert to_json(made.spec) == {
         "selector": {"app": "web"},
@@ -29,7 +29,7 @@ def test_declared_ports_and_labels_are_exposed() -> None:
 
 
 def test_flags_of_expose_win() -> None:
-    made = exposed(DEPLOYMENT, name="out", selector={"a": "b"}, ports=[53], target="dns")
+    made = build_service(DEPLOYMENT, name="out", selector={"a": "b"}, ports=[53], target="dns")
     assert to_json(made.spec) == {
         "selector": {"a": "b"},
         "ports": [{"port": 53, "targetPort": "dns", "protocol": "UDP"}],
@@ -46,4 +46,4 @@ def test_flags_of_expose_win() -> None:
 )
 def test_objects_that_cannot_be_exposed(text: str, said: str) -> None:
     with pytest.raises(OrchestraError, match=said):
-        exposed(obj(text))
+        build_service(obj(text))

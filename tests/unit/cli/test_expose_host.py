@@ -6,9 +6,9 @@ import pytest
 
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.resources.typed_hosts import host_and_path
-from orchestra.cli.verbs.create_ingress import ingress
-from orchestra.cli.verbs.expose_advice import advice, complaint
-from orchestra.cli.verbs.expose_host import places, web_port, with_routes
+from orchestra.cli.verbs.create_ingress import build_ingress
+from orchestra.cli.verbs.expose_advice import advice_lines, problem_line
+from orchestra.cli.verbs.expose_host import choose_http_port, parse_hosts_and_paths, with_routes
 from orchestra.client.waiting.routes import NO_ANSWER, NO_CERTIFICATE, Outcome
 from orchestra.hosts.local.localhost_ingresses import local_ingresses, shown_routes
 from orchestra.objects import names
@@ -94,20 +94,22 @@ def test_whatever_is_typed_gives_a_valid_name_or_a_refusal():
 )
 def test_what_cannot_work_is_refused(hosts, path, issuer, why):
     with pytest.raises(UsageError, match=why):
-        places(hosts, path, issuer)
+        parse_hosts_and_paths(hosts, path, issuer)
 
 
 def test_the_port_is_guessed_or_asked_for():
     dns, metrics = core.ServicePort(port=53, protocol="UDP"), core.ServicePort(name="metrics", port=9090)
     page = core.ServicePort(name="http", port=81, targetPort={"intVal": 3000})
-    assert web_port([dns, metrics], "", "it") == metrics
-    assert [web_port([metrics, page], wanted, "it") for wanted in ("", "81", "http", "3000")] == [page] * 4
+    assert choose_http_port([dns, metrics], "", "it") == metrics
+    assert [choose_http_port([metrics, page], wanted, "it") for wanted in ("", "81", "http", "3000")] == [
+        page
+    ] * 4
     with pytest.raises(OrchestraError, match=r"it has the ports 9090 \(metrics\), 7: name the one"):
-        web_port([metrics, core.ServicePort(port=7)], "", "it")
+        choose_http_port([metrics, core.ServicePort(port=7)], "", "it")
 
 
 def stored(name, *rules):
-    made = ingress(name, rules)
+    made = build_ingress(name, rules)
     made.metadata.namespace = "default"
     return made
 
@@ -138,7 +140,7 @@ def test_a_host_keeps_the_certificate_that_its_user_has_brought():
 def test_what_is_left_to_do(host, address, why_not, words):
     made = stored("web", f"{host}/*=web:80,tls=a")
     made.metadata.annotations[CERTIFICATE] = "auto"
-    said = "\n".join(advice(made, next(routes_of(made)), 80, Outcome([address], 443, why_not)))
+    said = "\n".join(advice_lines(made, next(routes_of(made)), 80, Outcome([address], 443, why_not)))
     assert [word for word in words if word not in said] == []
 
 
@@ -166,8 +168,8 @@ def test_a_certificate_that_has_failed_is_not_promised(host, standing, first, sa
     made, outcome = stored("web", f"{host}/*=web:80,tls=a"), Outcome(["192.0.2.1"], 443, NO_CERTIFICATE)
     made.metadata.annotations.update({CERTIFICATE: "auto", STANDINGS: standings_text([standing])})
     route = next(routes_of(made))
-    assert next(advice(made, route, 80, outcome)) == f"web {first}"
-    found = complaint(made, route, outcome)
+    assert next(advice_lines(made, route, 80, outcome)) == f"web {first}"
+    found = problem_line(made, route, outcome)
     assert (found.startswith(said), found.endswith(": no")) == (True, bool(said))
 
 
@@ -181,7 +183,7 @@ def test_the_ports_of_a_status(listed, ports):
 
 
 def test_rules_in_kubectls_notation():
-    made = ingress(
+    made = build_ingress(
         "a", ["a.org/*=web:80,tls=s", "/b=api:http", "a.org/c*=web:81", "b.org/=web:80,tls=s"], "rest:80"
     )
     assert to_json(made.spec)["tls"] == [{"hosts": ["a.org", "b.org"], "secretName": "s"}]
@@ -202,7 +204,7 @@ def test_rules_in_kubectls_notation():
     ]
     for rules, default in (([], ""), (["a.org=web:80"], ""), (["/=web"], ""), ([], "web")):
         with pytest.raises(UsageError):
-            ingress("a", rules, default)
+            build_ingress("a", rules, default)
 
 
 def test_up_names_the_web_services_that_have_no_local_name():

@@ -5,9 +5,9 @@ import pytest
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.printing.structured import manifest
 from orchestra.cli.resources import generated
-from orchestra.cli.verbs.edit import body_of, editor_command, patch_between, with_header
-from orchestra.cli.verbs.label import Edits, _apply, split_words
-from orchestra.cli.verbs.wait import holds_of
+from orchestra.cli.verbs.edit import editor_command, patch_between, with_header, without_header
+from orchestra.cli.verbs.label import KeyEdits, _merge_patch_for, split_names_and_edits
+from orchestra.cli.verbs.wait import parse_condition
 from orchestra.objects.syntax.yaml_writer import yaml_text
 from orchestra.objects.workloads.revisions import newest_of, owned_sets, status_of
 from orchestra.objects.workloads.templates import same_template
@@ -18,29 +18,29 @@ from tests.unit.cli.written import obj
 @pytest.mark.parametrize(
     ("words", "named", "edits"),
     [
-        ("pod a x=1", ["pod", "a"], Edits({"x": "1"}, ())),
-        ("pod/a x=1 y-", ["pod/a"], Edits({"x": "1"}, ("y",))),
-        ("pod a x= example.com/y-", ["pod", "a"], Edits({"x": ""}, ("example.com/y",))),
-        ("pod a x=a=b", ["pod", "a"], Edits({"x": "a=b"}, ())),
-        ("pods x-", ["pods"], Edits({}, ("x",))),
+        ("pod a x=1", ["pod", "a"], KeyEdits({"x": "1"}, ())),
+        ("pod/a x=1 y-", ["pod/a"], KeyEdits({"x": "1"}, ("y",))),
+        ("pod a x= example.com/y-", ["pod", "a"], KeyEdits({"x": ""}, ("example.com/y",))),
+        ("pod a x=a=b", ["pod", "a"], KeyEdits({"x": "a=b"}, ())),
+        ("pods x-", ["pods"], KeyEdits({}, ("x",))),
     ],
 )
-def test_label_arguments(words: str, named: list[str], edits: Edits) -> None:
-    assert split_words(words.split(), "label") == (named, edits)
+def test_label_arguments(words: str, named: list[str], edits: KeyEdits) -> None:
+    assert split_names_and_edits(words.split(), "label") == (named, edits)
 
 
 @pytest.mark.parametrize("words", ["pod a x=1 b", "pod a x=1 x=2", "pod a x=1 x-"])
 def test_wrong_label_arguments(words: str) -> None:
     with pytest.raises(UsageError):
-        split_words(words.split(), "label")
+        split_names_and_edits(words.split(), "label")
 
 
 def test_patch_has_only_the_changed_labels() -> None:
-    edits = Edits({"a": "1", "b": "2"}, ("c", "d"))
-    assert _apply(edits, {"a": "1", "c": "x"}, False, "label") == {"b": "2", "c": None}
+    edits = KeyEdits({"a": "1", "b": "2"}, ("c", "d"))
+    assert _merge_patch_for(edits, {"a": "1", "c": "x"}, False, "label") == {"b": "2", "c": None}
     with pytest.raises(OrchestraError, match=r"'a' already has a value \(0\), and --overwrite is false"):
-        _apply(edits, {"a": "0"}, False, "label")
-    assert _apply(edits, {"a": "0"}, True, "label") == {"a": "1", "b": "2"}
+        _merge_patch_for(edits, {"a": "0"}, False, "label")
+    assert _merge_patch_for(edits, {"a": "0"}, True, "label") == {"a": "1", "b": "2"}
 
 
 def deployment(status: str, generation: int = 2, replicas: int = 3) -> apps.Deployment:
@@ -145,18 +145,18 @@ def test_owned_replica_sets_are_sorted_by_revision() -> None:
 )
 def test_wait_conditions(wanted: str, holds: bool) -> None:
     made = deployment("{replicas: 3, observedGeneration: 2, conditions: [{type: Available, status: 'True'}]}")
-    assert holds_of(wanted)(made) is holds
+    assert parse_condition(wanted)(made) is holds
 
 
 def test_a_condition_of_an_older_generation_does_not_count() -> None:
     made = deployment("{observedGeneration: 1, conditions: [{type: Available, status: 'True'}]}")
-    assert not holds_of("condition=Available")(made)
+    assert not parse_condition("condition=Available")(made)
 
 
 @pytest.mark.parametrize("wanted", ["", "condition", "condition=", "jsonpath=x", "jsonpath={.a}x", "other=1"])
 def test_wrong_wait_conditions(wanted: str) -> None:
     with pytest.raises(UsageError):
-        holds_of(wanted)
+        parse_condition(wanted)
 
 
 def test_edit_sends_only_the_changes() -> None:
@@ -172,7 +172,7 @@ def test_edit_sends_only_the_changes() -> None:
 def test_editor_shows_instructions_and_mistakes() -> None:
     text = with_header("a: 1\n# mine\n", ["one\ntwo"])
     assert "# one\n# two\n#\na: 1\n" in text
-    assert body_of(text) == "a: 1\n# mine\n"
+    assert without_header(text) == "a: 1\n# mine\n"
 
 
 def test_choice_of_the_editor() -> None:

@@ -2,7 +2,7 @@
 
 import yaml
 
-from orchestra.cli.verbs.site_certificates import askers
+from orchestra.cli.verbs.site_certificates import list_ingresses_and_gateways
 from orchestra.objects.findings.certificates import standing_finding
 from orchestra.objects.network.gateways import GROUP
 from orchestra.objects.network.https import RETRY, STANDINGS, Standing, read_standings, standings_text
@@ -33,6 +33,6 @@ async def test_list_retry_and_the_doctor(shell):
     assert listed.split() == ["tls", "gateway/g", "nas", "cluster", "<none>", "<none>", "refused"]
     assert "is tried again" in await shell.good("certificate retry gateway/g")
     assert RETRY in await shell.good("get gateway g -o yaml")
-    [found] = await askers(shell.client, "", print)
+    [found] = await list_ingresses_and_gateways(shell.client, "", print)
     finding = standing_finding(found, *read_standings(found.metadata.annotations), 0)
     assert finding.problem == "the certificate of gateway default/g has a problem: refused"

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra.cli.verbs.service import own_program
+from orchestra.cli.verbs.service import program_path_for_service
 from orchestra.hosts.services.definitions import (
     check_program_path,
     cron_file,
@@ -42,9 +42,9 @@ def test_a_path_that_would_be_interpreted_is_refused(program: str) -> None:
 
 def test_a_release_installs_the_link_that_upgrades_move(tmp_path: Path) -> None:
     program = f"{tmp_path}/releases/1/bin/orchestra"
-    assert own_program(program) == program
+    assert program_path_for_service(program) == program
     (tmp_path / "current").symlink_to("releases/1")
-    assert own_program(program) == f"{tmp_path}/current/bin/orchestra"
+    assert program_path_for_service(program) == f"{tmp_path}/current/bin/orchestra"
 
 
 @pytest.mark.parametrize(
