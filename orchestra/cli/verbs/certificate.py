@@ -14,7 +14,7 @@ from orchestra.cli.printing.words import object_name
 from orchestra.cli.resources.changes import Changes
 from orchestra.cli.resources.finding import filenames, find
 from orchestra.cli.session import Session
-from orchestra.cli.verbs import site_certificates
+from orchestra.cli.verbs import https_certificates
 from orchestra.objects.kinds import CERTIFICATE_SIGNING_REQUEST, ApiObject
 from orchestra.objects.strategies.certificate_signing_request import (
     APPROVED,
@@ -87,6 +87,6 @@ COMMANDS = (
             )
             for verb, decision in (("approve", APPROVED), ("deny", DENIED))
         )
-        + site_certificates.COMMANDS,
+        + https_certificates.COMMANDS,
     ),
 )

@@ -16,7 +16,7 @@ from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
 from orchestra.cli.printing.structured import STRUCTURED
 from orchestra.cli.session import Session
-from orchestra.cli.verbs.cluster_checks import ClusterChecks
+from orchestra.cli.verbs.doctor_cluster import ClusterChecks
 from orchestra.hosts.doctor.clocks import clock_skew_findings
 from orchestra.hosts.doctor.host import host_findings
 from orchestra.hosts.doctor.local_machine import (

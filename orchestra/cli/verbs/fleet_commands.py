@@ -22,7 +22,7 @@ from orchestra.base.system.portability import is_terminal
 from orchestra.cli.kubeconfig.renewal import KnownCluster, remove_entries, renew_entries
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
-from orchestra.cli.verbs.fleets import backup_to_restore, connect_to_fleet, load_fleet
+from orchestra.cli.verbs.fleet_setup import backup_to_restore, connect_to_fleet, load_fleet
 from orchestra.client.contexts import load_config
 from orchestra.client.credentials import of_context
 from orchestra.hosts.fleet import removal

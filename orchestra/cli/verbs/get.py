@@ -118,7 +118,7 @@ def _print_sleeping_hint(session: Session, objects: Sequence[ApiObject]) -> None
 async def _get(session: Session) -> int:
     options = session.options
     if options.raw:
-        from orchestra.cli.verbs.raw import get_raw
+        from orchestra.cli.verbs.get_raw import get_raw
 
         return await get_raw(session)
     output = output_of(

@@ -2,7 +2,7 @@
 
 import yaml
 
-from orchestra.cli.verbs.site_certificates import list_ingresses_and_gateways
+from orchestra.cli.verbs.https_certificates import list_ingresses_and_gateways
 from orchestra.objects.findings.certificates import standing_finding
 from orchestra.objects.network.gateways import GROUP
 from orchestra.objects.network.https import RETRY, STANDINGS, Standing, read_standings, standings_text
