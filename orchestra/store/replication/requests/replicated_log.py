@@ -102,7 +102,7 @@ class ProposalBatcher:
             self._expected_callers = callers
 
     def should_wait(self, unsent: int, waiting: int, waiting_bytes: int) -> bool:
-        """Returns whether to hold back the `unsent_count` commands. If so, it wakes the driver later.
+        """Returns whether to hold back the `unsent` commands. If so, it wakes the driver later.
 
         `waiting` and `waiting_bytes` count all commands that are not applied yet, sent or unsent.
         """
