@@ -15,6 +15,7 @@ from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.raft.model import Configuration
 
 LEARNERS_MAX = 1
+_PORT_DIGITS_MAX = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -297,7 +298,9 @@ def _check_no_change_in_progress(configuration: Configuration) -> None:
 def _check_addresses(members: Membership, member: MemberInfo) -> None:
     for address in member.peer_addresses:
         host, colon, port = address.rpartition(":")
-        if not (host and colon and port.isdigit() and 0 < int(port) < 65536):
+        # `int` raises for some digits, such as "²", and for very long numbers. That would stop the leader.
+        is_number = port.isascii() and port.isdigit() and len(port) <= _PORT_DIGITS_MAX
+        if not (host and colon and is_number and 0 < int(port) < 65536):
             raise InvalidMember(f"peer address {address!r} is not of the form host:port")
     for other in members:
         if other.id != member.id and set(other.peer_addresses) & set(member.peer_addresses):

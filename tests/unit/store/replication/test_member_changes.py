@@ -13,6 +13,7 @@ from orchestra.store.mvcc.model import Put, Range, Txn
 from orchestra.store.mvcc.snapshot import state_hash
 from orchestra.store.replication.member import Member
 from orchestra.store.replication.membership import (
+    InvalidMember,
     LearnerNotReady,
     MemberNotFound,
     NotALearner,
@@ -82,6 +83,16 @@ async def test_a_learner_that_does_not_run_is_not_promoted(group: Group) -> None
     await leader.remove_member(info.id)
     with pytest.raises(MemberNotFound):
         await leader.remove_member(info.id)
+
+
+@pytest.mark.parametrize("port", ["707²", "1" * 5000], ids=["superscript", "too long for int"])
+async def test_a_port_that_is_no_number_is_refused_and_the_leader_goes_on(tmp_path: Path, port: str) -> None:
+    async with Group(tmp_path, 1) as group:
+        leader = await group.leader()
+        async with asyncio.timeout(5):
+            with pytest.raises(InvalidMember):
+                await leader.add_member("m2", [f"10.0.0.2:{port}"], True)
+        await put(leader.store, b"k")
 
 
 async def test_a_cluster_grows_from_one_to_three_members(tmp_path: Path) -> None:
