@@ -402,6 +402,11 @@ class RaftCore:
         return self._state.log.durable
 
     @property
+    def has_followers(self) -> bool:
+        """Whether this member leads and replicates to any other, even if that one has just been removed."""
+        return bool(self._state.followers)
+
+    @property
     def has_quorum_without_self(self) -> bool:
         """Whether this member is the leader, and its healthy followers form a majority without it."""
         is_healthy = {node: progress.is_healthy for node, progress in self._state.followers.items()}

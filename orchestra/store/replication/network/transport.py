@@ -79,6 +79,11 @@ class MemberLinks:
         # For each removed member that is still connected: when to disconnect it, and its addresses.
         self._removed_peers: dict[int, tuple[float, Sequence[str]]] = {}
 
+    @property
+    def has_removed_peers(self) -> bool:
+        """Whether a removed member is still connected, so that `tick` has to be called."""
+        return bool(self._removed_peers)
+
     def send(self, messages: Sequence[PeerMessage]) -> None:
         """Sends each message to the member in its field `to`."""
         if messages:

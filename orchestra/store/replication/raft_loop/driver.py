@@ -303,8 +303,9 @@ class RaftDriver:
         core = self.core
         self._links.set_configuration(core.configuration)
         self._events.on_state_changed()
-        is_alone = core.role is RaftRole.LEADER and core.configuration.all_members == {core.node}
-        # The only member of a cluster needs neither heartbeats nor elections.
+        # The only member of a cluster needs neither heartbeats nor elections. But it needs ticks until it has
+        # given up on the members that were removed.
+        is_alone = core.role is RaftRole.LEADER and not (core.has_followers or self._links.has_removed_peers)
         self._ticker.set_enabled(not is_alone)
         if self._proposals.unsent_count:
             self._send_proposals()

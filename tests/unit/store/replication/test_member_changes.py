@@ -22,7 +22,7 @@ from orchestra.store.replication.membership import (
     UnhealthyCluster,
 )
 from orchestra.store.replication.raft_loop.driver import MemberRemoved
-from tests.unit.store.replication.group import SETTINGS, WAIT_SECONDS, Group, address, id_of, leads
+from tests.unit.store.replication.group import QUICK, SETTINGS, WAIT_SECONDS, Group, address, id_of, leads
 from tests.waiting import until
 
 # Few entries stay in memory, so a new member needs a snapshot.
@@ -93,6 +93,16 @@ async def test_a_port_that_is_no_number_is_refused_and_the_leader_goes_on(tmp_pa
             with pytest.raises(InvalidMember):
                 await leader.add_member("m2", [f"10.0.0.2:{port}"], True)
         await put(leader.store, b"k")
+
+
+async def test_the_only_member_stops_sending_to_a_removed_learner_that_never_ran(tmp_path: Path) -> None:
+    async with Group(tmp_path, 1, QUICK) as group:
+        leader = await group.leader()
+        transport = group.network.ends[id_of(leader)]
+        info = await leader.add_member("m2", [address("m2")], True)
+        assert info.id in transport.peers
+        await leader.remove_member(info.id)
+        await until(lambda: not transport.peers and not leader.core.progress(), seconds=5)
 
 
 async def test_a_cluster_grows_from_one_to_three_members(tmp_path: Path) -> None:
