@@ -55,7 +55,7 @@ async def _serve(directory: str) -> None:
         server = EtcdServer(member)
         port = await server.start("127.0.0.1:0")
         address = f"127.0.0.1:{port}"
-        await member.publish(address, address)
+        await member.publish_addresses(address, address)
         print(port, flush=True)
         await member.failed()
 
