@@ -1,16 +1,16 @@
-"""Typed objects on a Store, with the semantics of Kubernetes' API.
+"""Typed Kubernetes objects on top of the key-value store, with the semantics of kube-apiserver's storage.
 
-The APIs, the controllers and the scheduler read and write through `ObjectStore`. Each row of its parts
-imports only the rows below it:
+The APIs, the controllers and the scheduler read and write through `ObjectStore`; start with `store.py`. The
+package is layered: each row below imports only the rows under it.
 
-    store.py               ObjectStore: get, list and watch, and the verbs that it inherits
+    store.py               ObjectStore: get, list and watch. It inherits the write verbs.
     verbs/                 create, update, patch, apply, delete, evict and bind
-    custom/                what differs for custom objects: versions and conversion
-    writes/                the steps that every write takes, from defaults to the transaction
-    defined_kinds.py       follows the CustomResourceDefinitions
-    admission/, watches/   admission plugins, webhooks and policies; watches and their cache
-    allocators/, lists/    cluster IPs and node ports; selectors and pages
-    the other modules      options, authors, the stored encoding, and access to the key-value store
+    custom/                versions and conversion of custom resources
+    writes/                the steps of every write, from defaulting to the transaction
+    defined_kinds.py       watches the CustomResourceDefinitions
+    admission/, watches/   admission plugins, webhooks and policies; watches and the watch cache
+    allocators/, lists/    cluster IPs and node ports; selectors and pagination
+    the other modules      write options, user identities, the stored encoding, and access to the store
 """
 
 from orchestra.store.objects.lists.lister import EncodedPage, Page

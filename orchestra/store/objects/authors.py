@@ -1,7 +1,9 @@
-"""Who makes a write, as webhooks and admission policies see it.
+"""The author of a write: the user identity that admission webhooks and policies see.
 
-A write at a door has its caller. Orchestra's own writes have the author of their task, with the name that the
-same component has in Kubernetes, because policies and webhooks test for those names.
+The author of an API request is the authenticated caller. Orchestra's own components (controllers, the
+scheduler, the code that writes what node agents report) call the object store directly, and declare their
+identity in the context variable `AUTHOR`. They use the user names that the same components have in
+Kubernetes, because policies and webhooks test for those names.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -22,23 +24,27 @@ def _drop(key: str, value: str, quoted: Kind | None) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Author:
-    """The user of a write, and how the write is reviewed."""
+    """The user who makes a write, and the settings for reviewing it with webhooks and policies."""
 
     name: str
     groups: tuple[str, ...] = (_AUTHENTICATED,)
     uid: str = ""
     extra: Mapping[str, Sequence[str]] | None = None
-    # Adds an annotation to the audit log: its key, its value, and the kind of the object that it quotes.
+    # Adds an annotation to the request's audit event. The arguments are the key, the value, and the kind of
+    # the object whose content the value contains (None if it contains no object's content).
     annotate: Callable[[str, str, Kind | None], None] = _drop
-    # Returns how long the caller still waits, None if it has no deadline.
+    # Returns the time until the caller's deadline, or None if the caller has no deadline.
     seconds_left: Callable[[], float | None] = lambda: None
-    # No webhook and no policy sees the write. docs/webhooks.md lists these writes.
+    # Whether the writes bypass all webhooks and policies. docs/webhooks.md lists the exempt writes.
     is_exempt: bool = False
-    # Its updates of a whole object are shown as updates of this subresource.
+    # If set, webhooks and policies see this author's updates of a whole object as updates of this
+    # subresource.
     subresource: str = ""
-    # If set, webhooks have this many seconds together, and one that fails is ignored.
+    # If set, the total time for all webhooks of one write. A webhook that fails is then ignored, regardless
+    # of its failurePolicy.
     patience: float | None = None
-    # The write is inside this context while it waits for a webhook.
+    # Returns a context manager that a write enters while it waits for a webhook. `worker_pool.py` uses it to
+    # start another worker in the meantime.
     waiting: Callable[[], AbstractContextManager[object]] = nullcontext
 
 
@@ -52,13 +58,13 @@ AUTHOR: Final[ContextVar[Author]] = ContextVar("author", default=API_SERVER)
 
 
 def controller(account: str) -> Author:
-    """A controller, by the name of its ServiceAccount in Kubernetes, such as `replicaset-controller`."""
+    """Returns a controller's identity, given its ServiceAccount in Kubernetes (`replicaset-controller`)."""
     groups = ("system:serviceaccounts", "system:serviceaccounts:kube-system", _AUTHENTICATED)
     return Author(f"system:serviceaccount:kube-system:{account}", groups)
 
 
 def node(name: str) -> Author:
-    """The agent of a node."""
+    """Returns the identity of a node's agent, which is the identity of a kubelet in Kubernetes."""
     return Author(f"system:node:{name}", (NODES, _AUTHENTICATED))
 
 

@@ -1,7 +1,9 @@
-"""Keeps a master's Registry in step with the CustomResourceDefinitions in the store.
+"""Keeps a master's `Registry` of served kinds in sync with the stored CustomResourceDefinitions (CRDs).
 
-A watch brings each change within moments. What must not lag at all calls `catch_up`: discovery, a request for
-a kind that the master does not know, and a controller that needs all kinds.
+`DefinedKinds.run` watches the CRDs, so the registry normally lags only by moments. Code that must not see any
+lag calls `catch_up` first: API discovery, a request for an unknown kind, and controllers that need all kinds.
+
+A `Definition` is the parsed form of an established CRD, with an object for each of its versions.
 """
 
 import asyncio
@@ -40,47 +42,54 @@ log = get_logger("definitions")
 
 _PREFIX: Final = CUSTOM_RESOURCE_DEFINITION.prefix.encode()
 _END: Final = prefix_end(_PREFIX)
-# A larger definition is read in a thread.
+# A CRD with more bytes than this is decoded in a thread.
 _LARGE_BYTES: Final = 256 << 10
 
 
 class Known(NamedTuple):
-    """What a master knows of one stored definition."""
+    """The last seen state of one stored CRD."""
 
+    # The mod revision of the CRD's key. 0 stands for a CRD that has not been seen.
     revision: int
-    # None unless the definition is established.
+    # None unless the CRD has the condition Established.
     definition: "Definition | None" = None
+    # Whether the CRD has a deletionTimestamp.
     is_deleted: bool = False
 
 
 def key_of(kind: Kind) -> bytes:
-    """The key of a custom kind's definition."""
+    """Returns the store key of the CRD that defines a custom kind."""
     return _PREFIX + kind.resource.encode()
 
 
 class DefinedKinds:
-    """The definitions as one master knows them. It holds no decoded schema."""
+    """One master's cache of the CRDs, which registers and unregisters their kinds. It decodes no schemas."""
 
     def __init__(self, store: GuardedStore, kinds: Registry, rng: random.Random) -> None:
         self._store = store
         self._kinds = kinds
         self._rng = rng
+        # By the store key of the CRD.
         self._known: dict[bytes, Known] = {}
-        # The established definitions whose names another one has. Only a forged status leads to that.
+        # Established definitions that the registry refused, because another kind already has their names.
+        # This only happens if a user has forged a CRD's status. They are retried whenever a definition is
+        # removed.
         self._refused: dict[bytes, Definition] = {}
-        # All changes up to this revision are known.
+        # All changes up to this revision have been applied.
         self._revision = 0
         self._changing = asyncio.Lock()
 
     def is_deleted(self, kind: Kind) -> bool:
-        """Whether the definition of a kind is being deleted."""
+        """Returns whether the CRD of a kind is being deleted."""
         return self._known.get(key_of(kind), Known(0)).is_deleted
 
     async def admit(self, request: Request) -> None:
-        """Makes the known definition a premise of the write of a custom object.
+        """Makes the cached revision of the CRD a precondition of the write of a custom object.
 
-        So a master that lags writes nothing by an outdated schema, and no object outlasts its definition.
-        Raises: NotFound if the kind is gone; Forbidden for a create while its definition is being deleted.
+        A master that lags therefore never writes with an outdated schema, and no object outlives its CRD.
+
+        Raises: NotFound if the kind no longer exists; Forbidden for a create while the CRD is being deleted;
+        PreconditionsOutdated if the CRD has changed since the request was built.
         """
         if request.operation is DELETE:
             return
@@ -96,13 +105,14 @@ class DefinedKinds:
             and definition.versions.get(view.api_version) is not view
         ):
             raise Outdated
-        if (known := self._known.get(key := key_of(request.kind))) is not None:
+        key = key_of(request.kind)
+        if (known := self._known.get(key)) is not None:
             request.premises[key] = (Compare(key, Target.MOD, Result.EQUAL, known.revision),)
             if known.is_deleted and request.operation is CREATE:
                 raise request.forbidden("create not allowed while custom resource definition is terminating")
 
     def kind_of(self, definition: "apiextensions.CustomResourceDefinition") -> Kind | None:
-        """The kind that a definition has established, None if it has none."""
+        """Returns the kind that a CRD defines, or None if the CRD is not established."""
         found = self._known.get(_PREFIX + definition.metadata.name.encode(), Known(0)).definition
         return found.kind if found is not None and found.uid == definition.metadata.uid else None
 
@@ -120,7 +130,7 @@ class DefinedKinds:
                         await self._list()
 
     async def run(self) -> None:
-        """Follows the store until cancelled."""
+        """Watches the CRDs and updates the registry, until cancelled."""
         backoff = Backoff(50, 2000, rng=self._rng)
         while True:
             try:
@@ -132,7 +142,7 @@ class DefinedKinds:
             await asyncio.sleep(backoff.next_ms() / 1000)
 
     async def _list(self) -> None:
-        """Compares all keys with the known ones, and reads only the definitions that have changed."""
+        """Lists the keys of all CRDs, and reads only the CRDs whose revision has changed."""
         found = await self._store.range(Range(_PREFIX, _END, keys_only=True))
         present = {kv.key: kv.mod_revision for kv in found.kvs}
         for key in [key for key in self._known if key not in present]:
@@ -160,7 +170,8 @@ class DefinedKinds:
         return self._known[key].revision if key in self._known else 0
 
     async def _take(self, kv: KeyValue) -> None:
-        # A large definition takes some milliseconds.
+        """Applies a created or changed CRD to the registry."""
+        # Decoding a large CRD takes some milliseconds, so yield to the event loop first.
         await asyncio.sleep(0)
         before = self._known.get(kv.key, Known(0))
         try:
@@ -177,6 +188,7 @@ class DefinedKinds:
         if new is not None and new is not old:
             self._serve(kv.key, new)
             if old is not None:
+                # Breaks the old definition's reference cycles, so that it is freed at once.
                 old.retire()
         release_memory_soon()
 
@@ -199,7 +211,10 @@ class DefinedKinds:
 
 
 def _read(kv: KeyValue, before: "Definition | None") -> Known:
-    """Reads a definition, and keeps `before` if it still fits. Raises: UnreadableObject, BadRequest."""
+    """Decodes a stored CRD. The previous definition, `before`, is reused if the spec and names are unchanged.
+
+    Raises: UnreadableObject, BadRequest.
+    """
     from orchestra.objects.custom import Definition
     from orchestra.objects.definition_status import ESTABLISHED, holds
 

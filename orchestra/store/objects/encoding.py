@@ -1,12 +1,13 @@
-"""Encodes and decodes stored objects, and caches decoded ones for the whole process.
+"""Converts between objects and the protobuf bytes in the key-value store, and caches decoded objects.
 
-A stored object has no metadata.resourceVersion: it is the key's mod revision. Sending an object does not
-decode it: the revision is inserted into the encoded metadata. (Appending a second `metadata` field would be
-simpler, and protobuf merges it, but some clients, like protobuf.js, keep the last one only and lose the
-name.)
+A stored object has no metadata.resourceVersion, because that is the mod revision of its key. To send an
+object to a client without decoding it, `with_revision` inserts the revision into the encoded metadata.
+(Appending a second `metadata` field would be simpler, and protobuf merges the two. But some clients, such as
+protobuf.js, keep only the last one and lose the name.)
 
-Stored and decoded objects have their managed fields packed (`orchestra.objects.ownership.packing`). Encoded
-objects that are sent have them expanded, and `public` does the same for a decoded one.
+In stored and decoded objects, metadata.managedFields is "packed": compressed into a single entry that ends
+with the byte MARK (see `orchestra.objects.ownership.packing`). The bytes sent to clients have the managed
+fields expanded to Kubernetes' form. The re-exported function `public` expands them in a decoded object.
 """
 
 from collections import OrderedDict
@@ -30,23 +31,28 @@ __all__ = ["Decoder", "UnreadableObject", "encoded", "name_only", "public", "sto
 
 # The size of the cache, counted in encoded objects; decoded ones take about seven times as much memory.
 CACHE_BYTES = 2 << 20
-# What an entry costs beside the encoded size: dict entry, key tuple, message overhead.
+# The overhead of a cache entry in addition to its encoded size: dict entry, key tuple and message object.
 _ENTRY_BYTES = 400
-# Definitions are large and seldom read twice. Cached, each state of a deleted one would stay in memory.
+# CustomResourceDefinitions are not cached. They are large and seldom read twice, and every revision of a
+# deleted one would stay in memory.
 _UNCACHED = CUSTOM_RESOURCE_DEFINITION.prefix.encode()
 
 # `metadata` is field 1 of every kind and `resourceVersion` field 6 of it, both length-delimited.
 _METADATA_TAG = 0x0A
 _METADATA = bytes((_METADATA_TAG,))
 _RESOURCE_VERSION_TAG = 0x32
-# Tag and length of a resourceVersion, by its number of digits.
+# The tag and length bytes of a resourceVersion field, indexed by the number of digits. A 64-bit number has at
+# most 20.
 _FIELD_HEADS = tuple(bytes((_RESOURCE_VERSION_TAG, digits)) for digits in range(21))
 
 
 def with_revision(kind: Kind, key: bytes, value: bytes, revision: int, *, packed: bool = False) -> bytes:
-    """The encoded object with its resourceVersion, and unless `packed` with Kubernetes' managed fields.
+    """Returns the stored bytes `value` with metadata.resourceVersion set to `revision`.
 
-    Raises: InternalError for bytes that do not begin with metadata: Orchestra did not write them.
+    The managed fields are expanded to Kubernetes' form, unless `packed` is true.
+
+    Raises: UnreadableObject if the bytes do not begin with metadata, so that Orchestra cannot have written
+    them.
     """
     digits = b"%d" % revision
     field = _FIELD_HEADS[len(digits)] + digits
@@ -55,7 +61,8 @@ def with_revision(kind: Kind, key: bytes, value: bytes, revision: int, *, packed
         start = 2
         if size > 0x7F:
             if value[2] <= 0x7F:
-                # Nearly all metadata is this long. Inline: read_varint would cost as much as the rest.
+                # Nearly all metadata has a length of two varint bytes. This case is inlined, because calling
+                # read_varint would double the cost of the function.
                 size = size & 0x7F | value[2] << 7
                 start = 3
             else:
@@ -68,14 +75,16 @@ def with_revision(kind: Kind, key: bytes, value: bytes, revision: int, *, packed
     metadata = value[start:end]
     if value[end - 1] == MARK and not packed:
         metadata = expanded(metadata)
-    # At the end of metadata, where it overrides a resourceVersion that another program stored.
+    # The field goes at the end of the metadata, where it overrides a resourceVersion that another program may
+    # have stored.
     return b"".join((_METADATA, varint(len(metadata) + len(field)), metadata, field, value[end:]))
 
 
 class UnreadableObject(InternalError):
-    """A key of the store holds no object of its kind. `stand_in` has only the object's name and namespace."""
+    """The value of a store key cannot be decoded as an object of its kind."""
 
-    stand_in: Any
+    # An object of the kind with only the name and the namespace, which come from the key.
+    stand_in: ApiObject
 
 
 def name_only(kind: Kind[ObjectT], key: bytes) -> ObjectT:
@@ -88,9 +97,10 @@ def name_only(kind: Kind[ObjectT], key: bytes) -> ObjectT:
 
 
 def _foreign(kind: Kind, key: bytes) -> UnreadableObject:
-    metadata = (obj := name_only(kind, key)).metadata
+    obj = name_only(kind, key)
+    metadata = obj.metadata
     cause = "does not decrypt" if kind is SECRET else "is damaged"
-    where = f" -n {metadata.namespace}" * bool(metadata.namespace)
+    where = f" -n {metadata.namespace}" if metadata.namespace else ""
     error = UnreadableObject(
         f"the store's key {key.decode(errors='replace')} does not hold a {kind.kind}: it {cause}, or was not "
         f"written by Orchestra. Run `orchestra delete {kind.singular} {metadata.name}{where}`",
@@ -102,12 +112,12 @@ def _foreign(kind: Kind, key: bytes) -> UnreadableObject:
 
 
 def encoded(kind: Kind, kv: KeyValue) -> bytes:
-    """The encoded object of a key, with its resourceVersion. Raises: InternalError if it holds none."""
+    """Returns a stored object's bytes as a client gets them. Raises: UnreadableObject."""
     return with_revision(kind, kv.key, kv.value, kv.mod_revision)
 
 
 def stored(obj: ApiObject) -> bytes:
-    """Encodes the object for the store; clears its resourceVersion.
+    """Encodes an object for the store. This clears the resourceVersion of `obj`.
 
     Equal objects have equal bytes (maps are sorted), so that a write without changes can be skipped.
     """
@@ -118,21 +128,23 @@ def stored(obj: ApiObject) -> bytes:
 class Decoder:
     """Decodes stored objects, with a cache by key and revision.
 
-    Returned objects are shared: copy one before changing it.
-    Bound: CACHE_BYTES of encoded size; the least recently used are dropped first.
+    Returned objects are shared, so copy an object before changing it. The cache is limited to CACHE_BYTES of
+    encoded size, and evicts the least recently used objects first.
     """
 
     def __init__(self) -> None:
+        # Maps (key, revision) to (object, encoded size), from the least to the most recently used.
         self._objects: OrderedDict[tuple[bytes, int], tuple[Any, int]] = OrderedDict()
         self._bytes = 0
+        # The number of cache misses so far.
         self.decoded = 0
 
     def decode(self, kind: Kind[ObjectT], kv: KeyValue) -> ObjectT:
-        """The object of a key, with its resourceVersion."""
+        """Decodes a stored object, and sets its resourceVersion. Raises: UnreadableObject."""
         return self.at(kind, kv.key, kv.value, kv.mod_revision)
 
     def metadata_only(self, kind: Kind[ObjectT], kv: KeyValue) -> ObjectT:
-        """The object of a key with nothing but its metadata. It is not cached. Raises: InternalError."""
+        """Decodes only the metadata of a stored object, without caching it. Raises: UnreadableObject."""
         whole = with_revision(kind, kv.key, kv.value, kv.mod_revision, packed=True)
         size, start = read_varint(whole, 1)
         try:
@@ -141,9 +153,9 @@ class Decoder:
             raise _foreign(kind, kv.key) from error
 
     def at(self, kind: Kind[ObjectT], key: bytes, value: bytes, revision: int) -> ObjectT:
-        """The object encoded in `value`, with this revision as resourceVersion.
+        """Decodes `value`, and sets `revision` as the object's resourceVersion.
 
-        Raises: InternalError for bytes that are not an object of the kind.
+        Raises: UnreadableObject if the bytes are not an object of the kind.
         """
         found: tuple[ObjectT, int] | None = self._objects.get((key, revision))
         if found is not None:

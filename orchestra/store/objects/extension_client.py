@@ -1,7 +1,12 @@
-"""Calls the servers that extend the API: admission webhooks, conversion webhooks and aggregated servers.
+"""The client for servers that extend the API: admission webhooks, conversion webhooks and aggregated servers.
 
-This is the contract only. A master attaches the transport of `api/requests/outbound`, which finds a Service's
-pods and reaches them through their agents.
+This module does no network I/O itself. A master attaches an `ExtensionTransport` from
+`api/requests/outbound`, which resolves a Service to its pods and reaches them through the agents of their
+nodes.
+
+Orchestra can scale an idle workload to zero, and starts it again when a request arrives. Such a workload is
+"asleep". Periodic background calls, such as availability checks, are marked as "routine" so that they do not
+count as requests.
 """
 
 import asyncio
@@ -28,13 +33,16 @@ Headers = Sequence[tuple[str, str]]
 
 ANSWER_BYTES_MAX: Final = 16 << 20
 DISCOVERY_BYTES_MAX: Final = 8 << 20
-# The masters ask aggregated servers in this name, as Kubernetes does.
+# The identity headers of a master's own requests to aggregated servers, as in Kubernetes.
 AS_AGGREGATOR: Final = ((USER_HEADER, "system:kube-aggregator"), (GROUP_HEADER, "system:masters"))
 _JSON: Final = (("content-type", "application/json"), ("accept", "application/json, */*"))
+# A larger response is parsed in a thread.
 _SMALL_BYTES: Final = 128 << 10
+# An error message includes at most this much of a response's body.
 _QUOTED_BYTES: Final = 2048
+# The characters that are not percent-encoded in a URL's path.
 _IN_PATHS: Final = "/%:@!$&'()*+,;="
-# What Kubernetes' client says of a response that has no Status.
+# client-go's messages for error responses whose body is not a Status object.
 _BY_STATUS: Final = {
     400: "the server rejected our request for an unknown reason",
     401: "the server has asked for the client to provide credentials",
@@ -51,7 +59,7 @@ IS_ROUTINE: Final = ContextVar("is_routine", default=False)
 
 @contextmanager
 def routine(is_routine: bool = True) -> Iterator[None]:
-    """Marks calls that a master repeats by itself. They neither wake a server nor keep it awake."""
+    """Marks the calls in this context as routine: they neither wake a sleeping server nor keep it awake."""
     token = IS_ROUTINE.set(is_routine)
     try:
         yield
@@ -60,26 +68,27 @@ def routine(is_routine: bool = True) -> Iterator[None]:
 
 
 class Why(Enum):
-    """The causes of a failed call. Each has another remedy."""
+    """The causes of a failed call. The advice to the user differs for each."""
 
     # The Service, or its port, does not exist.
     NO_SERVICE = auto()
     NO_ENDPOINTS = auto()
-    # Its pods sleep, and a routine call does not wake them.
+    # The Service's workload is scaled to zero, and a routine call does not wake it.
     ASLEEP = auto()
-    # The pod's agent is not connected, or no master leads.
+    # The agent of the pod's node is not connected, or the cluster has no leader.
     NO_AGENT = auto()
     # The name does not resolve, nothing listens, or the connection has ended early.
     REFUSED = auto()
-    # The caBundle cannot be read, it does not vouch for the server, or the handshake has failed.
+    # The caBundle cannot be parsed, the server's certificate does not verify against it, or the TLS handshake
+    # has failed.
     CERTIFICATE = auto()
     TIMEOUT = auto()
-    # The server has answered, but with an error, a redirect, too many bytes, or no HTTP.
+    # The response is an error, a redirect, too large, or not HTTP.
     BAD_ANSWER = auto()
 
 
 class RemoteError(OrchestraError):
-    """A call has failed. The message begins as Kubernetes' does, and may go on with more."""
+    """A call has failed. The message begins with Kubernetes' wording, and may add details."""
 
     def __init__(self, why: Why, message: str) -> None:
         super().__init__(message)
@@ -89,25 +98,26 @@ class RemoteError(OrchestraError):
 class Server(NamedTuple):
     """An HTTPS server. Calls to equal servers share connections."""
 
-    # The name that its certificate must have. Without a Service, it is also the one that is dialled.
+    # The name that the server's certificate must have. Without a Service, this is also the host to connect
+    # to.
     host: str
     port: int
-    # The namespace and the name of its Service.
+    # The namespace and the name of the server's Service. None for a webhook that is configured by URL.
     service: tuple[str, str] | None = None
-    # Without one, the system's authorities vouch for the server.
+    # If empty, the certificate is verified against the system's certificate authorities.
     ca_bundle: bytes = b""
     skips_verification: bool = False
-    # An aggregated server is shown the front proxy's certificate.
+    # Whether this is an aggregated API server, to which a master presents the front proxy client certificate.
     is_aggregated: bool = False
 
     @property
     def address(self) -> str:
-        """HOST:PORT."""
+        """The address as HOST:PORT."""
         return host_port(self.host, self.port)
 
 
 class Answer(NamedTuple):
-    """A whole response. Its body is not compressed."""
+    """A complete HTTP response, with an uncompressed body."""
 
     status: int
     body: bytes = b""
@@ -115,7 +125,7 @@ class Answer(NamedTuple):
 
 
 class Transport(Protocol):
-    """Carries requests to servers."""
+    """Sends HTTP requests to extension servers. `target` is a request's path and query."""
 
     async def send(
         self,
@@ -137,15 +147,15 @@ class Transport(Protocol):
     def lines(
         self, server: Server, target: str, headers: Headers, *, seconds: float
     ) -> AsyncGenerator[bytes, None]:
-        """Yields the lines of a successful GET as they come, for at most `seconds`. Raises: RemoteError."""
+        """Makes a GET, and yields the body's lines as they arrive, for `seconds`. Raises: RemoteError."""
         ...
 
 
 class Remote:
-    """A store's way to other servers. All guarded forms of the store share it."""
+    """Calls extension servers. All ObjectStores of a master share one client."""
 
     def __init__(self) -> None:
-        # A master sets it before it serves.
+        # None until the master attaches a transport, which it does before it serves requests.
         self.transport: Transport | None = None
 
     async def post(
@@ -174,8 +184,9 @@ class Remote:
         seconds: float,
         limit: int = ANSWER_BYTES_MAX,
     ) -> Answer:
-        """Transport.send, with errors that name the request."""
-        # The other server may hang, or call the API itself.
+        """Calls `ExtensionTransport.send`, and adds the method and the URL to its errors."""
+        # Give up this request's seat in API Priority and Fairness, because the other server may hang, or may
+        # call the API itself.
         CURRENT_FLOW_ACCOUNT.get().release_seat()
         try:
             return await self._attached().send(
@@ -188,7 +199,7 @@ class Remote:
     def lines(
         self, server: Server, target: str, headers: Headers, *, seconds: float
     ) -> AsyncGenerator[bytes, None]:
-        """Yields the lines of a streamed answer, as Transport.lines says."""
+        """Yields the lines of a streamed response; see `ExtensionTransport.lines`."""
         return self._attached().lines(server, target, headers, seconds=seconds)
 
     def _attached(self) -> Transport:
@@ -226,13 +237,13 @@ def webhook_server(config: "WebhookClientConfig") -> tuple[Server, str]:
 
 
 async def parsed(answer: Answer, parse: Callable[[bytes], T]) -> T:
-    """Runs a parser on a response's body, and in a thread if that is large."""
+    """Parses a response's body, in a thread if the body is large."""
     body = answer.body
     return parse(body) if len(body) <= _SMALL_BYTES else await asyncio.to_thread(parse, body)
 
 
 def failure_of(answer: Answer) -> str:
-    """Returns what a response that is no success says, as Kubernetes' client words it."""
+    """Returns the error message for an unsuccessful response, in client-go's wording."""
     start = answer.body[:_QUOTED_BYTES]
     with suppress(ValueError, RecursionError):
         match json.loads(start):

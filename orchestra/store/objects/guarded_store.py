@@ -1,7 +1,9 @@
-"""The object store's access to the key-value store: each call has a deadline, and raises the API's errors.
+"""The object store's wrapper around the key-value store: it adds deadlines, API errors and leader fencing.
 
-`GuardedStore` also adds the leader's guards to each write. Code that reads the store directly, such as a
-watch, converts its errors with `mapped`.
+A guard is a comparison that `GuardedStore` adds to every transaction. The leader's controllers write with
+guards that hold only while their master is the leader, so that the late writes of a deposed leader fail.
+
+Code that uses the key-value store directly, such as a watch, converts its errors with `as_api_errors`.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -45,6 +47,8 @@ def _expired(error: Compacted) -> ApiError:
     )
 
 
+# How each error of the key-value store becomes an API error. The first matching class applies. An error with
+# `not_done` guarantees that nothing was written, so that the request is safe to retry.
 _TABLE: Mapping[type[Exception], Callable[[Any], ApiError]] = {
     Compacted: _expired,
     FutureRevision: lambda error: BadRequest(f"resource version is in the future: {error}"),
@@ -69,15 +73,15 @@ _KNOWN = tuple(_TABLE)
 
 
 def api_error(error: Exception) -> ApiError:
-    """The API's error for one of the Store's: the first row of the table that matches."""
-    for known, made in _TABLE.items():
-        if isinstance(error, known):
-            return made(error)
+    """Converts an error of the key-value store to the API error that the client gets."""
+    for error_type, convert in _TABLE.items():
+        if isinstance(error, error_type):
+            return convert(error)
     return InternalError(f"the store has failed: {error}")
 
 
 class _Mapping:
-    """A class, because a generator would cost each call of the store several times as much."""
+    """The context manager of `as_api_errors`. With `@contextmanager` it would cost several times as much."""
 
     def __enter__(self) -> None:
         pass
@@ -88,24 +92,22 @@ class _Mapping:
 
 
 def mapped() -> _Mapping:
-    """Turns the Store's errors raised in the block into the API's, with the cause chained."""
+    """Returns a context manager that converts the store's errors to API errors, with the cause chained."""
     return _Mapping()
 
 
 @record
 class Commit:
-    """The result of a guarded write.
-
-    seen: if a comparison failed, the keys requested with `look`, None for each that does not exist.
-    """
+    """The result of a guarded transaction."""
 
     revision: int
     succeeded: bool
+    # If a comparison failed: the current state of each key of `read_on_failure`, or None for a missing key.
     seen: Sequence[KeyValue | None] = ()
 
 
 class GuardedStore:
-    """Reads and writes of the typed layer.
+    """Reads and writes the key-value store, with a deadline on each call.
 
     guards: comparisons added to every write, so that a deposed leader's writes fail.
     """
@@ -133,13 +135,13 @@ class GuardedStore:
     async def get(self, key: bytes, *, serializable: bool = False) -> KeyValue | None:
         """Reads one key, None if it does not exist. Raises: Unavailable, DeadlineExceeded.
 
-        serializable: the answer may be outdated, and waits for no other member.
+        serializable: read this master's local copy without asking other masters. The result may be stale.
         """
         found = (await self.range(Range(key, serializable=serializable))).kvs
         return found[0] if found else None
 
     async def get_all(self, keys: Sequence[bytes], revision: int) -> list[KeyValue]:
-        """Reads those of the keys that exist at a revision. Raises: what `range` raises."""
+        """Reads several keys at a revision, and omits the missing ones. Raises the same errors as `range`."""
         found: list[KeyValue] = []
         for first in range(0, len(keys), MAX_OPERATIONS):
             reads = [Range(key, revision=revision) for key in keys[first : first + MAX_OPERATIONS]]
@@ -151,13 +153,16 @@ class GuardedStore:
     async def commit(
         self, compare: Sequence[Compare], ops: Sequence[Op], look: Sequence[bytes] = ()
     ) -> Commit:
-        """Applies `ops` if `compare` and the guards hold; otherwise reads the keys of `look` in the same
-        transaction, to find out why not.
+        """Applies `ops` if the comparisons in `compare` and the guards hold.
+
+        Otherwise the same transaction reads the keys in `read_on_failure`, so that the caller can find the
+        reason.
 
         Raises: Unavailable (also when a guard does not hold), DeadlineExceeded.
         """
         failure: list[Op] = [*map(Range, look)]
         if self.guards:
+            # A nested transaction that only evaluates the guards shows whether they caused the failure.
             failure.append(Txn(self.guards))
         request = Txn((*compare, *self.guards), ops, failure)
         with mapped(), self._deadlines.start():
@@ -176,7 +181,10 @@ class GuardedStore:
         return Commit(result.revision, False, seen)
 
     async def holds(self, compare: Sequence[Compare]) -> bool:
-        """Whether the comparisons hold now. It only reads. Raises: Unavailable, DeadlineExceeded."""
+        """Returns whether the comparisons hold now, without writing.
+
+        Raises: Unavailable, DeadlineExceeded.
+        """
         try:
             return not compare or (await self.commit(compare, ())).succeeded
         except Unavailable as error:

@@ -1,4 +1,8 @@
-"""How a write is asked for, beside what it writes."""
+"""`WriteOptions`: the parameters of a write other than the object, such as its field manager.
+
+The REST and gRPC APIs build them from a request, and pass them to the write verbs of `ObjectStore`.
+Orchestra's own controllers mostly use the defaults.
+"""
 
 from collections.abc import Callable
 from typing import Any, Final, Literal
@@ -9,30 +13,35 @@ from orchestra.objects.kinds.resources import Resource
 
 
 def _drop(warning: str) -> None:
-    """Nobody listens to the warnings of this write."""
+    """Discards a warning, for a write that has no client to receive it."""
 
 
 @dataclass(frozen=True, slots=True)
 class WriteOptions:
-    """What a door knows of a write: who makes it, how it is judged, and where its warnings go."""
+    """Who makes a write, how strictly it is validated, and where its warnings go."""
 
-    # The field manager. Orchestra's own controllers have none.
+    # The field manager. It is empty for Orchestra's own controllers, and always set for an API request.
     manager: str = ""
-    # Whether the write gets Kubernetes' verdict. If not, what 0.4.0 accepted passes with a warning.
+    # Whether the write is validated exactly as Kubernetes would, which the REST API asks for. Otherwise an
+    # object that Orchestra 0.4.0 accepted and Kubernetes refuses is stored with a warning.
     strict: bool = False
-    # What becomes of unknown and repeated fields in a patch.
+    # How unknown and duplicate fields in a patch are treated: Kubernetes' `fieldValidation`.
     unknown_fields: Literal["Strict", "Warn", "Ignore"] = "Strict"
-    # Takes each warning for the caller.
+    # Called with each warning for the client.
     warn: Callable[[str], None] = _drop
-    # The served form to which a patch or an apply refers. Results are always of the stored kind.
+    # The API group and version in which a patch or an apply is written, such as autoscaling/v1. The write
+    # still returns the message type of the stored kind. None stands for the stored version.
     view: Resource | None = None
-    # The request's fieldManager and fieldValidation, if it has named them. Webhooks get them as options.
+    # The query parameters fieldManager and fieldValidation as (name, value), if the request has them.
+    # Webhooks get them in the `options` of the AdmissionRequest.
     parameters: tuple[tuple[str, str], ...] = ()
-    # The fields that it changes keep their managers.
+    # Whether metadata.managedFields stays unchanged, so that changed fields keep their previous managers.
     keeps_managers: bool = False
-    # Objects that the writer plans to create first. In a dry run, admission sees them if they do not exist.
+    # Objects of any kinds that the client will create before this one, such as its Namespace. In a dry run,
+    # admission treats them as if they existed.
     planned: tuple[Any, ...] = ()
-    # Annotations that the writer sees only if it has written them. An update that lacks them keeps them.
+    # Keys of annotations that the API hides from this client (Terraform), unless the client has written them.
+    # An update that lacks such an annotation does not remove it.
     hidden_annotations: tuple[str, ...] = ()
 
     def planned_object(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:

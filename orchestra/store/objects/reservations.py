@@ -1,6 +1,7 @@
-"""Claims: the ports, addresses and quota that an object takes or frees when it is written.
+"""Reservations: the node ports, IP addresses and quota that the write of an object acquires or releases.
 
-They are part of the transaction that writes the object, so nothing is given out twice or leaks.
+Admission plugins and allocators add reservations to a write request. They become part of the transaction that
+stores the object (`writes/commit.py`), so that nothing is allocated twice and nothing leaks.
 """
 
 from collections.abc import Callable, Sequence
@@ -14,12 +15,15 @@ from orchestra.store.objects.encoding import stored
 
 @record
 class Claim:
-    """A key that a write sets along with its object. The write fails if another one set the key first."""
+    """A key that a write sets together with its object.
+
+    The write fails if another write set the key first.
+    """
 
     key: bytes
     value: bytes
-    # Builds the error for the user from the key that another write has set. If it is None, the write is tried
-    # again with a new choice.
+    # Builds the user's error from the key as the other write has set it. If this is None, the value was
+    # chosen automatically, and the write is retried with a new choice.
     refused: Callable[[KeyValue], Invalid] | None = None
     # The mod revision that the key must have, or 0 if it must not exist.
     revision: int = 0
@@ -27,10 +31,10 @@ class Claim:
 
 @record
 class Claims:
-    """Everything that one write takes, frees and relies on."""
+    """Everything that one write acquires, releases and depends on. Combine two with `+`."""
 
     taken: Sequence[Claim] = ()
-    # The operations that free earlier claims, and others that need no comparison.
+    # Operations that need no comparison. Most of them delete the keys of earlier reservations.
     released: Sequence[Op] = ()
     # Further comparisons that must hold for the write.
     unchanged: Sequence[Compare] = ()
@@ -51,7 +55,7 @@ class Claims:
 
     @property
     def compare(self) -> list[Compare]:
-        """What must hold for the write."""
+        """The comparisons that must hold for the write."""
         free = (Compare(claim.key, Target.MOD, Result.EQUAL, claim.revision) for claim in self.taken)
         return [*free, *self.unchanged]
 
@@ -61,9 +65,10 @@ class Claims:
         return [*(Put(claim.key, claim.value) for claim in self.taken), *self.released]
 
     def check(self, seen: Sequence[KeyValue | None]) -> None:
-        """Looks at what a failed write has read for `keys`.
+        """Checks why a write failed. `current_kvs` is what its transaction has read for `keys`.
 
-        Raises: Invalid if the manifest asked for exactly that port or address, so that a retry cannot help.
+        Raises: Invalid if the user asked for a specific port or address that is taken, because a retry cannot
+        help then.
         """
         for claim, kv in zip(self.taken, seen, strict=True):
             if kv is not None and claim.refused is not None:
@@ -74,9 +79,9 @@ NO_CLAIMS = Claims()
 
 
 def rewriting(obj: ApiObject) -> Claim:
-    """Returns a claim that stores a changed private copy of another object.
+    """Returns a reservation that stores another object, such as a ResourceQuota, in the same transaction.
 
-    The write fails if that object has changed since it was read.
+    `obj` is a modified private copy. The write fails if the object has changed since it was read.
     """
     revision = int(obj.metadata.resourceVersion)
     return Claim(_key(obj), stored(obj), revision=revision)

@@ -1,4 +1,10 @@
-"""The scale subresource of kinds that have replicas. A custom object needs its version, `form`, for that."""
+"""The scale subresource: converts between an object with replicas and its `autoscaling/v1` Scale.
+
+Built-in kinds have `spec.replicas`. A custom object keeps its replicas at paths that its
+CustomResourceDefinition declares for each version. For a custom object, the parameter `form` is therefore
+that version (an `orchestra.objects.custom.Version`), and `form.scale` has the paths. Built-in kinds ignore
+it.
+"""
 
 from typing import Any, Final
 
@@ -11,7 +17,7 @@ from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.workloads.scale_to_zero import ASLEEP, STAYS_DOWN, waking_replicas
 from orchestra.pb import autoscaling
 
-# The replicas in the Scale of a custom object that has none. A write has to replace them.
+# Marks the Scale of a custom object that lacks its replicas field. A write must replace this value.
 _UNSET: Final = -(2**31)
 
 
@@ -22,7 +28,10 @@ def check_scalable(kind: Kind | Resource, name: str) -> None:
 
 
 def shown_scale(obj: ApiObject, form: Any) -> autoscaling.Scale:
-    """The scale that a get returns. Raises: InternalError for a custom object without replicas."""
+    """Returns the response to a GET of the scale.
+
+    Raises: InternalError if a custom object has no replicas.
+    """
     scale = scale_of(obj, form)
     if scale.spec.replicas == _UNSET:
         raise InternalError(f'Internal error occurred: the spec replicas field "{form.scale}" does not exist')
@@ -30,14 +39,15 @@ def shown_scale(obj: ApiObject, form: Any) -> autoscaling.Scale:
 
 
 def scale_of(obj: Any, form: Any = None) -> autoscaling.Scale:
-    """The object's scale."""
+    """Returns the Scale of a built-in or custom object."""
     scale = autoscaling.Scale()
     metadata = obj.metadata
     for field in ("name", "namespace", "uid", "resourceVersion"):
         setattr(scale.metadata, field, getattr(metadata, field))
     scale.metadata.creationTimestamp.CopyFrom(metadata.creationTimestamp)
     if not kind_of(obj).is_built_in:
-        replicas = form.scale.replicas(content := content_of(obj))
+        content = content_of(obj)
+        replicas = form.scale.replicas(content)
         scale.spec.replicas = _UNSET if replicas is None else replicas
         scale.status.replicas, scale.status.selector = form.scale.status(content)
         return scale
@@ -48,9 +58,11 @@ def scale_of(obj: Any, form: Any = None) -> autoscaling.Scale:
 
 
 def scaled(old: Any, scale: autoscaling.Scale, current_replicas: int | None, form: Any = None) -> Any:
-    """A copy of `old` with the scale's replicas, and with its resourceVersion and uid as preconditions.
+    """Returns a copy of `old` with the replicas of `scale`.
 
-    Raises: PreconditionFailed when `current_replicas` is not what the object has; Invalid.
+    The copy also gets the resourceVersion and the uid of `scale`, if set, which the update then checks.
+
+    Raises: PreconditionFailed if `current_replicas` is given and differs from the object's; Invalid.
     """
     obj = copy_of(old)
     kind = kind_of(obj)
@@ -60,13 +72,15 @@ def scaled(old: Any, scale: autoscaling.Scale, current_replicas: int | None, for
             "spec.replicas", f"Invalid value: {scale.spec.replicas}: must be greater than or equal to 0"
         )
         raise invalid("Scale", name, [violation])
-    if current_replicas is not None and (had := scale_of(old, form).spec.replicas) != current_replicas:
-        raise PreconditionFailed(
-            f'{kind.resource} "{name}" was not scaled: expected replicas to be {current_replicas}, '
-            f"was {max(had, 0)}",
-            kind=kind.resource,
-            name=name,
-        )
+    if current_replicas is not None:
+        actual = scale_of(old, form).spec.replicas
+        if actual != current_replicas:
+            raise PreconditionFailed(
+                f'{kind.resource} "{name}" was not scaled: expected replicas to be {current_replicas}, '
+                f"was {max(actual, 0)}",
+                kind=kind.resource,
+                name=name,
+            )
     if scale.metadata.resourceVersion:
         obj.metadata.resourceVersion = scale.metadata.resourceVersion
     if scale.metadata.uid:
@@ -74,11 +88,15 @@ def scaled(old: Any, scale: autoscaling.Scale, current_replicas: int | None, for
     if kind.is_built_in:
         obj.spec.replicas = scale.spec.replicas
         if waking_replicas(obj):
+            # Orchestra had scaled this idle workload to zero, and the user now asks for zero explicitly.
+            # Record that, so that the next request does not start the workload again.
             obj.metadata.annotations[ASLEEP] = STAYS_DOWN
         return obj
     if scale.spec.replicas == _UNSET:
         raise BadRequest(f'the spec replicas field "{form.scale}" cannot be empty')
-    form.scale.set_replicas(content := content_of(obj), scale.spec.replicas)
+    content = content_of(obj)
+    form.scale.set_replicas(content, scale.spec.replicas)
     obj.content = encoded_content(content)
+    # The hash would claim that the changed content is already pruned and defaulted.
     obj.ClearField("schemaHash")
     return obj

@@ -1,4 +1,11 @@
-"""ObjectStore: reads and writes typed objects with the semantics of Kubernetes' API."""
+"""`ObjectStore`: reads and writes typed objects with the semantics of Kubernetes' API.
+
+A master's APIs, controllers and scheduler all use it. This module has the reads, and assembles the parts; the
+write verbs are inherited from `verbs/`.
+
+A "form" (a `Resource`) is one API group and version in which a kind is served. It matters here for custom
+objects, which are converted when they are read in another version than the stored one.
+"""
 
 import random
 from collections.abc import Callable, Sequence
@@ -39,20 +46,25 @@ if TYPE_CHECKING:
 
 
 class ObjectStore(PodWriter):
-    """Typed objects: get, list and watch, and the verbs of `Writer`.
+    """Gets, lists and watches objects, and has the write verbs of its base classes.
 
-    Returned objects are shared: copy one before changing it. Their metadata.resourceVersion is the key's mod
-    revision. Passed objects are copied. Every method raises errors.ApiError only.
+    Returned objects are shared, so copy an object before changing it. Their metadata.resourceVersion is the
+    mod revision of their key. Objects passed as arguments are copied. Methods raise only `ApiError`.
+
     rng: the source of randomness, also for informers and controllers that use this store.
-    guards: comparisons added to every write; a write whose guard fails raises Unavailable.
-    kinds: the kinds that are served. defined: keeps them in step with the stored definitions.
-    plugins: further plugins of admission, after the built-in ones.
-    remote: calls webhooks and aggregated servers.
-    reviewers: further reviewers, before the webhooks. They also see Orchestra's own writes.
-    authorize: answers the `authorizer` of policies and match conditions.
-    encrypts: whether `store` holds the objects of a kind encrypted.
-    author: returns who makes the current write.
-    configurations, webhooks: those of the store that this one is a guarded form of.
+    guards: comparisons added to every write, to fence off a deposed leader. If one fails, the write raises
+        Unavailable.
+    plugins: additional admission plugins, which run after the built-in ones.
+    kinds: the registry of served kinds.
+    remote: the client for webhooks and aggregated servers.
+    reviewers: additional dynamic admission steps, which run after the admission policies and before the
+        webhooks. They also see Orchestra's own writes.
+    authorize: implements the CEL variable `authorizer` of policies and match conditions.
+    author: returns the user who makes the current write.
+    encrypts: returns whether `store` encrypts the objects of a kind.
+    configurations, defined, webhooks: the cache of admission configurations, the tracker of
+        CustomResourceDefinitions and the webhook dispatcher. `guarded` passes them to share them with the new
+        store.
     """
 
     def __init__(
@@ -101,9 +113,10 @@ class ObjectStore(PodWriter):
         self._feeds = Feeds(store, self.decoder)
 
     def guarded(self, guards: Sequence[Compare]) -> "ObjectStore":
-        """The same store, cache and chain for Orchestra's own writes, with these guards on each.
+        """Returns a store for Orchestra's own writes, which adds `guards` to each of them.
 
-        These writes have no caller, so the plugins that check one do not see them.
+        It shares this store's data and caches. Its writes have no API caller, so it omits the admission
+        plugins that check the caller.
         """
         return ObjectStore(
             self.store,
@@ -123,7 +136,7 @@ class ObjectStore(PodWriter):
 
     @property
     def guarded_store(self) -> GuardedStore:
-        """The store under the same guards, for keys that hold no objects."""
+        """The key-value store with the same guards, for keys that do not hold objects."""
         return self._guarded_store
 
     async def check_guards(self) -> None:
@@ -131,11 +144,11 @@ class ObjectStore(PodWriter):
         await self._guarded_store.commit((), ())
 
     async def newest_revision(self) -> int:
-        """The revision of the newest write that any master has acknowledged."""
+        """Returns the revision of the newest write that any master has acknowledged."""
         return await newest_revision(self._guarded_store)
 
     async def ensure_namespaces(self) -> None:
-        """Creates the permanent namespaces if they are missing."""
+        """Creates the namespaces `default` and `kube-system` if they are missing."""
         for name in PERMANENT:
             if await self._guarded_store.get(NAMESPACE.key("", name).encode()) is None:
                 try:
@@ -144,7 +157,7 @@ class ObjectStore(PodWriter):
                     continue
 
     async def converted(self, objects: Sequence[ObjectT], form: Resource) -> Sequence[ObjectT]:
-        """Custom objects of any versions in the version `form`, as the API serves them; others as they are.
+        """Converts custom objects to the version `form`. Objects of built-in kinds are returned unchanged.
 
         It may call the definition's conversion webhook. An object that needs no change is not copied.
         Raises: InternalError if a conversion fails.
@@ -157,7 +170,7 @@ class ObjectStore(PodWriter):
     async def converted_after_write(
         self, objects: Sequence[ObjectT], form: Resource, warn: Callable[[str], None]
     ) -> Sequence[ObjectT]:
-        """converted(), for the answer to a write that has taken effect and therefore must not fail.
+        """Like `converted`, for the response to a write that is already committed and so must not fail.
 
         If the conversion fails, it warns and returns the objects with nothing but their metadata.
         """
@@ -175,7 +188,7 @@ class ObjectStore(PodWriter):
         return self.decoder.decode(kind, await self._retrier.read(kind, namespace, name))
 
     async def get_encoded(self, kind: Kind, namespace: str, name: str, form: Resource | None = None) -> bytes:
-        """The encoded object. form: see list_encoded(). Raises: NotFound."""
+        """Reads one object as protobuf bytes. See `list_encoded` for `form`. Raises: NotFound."""
         kv = await self._retrier.read(kind, namespace, name)
         if form is None or kind.is_built_in:
             return encoded_bytes(kind, kv)
@@ -191,7 +204,7 @@ class ObjectStore(PodWriter):
         limit: int = 0,
         continue_: str = "",
     ) -> Page[ObjectT]:
-        """The objects of a namespace ("": of all) at one revision, in the order of their keys.
+        """Lists the objects of a namespace, or of all for "", at one revision and in the order of their keys.
 
         Raises: BadRequest for an invalid continue token; Expired when its revision is compacted.
         """
@@ -214,12 +227,12 @@ class ObjectStore(PodWriter):
         expiring: bool = False,
         form: Resource | None = None,
     ) -> EncodedPage:
-        """list(), with encoded items, as they are sent. Decodes objects only to match selectors.
+        """Like `list`, but returns protobuf bytes for a client. Objects are decoded only to match selectors.
 
-        revision: the list is not older than this one, or with `exact` of this one.
-        expiring: continue tokens also expire by their age, as Kubernetes' do.
-        form: the version in which custom objects are selected and returned. Without it they are as stored.
-        Raises: also DeadlineExceeded for a revision that the store does not reach soon.
+        revision: the list is at least as new as this revision, or with `exact` at exactly this revision.
+        expiring: whether continue tokens also expire by age, as in Kubernetes.
+        form: the version in which custom objects are selected and returned. None returns them as stored.
+        Raises: the errors of `list`, and DeadlineExceeded if the store does not reach `revision` soon.
         """
         wanted = self._filter(kind, namespace, labels, fields, form)
         now = self.clock.wall_ns() // NS_PER_SECOND if expiring else 0
@@ -240,27 +253,40 @@ class ObjectStore(PodWriter):
         shared: bool = True,
         form: Resource | None = None,
     ) -> ObjectWatch[ObjectT]:
-        """Changes after `revision`; with None or 0, first an ADDED event for each existing object.
+        """Watches the changes after `revision`. With None or 0, each existing object is first sent as ADDED.
 
-        initial: True sends the existing objects first, not older than `revision`; False never does.
-        shared: False for a watcher that encodes nothing. It reads the store itself, which is a little sooner.
-        form: see list_encoded().
+        initial: overrides that rule, like `sendInitialEvents`. True first sends the existing objects, in a
+            state at least as new as `revision`. False never sends them.
+        shared: whether to use the watch cache, which encodes each event once for all watchers. A watcher that
+            needs no encoded events passes False, and gets them slightly sooner from the key-value store.
+        form: see `list_encoded`.
         Iterating raises: Expired when the next revision is compacted; Unavailable.
         """
         store = self._guarded_store
-        since = (revision or 0, initial, self._feeds if shared else None)
+        revision = revision or 0
+        cache = self._feeds if shared else None
         if form is None or kind.is_built_in:
-            return ObjectWatch(store, self.decoder, Filter(kind, namespace, labels, fields), *since)
+            wanted = Filter(kind, namespace, labels, fields)
+            return ObjectWatch(store, self.decoder, wanted, revision, initial, cache)
         from orchestra.store.objects.custom.reading import ServedWatch
 
         return ServedWatch(
-            self._custom.converter, form, store, self.decoder, namespace, labels, fields, *since
+            self._custom.converter,
+            form,
+            store,
+            self.decoder,
+            namespace,
+            labels,
+            fields,
+            revision,
+            initial,
+            cache,
         )
 
     async def scale(
         self, kind: Kind, namespace: str, name: str, form: Resource | None = None
     ) -> autoscaling.Scale:
-        """The object's scale, that of a custom one by the paths of the version `form`. Raises: NotFound."""
+        """Reads an object's Scale. `form` is the version of a custom object. Raises: NotFound."""
         form = self._in_version(kind, WriteOptions(view=form)).view
         scaling.check_scalable(form or kind, name)
         obj = await self.get(kind, namespace, name)

@@ -1,4 +1,9 @@
-"""Workers that a slow webhook does not hold up: one that waits for a webhook is relieved by a new one."""
+"""A pool of worker tasks that a slow admission webhook cannot block.
+
+Controllers and the writers of agents' reports run their workers with `run_workers`. When a worker's write
+waits for a webhook, the pool starts a replacement, so that other work goes on. The replaced worker finishes
+its current step and then exits. A write signals that it is waiting by entering `Author.waiting()`.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
@@ -9,16 +14,16 @@ from typing import Final
 from orchestra.base.records import dataclass
 from orchestra.store.objects.authors import AUTHOR, Author
 
-# A worker is relieved once it has waited this long. A webhook that works is usually quicker.
+# A worker is replaced once it has waited this long. A healthy webhook usually responds sooner.
 RELIEF_SECONDS: Final = 0.02
-# No further worker is relieved while this many of one group are still finishing their steps.
+# No further worker is replaced while this many replaced workers of one pool are still finishing their steps.
 RELIEVED_MAX: Final = 4096
 
 
 async def run_workers(step: Callable[[], Awaitable[object]], count: int, author: Author) -> None:
-    """Repeats `step` in `count` tasks, which write as `author`, until one raises or this is cancelled.
+    """Repeats `step` in `count` tasks, which write as `author`, until a step raises or the call is cancelled.
 
-    A relieved worker finishes its step and ends. So steps may overlap even if `count` is 1.
+    A replaced worker still finishes its step, so steps may overlap even if `count` is 1.
     """
     async with asyncio.TaskGroup() as tasks:
         crew = _Crew(step, author, tasks)
@@ -31,17 +36,18 @@ class _Crew:
     step: Callable[[], Awaitable[object]]
     author: Author
     tasks: asyncio.TaskGroup
+    # The number of replaced workers that have not yet finished their step.
     relieved: int = 0
 
 
 class _Worker:
-    """One task of a crew. It leaves no reference cycle, which a master's collector would free only rarely."""
+    """One task of a pool. It leaves no reference cycle behind, because a master rarely collects cycles."""
 
     __slots__ = ("_crew", "_on_duty")
 
     def __init__(self, crew: _Crew) -> None:
         self._crew = crew
-        # The worker's task, until it is relieved or ends.
+        # The worker's task. It becomes None when the worker is replaced or exits.
         self._on_duty: asyncio.Task[object] | None = None
 
     async def run(self) -> None:
@@ -52,6 +58,7 @@ class _Worker:
                 await self._crew.step()
         finally:
             self._on_duty = None
+        # The loop above ends normally only if this worker was replaced.
         self._crew.relieved -= 1
 
     @contextmanager
@@ -72,6 +79,6 @@ class _Worker:
 
 
 async def sleep_relieved(seconds: float) -> None:
-    """Backs off within a step, while another worker takes over."""
+    """Sleeps within a worker's step, and lets a replacement worker take over in the meantime."""
     with AUTHOR.get().waiting():
         await asyncio.sleep(seconds)

@@ -1,6 +1,9 @@
-"""Admission: the plugins that complete and check a write where that needs other objects, in their order.
+"""Admission control: the steps that mutate or refuse a write based on other objects in the cluster.
 
-A new plugin is a class derived from `contract.Plugin`, and a line in `built_in`.
+This module lists the built-in plugins in their order. To add one, derive a class from `contract.Plugin` in
+`plugins/`, and add it to `built_in_plugins`. Dynamic admission is in `webhooks/` and `policy/`, and
+`reviewing.py` connects both to a write.
+
 Source: Kubernetes, "Admission Control".
 """
 
@@ -38,7 +41,10 @@ from orchestra.store.objects.allocators.node_ports import NodePorts
 def built_in(
     facts: Facts, ports: NodePorts, addresses: ClusterIps, suffix: Callable[[], str]
 ) -> tuple[Plugin[Any], ...]:
-    """The plugins of every store. A master's own ones follow them, and quotas come last of all."""
+    """Returns the plugins that every store runs. A master's own plugins run after them, and quotas last.
+
+    suffix: returns the random suffix of a generated name.
+    """
     return (
         NamespaceLifecycle(facts),
         LimitRanger(facts),
@@ -59,5 +65,8 @@ def built_in(
 
 
 def for_the_api() -> tuple[Plugin[Any], ...]:
-    """The plugins that begin a controller's work, for a store whose cluster has the controllers."""
+    """Returns the plugins that add a taint or a finalizer which a controller later removes.
+
+    Only a store whose cluster runs the controllers may use them.
+    """
     return NewNodeTaint(), StorageProtection()

@@ -1,4 +1,12 @@
-"""A request as webhooks and admission policies see it, in the terms of Kubernetes' AdmissionRequest."""
+"""`Attributes`: a request as webhooks and admission policies see it, like Kubernetes' type of this name.
+
+`reviewing.py` builds one for each request that a webhook or a policy may match. It provides the request's
+objects as JSON, and the fields of the AdmissionRequest.
+
+A "form" (a `Resource`) is one API group and version in which a kind is served. With `matchPolicy:
+Equivalent`, a rule may match a request in another form than the request's own, and the objects are then
+converted.
+"""
 
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -26,18 +34,18 @@ if TYPE_CHECKING:
     from orchestra.pb import core
 
 Json = dict[str, Any]
-# `ObjectStore.converted`.
+# Converts objects to a form. This is the type of `ObjectStore.converted`.
 Convert = Callable[[Sequence[ApiObject], Resource], Awaitable[Sequence[ApiObject]]]
 
 CONNECT: Final = "CONNECT"
 
 
 async def _already_current() -> None:
-    """Confirms a request that has read all that it relies on."""
+    """The default for `Attributes.check_preconditions`, for a request that uses no cached objects."""
 
 
 class Part(NamedTuple):
-    """The type of a subresource whose object is not of the resource's kind, such as a Scale."""
+    """An apiVersion and a kind."""
 
     api_version: str
     kind: str
@@ -45,43 +53,49 @@ class Part(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class Attributes:
-    """One request under review. A rule may match it in another served form than its own, `form`."""
+    """One request that webhooks and policies review."""
 
     # CREATE, UPDATE, DELETE or CONNECT.
     operation: str
+    # The form in which the client made the request.
     form: Resource
     subresource: str
-    # A Namespace is in the namespace of its own name, as in Kubernetes.
+    # For a Namespace object this is its own name, as in Kubernetes.
     namespace: str
-    # "" until a name is generated.
+    # Empty for a create with generateName, until the name is generated.
     name: str
+    # The user who makes the request.
     author: Author
     # The webhooks and policies that review the request.
     configured: Configured
     kinds: Registry
     convert: Convert
     facts: Facts
-    # What `facts` takes as its request.
+    # The request in which `lookups` records the revisions of the objects that it returns.
     reliant: Reliant
-    # The messages of the stored kind, or those of `part`. The options of a CONNECT are JSON.
-    # A delete has no `obj`, and only an update and a delete have `old`.
+    # The new and the old object: messages of the stored kind, or of `subresource_type` if that is set. For a
+    # CONNECT, `obj` is the options as JSON. A delete has no `obj`. Only an update and a delete have `old`.
     obj: Any = None
     old: Any = None
+    # Set for a subresource whose object is not of the resource's kind, such as a Scale or an Eviction.
     part: Part | None = None
     dry_run: bool = False
     # CreateOptions, UpdateOptions or DeleteOptions. A CONNECT has None.
     options: Json | None = None
-    # Takes a warning for the caller.
+    # Called with each warning for the client.
     warn: Callable[[str], None] = DEFAULT_OPTIONS.warn
-    # The time of the event loop at which the author's patience ends.
+    # The event loop time by which all webhooks must have responded (see `Author.webhook_budget_seconds`).
     patient_until: float = math.inf
-    # Makes a message the request's object, and `obj` that object with its defaults. Raises: BadRequest.
+    # Makes a patched message the object of the write, and updates `obj` to it, with defaults.
+    # Raises: BadRequest.
     take: Callable[[Any], None] = field(init=False)
-    # Checks that the configurations and the objects that were looked up are current, or else has the write
-    # repeated. A webhook is not called before that.
+    # Checks that the cached configurations and looked-up objects are current, and otherwise raises an
+    # exception that restarts the write. It is awaited before any webhook is called.
     confirm: Callable[[], Awaitable[None]] = _already_current
+    # Two caches by (form, whether it is the old object): of the JSON documents, and of their encodings. Each
+    # value begins with the source from which it was computed, to detect that a webhook has replaced it.
     _shown: dict[tuple[Resource, bool], tuple[ApiObject, Json]] = field(default_factory=dict)
-    _texts: dict[tuple[Resource, int], tuple[Json | None, bytes]] = field(default_factory=dict)
+    _texts: dict[tuple[Resource, bool], tuple[Json | None, bytes]] = field(default_factory=dict)
 
     @property
     def equivalents(self) -> Sequence[Resource]:
@@ -96,7 +110,7 @@ class Attributes:
 
     @property
     def is_large(self) -> bool:
-        """Whether a step that walks the objects is long."""
+        """Whether an object is so large that it should be processed in a thread."""
         return any(weight_of(each) > LONG_BYTES for each in (self.obj, self.old) if hasattr(each, "metadata"))
 
     def type_in(self, form: Resource) -> Part:
@@ -104,16 +118,16 @@ class Attributes:
         return self.part or Part(form.api_version, form.kind)
 
     async def objects(self, form: Resource) -> tuple[Json | None, Json | None]:
-        """The object and the old one as Kubernetes' JSON in a served form. They are shared.
+        """Returns the new and the old object as Kubernetes' JSON in a form. Do not modify the results.
 
         Raises: ApiError if a conversion fails.
         """
         return await self._json(self.obj, form, False), await self._json(self.old, form, True)
 
     async def encoded(self, form: Resource) -> list[bytes]:
-        """The two `objects` as text, which all webhooks share. Raises: ApiError if a conversion fails."""
+        """Returns both `documents` as encoded JSON, cached for all webhooks. Raises: ApiError."""
         texts = []
-        for is_old, value in enumerate(await self.objects(form)):
+        for is_old, value in zip((False, True), await self.objects(form), strict=True):
             known = self._texts.get((form, is_old))
             if known is None or known[0] is not value:
                 known = self._texts[form, is_old] = value, await run(self.is_large, partial(_text, value))
@@ -134,10 +148,10 @@ class Attributes:
         return known[1]
 
     async def replace(self, form: Resource, document: Any, *, is_long: bool = False) -> None:
-        """Makes a changed copy of what `objects` has returned the request's object.
+        """Replaces the request's object with `document`, a patched copy of the result of `documents`.
 
-        is_long: the document is large.
-        Raises: BadRequest if it is no object of that type; ApiError if a conversion fails.
+        is_long: whether the document is so large that it should be decoded in a thread.
+        Raises: BadRequest if it is not an object of the expected type; ApiError if a conversion fails.
         """
         type_ = self.type_in(form)
         if not isinstance(document, dict):
@@ -156,13 +170,13 @@ class Attributes:
             raise BadRequest(str(decoded.problems[0].violation()))
         obj = decoded.message
         if self.part is None and not form.stored.is_built_in:
-            # The chain goes on in the version that it has begun with.
+            # Convert a custom object back, because the write continues in the version in which it began.
             own = self.kinds.named(self.obj.apiVersion, form.kind) or self.form
             obj = obj if own.api_version == form.api_version else copy_of((await self.convert([obj], own))[0])
         await run(is_long, partial(self.take, obj))
 
     def request(self, form: Resource) -> Json:
-        """The AdmissionRequest for a rule that matches `form`, without uid, object and oldObject."""
+        """Returns the AdmissionRequest for a rule that matches `form`, without uid, object and oldObject."""
         author = self.author
         user = {
             "username": author.name,
@@ -187,22 +201,23 @@ class Attributes:
         return {key: value for key, value in fields.items() if value != ""}
 
     async def lookup(self, kind: Kind[ObjectT], name: str, namespace: str = "") -> ObjectT | None:
-        """Another object, None if it does not exist. The write is repeated if that object changes first."""
+        """Returns another object, or None. If that object changes before the commit, the write is retried."""
         return await self.facts.one(self.reliant, kind, name, namespace)
 
     async def namespace_object(self) -> "core.Namespace | None":
-        """The stored Namespace of the request. None if it has none, or if that does not exist."""
+        """Returns the request's Namespace, or None if the request has no namespace or it does not exist."""
         return await self.lookup(NAMESPACE, self.namespace) if self.namespace else None
 
     def annotate(self, key: str, value: str, *, quoted: Kind | None = None) -> None:
-        """Adds an annotation to the call's record in the audit log.
+        """Adds an annotation to the request's audit event.
 
-        One that quotes an object is kept only where the object itself would be.
+        quoted: the kind of the object whose content the value contains. Such an annotation is logged only if
+            the audit log would also record the object itself.
         """
         self.author.annotate(key, value, quoted)
 
     def forbidden(self, why: str) -> Forbidden:
-        """The error `pods "web" is forbidden: WHY`."""
+        """Returns an error such as `pods "web" is forbidden: WHY`."""
         name = self.name or (self.obj.metadata.generateName if hasattr(self.obj, "metadata") else "")
         return forbidden(self.form.resource, name, why)
 

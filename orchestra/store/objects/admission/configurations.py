@@ -1,8 +1,11 @@
-"""A master's copy of the webhook configurations, admission policies and bindings.
+"""A master's cache of the webhook configurations, admission policies and policy bindings.
 
-Each write of one of them also writes the key STAMP, and every other write's transaction compares that key
-with the copy. So a configuration holds at every master once its write has returned, also at one that has just
-started. That takes no watch, and no read while nothing changes.
+Each write of such a configuration also writes the key STAMP_KEY. The "stamp" is the mod revision of that key,
+and so identifies one state of all configurations. The transaction of every other write checks that the stamp
+is still that of the cache; if not, the cache is refreshed and the write is retried.
+
+A configuration is therefore in effect on every master as soon as its write returns, even on a master that has
+just started. This needs no watch, and no read while nothing changes.
 """
 
 import asyncio
@@ -29,10 +32,11 @@ from orchestra.store.objects.reservations import Claims
 log = get_logger("admission")
 
 T = TypeVar("T")
-# Answers the `authorizer` of an expression: it takes an AccessCheck of `objects.cel`, and returns a Decision.
+# Implements the CEL variable `authorizer`. It takes the user and an `AccessCheck`, and returns a `Decision`.
+# Both classes are in `orchestra.objects.cel`, which is loaded only when it is needed.
 Authorize = Callable[[Author, Any], Awaitable[Any]]
 
-# No webhook and no policy sees a write of these kinds, so that each can always be removed.
+# Writes of these kinds bypass webhooks and policies, so that a broken configuration can always be removed.
 CONFIGURING: Final[tuple[Kind, ...]] = (
     MUTATING_WEBHOOK_CONFIGURATION,
     VALIDATING_WEBHOOK_CONFIGURATION,
@@ -40,31 +44,34 @@ CONFIGURING: Final[tuple[Kind, ...]] = (
     VALIDATING_ADMISSION_POLICY_BINDING,
 )
 STAMP: Final = b"/registry/ranges/admission"
-# What the write of a configuration adds to its transaction.
+# The operation that the write of a configuration adds to its transaction.
 STAMPING: Final = Claims(released=(Put(STAMP, b""),))
 
 
 class Configured:
-    """The objects of CONFIGURING as of one stamp. It never changes. Their status may be outdated."""
+    """An immutable snapshot of all configurations at one stamp.
+
+    Their status may be outdated, because a write of the status does not change the stamp.
+    """
 
     def __init__(
         self, stamp: int, objects: Mapping[Kind, Sequence[Any]], authorize: Authorize | None = None
     ) -> None:
         self.stamp = stamp
-        # None for a store without roles, where everything is allowed.
+        # None for a store without authorization, where everything is allowed.
         self.authorize = authorize
         self.is_empty = not any(objects.values())
-        # Holds while this is what the store has.
+        # The comparisons that hold as long as this snapshot is current.
         self.holds = (Compare(STAMP, Target.MOD, Result.EQUAL, stamp),)
         self._objects = objects
         self._derived: dict[Callable[[Configured], Any], Any] = {}
 
     def of(self, kind: Kind[ObjectT]) -> Sequence[ObjectT]:
-        """The objects of a kind, by name. They are shared."""
+        """Returns the configurations of a kind, sorted by name. Do not modify them."""
         return self._objects.get(kind, ())
 
     def derived(self, make: Callable[["Configured"], T]) -> T:
-        """Returns `make(self)`, which is computed once for each function."""
+        """Returns `make(self)`, which is computed only once for each function `make`."""
         if make not in self._derived:
             self._derived[make] = make(self)
         found: T = self._derived[make]
@@ -72,7 +79,7 @@ class Configured:
 
 
 class Configurations:
-    """Holds the newest `Configured` that this master knows. All its ObjectStores share one."""
+    """Holds the newest snapshot that this master has read. All ObjectStores of the master share one cache."""
 
     def __init__(self, store: GuardedStore, decoder: Decoder, authorize: Authorize | None = None) -> None:
         self.current = Configured(0, {}, authorize)
@@ -81,10 +88,14 @@ class Configurations:
         self._loading = asyncio.Lock()
 
     async def refresh(self) -> Configured:
-        """Returns what the store has now. It reads one key if nothing has changed. Raises: Unavailable."""
+        """Returns a current snapshot.
+
+        If nothing has changed, this reads only one key. Raises: Unavailable.
+        """
         if await self._stamp() != self.current.stamp:
             async with self._loading:
-                # A change after this read fails the next comparison, even if the lists have it already.
+                # The stamp is read before the lists. If a configuration changes in between, the snapshot has
+                # an old stamp, and the next write refreshes it again.
                 if (stamp := await self._stamp()) != self.current.stamp:
                     objects = {kind: await self._list(kind) for kind in CONFIGURING}
                     self.current = Configured(stamp, objects, self.current.authorize)
@@ -97,6 +108,7 @@ class Configurations:
     async def _list(self, kind: Kind) -> list[ApiObject]:
         prefix = kind.prefix.encode()
         objects = []
+        # Unchanged objects of the previous snapshot are reused instead of decoded again.
         known = {each.metadata.resourceVersion: each for each in self.current.of(kind)}
         for kv in (await self.store.range(Range(prefix, prefix_end(prefix)))).kvs:
             same = known.get(str(kv.mod_revision))

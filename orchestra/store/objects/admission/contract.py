@@ -1,4 +1,9 @@
-"""What an admission plugin is, and what it sees of a write."""
+"""The interface of admission plugins (`Plugin`), and the write request that they see (`Request`).
+
+The write chain in `writes/chain.py` calls each plugin's `mutate` before validation, `admit` after it, and
+`after_commit` once the object is stored. The module also has the helpers that move CPU-heavy steps on large
+objects into a thread. A "pure" step is a function that does no I/O and touches no shared state.
+"""
 
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import field
@@ -22,25 +27,25 @@ T = TypeVar("T")
 
 
 def weight_of(*objects: Message | None) -> int:
-    """Estimates the work on these objects together, to be compared with LONG_BYTES. None weighs nothing."""
+    """Estimates the work on the objects, in bytes. Work above LONG_BYTES belongs in a thread."""
     return sum(weight(each.SerializeToString()) for each in objects if each is not None)
 
 
 def has_many_values(kind: Kind) -> bool:
-    """Whether the objects of a kind have the higher limit of values: definitions and custom objects."""
+    """Returns whether the kind is custom, or is CustomResourceDefinition. Such objects may be much larger."""
     return not kind.is_built_in or kind is CUSTOM_RESOURCE_DEFINITION
 
 
 async def run(is_long: bool, step: Callable[[], T]) -> T:
-    """Runs a pure step, in a thread if it is long."""
+    """Runs a pure step, in a thread if `is_long`."""
     return await compute_in_thread_if(is_long, step, "objects")
 
 
 async def run_for(kind: Kind, is_long: bool, step: Callable[[], T]) -> T:
-    """Runs a pure step on an object of a kind, in a thread if it is long.
+    """Runs a pure step on an object of `kind`, in a thread if `is_long`.
 
-    A step on a definition or a custom object can take seconds. Built-in kinds have a queue of their own, so
-    that the status of a large pod does not wait for such a step.
+    A step on a CustomResourceDefinition or a custom object can take seconds. Built-in kinds have their own
+    thread queue, so that the status update of a large pod does not wait for such a step.
     """
     return await compute_in_thread_if(
         is_long, step, "objects" if has_many_values(kind) else "built-in objects"
@@ -69,28 +74,32 @@ class Request(Generic[ObjectT_co]):
     kind: Kind[ObjectT_co]
     # The object as it is to be stored: a private copy, which `Plugin.mutate` may change or replace.
     obj: ObjectT_co
-    # The stored object, which is shared. A create has None.
+    # The currently stored object, which must not be modified. None for a create.
     old: ObjectT_co | None = None
-    # "" for the object itself. Beside those of the kind: "scale", "binding", "eviction" and "allocation".
+    # "" for the object itself. Besides the kind's own subresources, such as "status", this can be "scale",
+    # "binding", "eviction", or "allocation" for a master's internal write of allocated addresses.
     subresource: str = ""
     dry_run: bool = False
     how: WriteOptions = DEFAULT_OPTIONS
-    # The options of a delete.
+    # None unless this is a delete with options.
     options: meta.DeleteOptions | None = None
-    # The packed managed fields that a create or an update stores. They enter `obj` after `Plugin.mutate`.
+    # The metadata.managedFields to store, in their compressed form. None until they are computed. They are
+    # put into `obj` after `Plugin.mutate`.
     managers: bytes | None = None
-    # What the write's transaction takes, frees and relies on. Plugins add to it.
+    # The ports, addresses and quota that the transaction acquires or releases. Plugins add to this.
     claims: Claims = NO_CLAIMS
-    # Whether the write removes the object from the store: a delete may not, and an update may. It is known
-    # from `Plugin.admit` on.
+    # Whether the write removes the object from the store. A delete may only mark the object as terminating,
+    # and an update removes it if it drops the last finalizer. The value is valid from `Plugin.admit` on.
     removes: bool = False
-    # What has to hold for the other objects that plugins have looked up, by their keys. `Facts` fills it.
+    # Comparisons that the transaction checks, so that admission never acts on outdated cached objects. The
+    # key is the store key (or key prefix) that was looked up. `LookupCache` adds most of the entries.
     premises: dict[bytes, Sequence[Compare]] = field(default_factory=dict)
-    # Whether webhooks and policies have had their turn: with this request, or with its Binding or Eviction.
+    # Whether webhooks and policies have already run, on this request or on its Binding or Eviction.
     is_reviewed: bool = False
-    # Whether a plugin or a reviewer may have changed the object.
+    # Whether a plugin or a webhook may have changed the object.
     is_mutated: bool = False
-    # Whether the object is a copy of an admitted one, with its premises, so that only the commit is left.
+    # Whether the object is a copy of an admitted one and has its preconditions, so that only the commit is
+    # left. See `verbs/pod_batches.py`.
     is_admitted: bool = False
 
     @property
@@ -112,12 +121,12 @@ class Request(Generic[ObjectT_co]):
 
     @property
     def assumed(self) -> list[Compare]:
-        """The comparisons that hold as long as the plugins would decide the same again."""
+        """All comparisons of `preconditions`. While they hold, admission would decide the same again."""
         return [each for compares in self.premises.values() for each in compares]
 
     @property
     def is_large(self) -> bool:
-        """Whether a step that walks the object or the old one is long."""
+        """Whether the new or the old object is so large that it should be processed in a thread."""
         return weight_of(self.obj) > LONG_BYTES or weight_of(self.old) > LONG_BYTES
 
     async def aside(self, step: Callable[[], T]) -> T:
@@ -125,40 +134,43 @@ class Request(Generic[ObjectT_co]):
         return await run_for(self.kind, self.is_large, step)
 
     def default_again(self) -> None:
-        """Fills in what a webhook has left out of its patch."""
+        """Sets the object's defaults again, after a webhook has patched it."""
         set_defaults(self.obj)
 
     def forbidden(self, why: str, *causes: Violation) -> Forbidden:
-        """The error that refuses this write."""
+        """Returns a Forbidden error for this write."""
         error = forbidden(self.kind.resource, self.name, why)
         error.violations = causes
         return error
 
     def refuse_if_strict(self, why: str) -> None:
-        """Reports what Kubernetes refuses and 0.4.0 accepted: as Forbidden if strict, else as a warning."""
+        """Reports a problem that Kubernetes refuses and Orchestra 0.4.0 accepted.
+
+        A strict write, such as one through the REST API, fails with Forbidden. Other writes get a warning.
+        """
         if self.how.strict:
             raise self.forbidden(why)
         self.how.warn(why)
 
 
 class Plugin(Generic[ObjectT]):
-    """One rule of admission. It declares the writes that it wants, and costs all others nothing.
+    """One admission rule. Its class attributes declare which writes it sees. Others skip it at no cost.
 
-    Both steps may be repeated for one call, and have no effect but on the request. They raise an ApiError to
-    refuse the write.
+    `mutate` and `admit` may run several times for one API call, so they must have no side effects except on
+    the request. They raise an ApiError to refuse the write.
 
-    The type argument is the message class of `kinds`. The chain passes a plugin only requests for those.
+    The type argument is the message class of `kinds`.
     """
 
     # None stands for all.
     kinds: ClassVar[Collection[Kind] | None] = None
     subresources: ClassVar[Collection[str] | None] = ("",)
     operations: ClassVar[Collection[Operation]] = (CREATE,)
-    # Whether the rule is about the API's caller. Orchestra's own writes have none.
+    # Whether the plugin applies only to API requests. It is then skipped for Orchestra's own writes.
     needs_caller: ClassVar[bool] = False
 
     def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
-        """Whether the plugin sees such writes. The chain asks once and keeps the answer."""
+        """Returns whether the plugin sees such writes. The result is cached."""
         return (
             operation in self.operations
             and (self.kinds is None or kind in self.kinds)
@@ -166,14 +178,14 @@ class Plugin(Generic[ObjectT]):
         )
 
     async def mutate(self, request: Request[ObjectT]) -> None:
-        """Completes the object before it is validated. A new one has no uid yet, and perhaps no name."""
+        """Changes the object before it is validated. A new object has no uid yet, and perhaps no name."""
 
     async def mutate_again(self, request: Request[ObjectT]) -> None:
-        """Completes the object once more, after a webhook has changed it."""
+        """Changes the object once more, after a webhook has patched it."""
         await self.mutate(request)
 
     async def admit(self, request: Request[ObjectT]) -> None:
-        """Checks the valid object as it will be stored, and adds what it claims."""
+        """Checks the validated object as it will be stored, and adds any reservations to the request."""
 
     def stored(self, request: Request[ObjectT], obj: ObjectT) -> None:
-        """Hears that the write has been stored as `obj`. It must neither wait nor raise."""
+        """Is called after the write has been stored as `obj`. It must neither block nor raise."""

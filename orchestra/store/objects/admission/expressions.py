@@ -1,4 +1,14 @@
-"""Runs the CEL expressions of webhooks and policies for one request, without holding up the loop."""
+"""Evaluates the CEL expressions of webhooks and admission policies for a request, without blocking the loop.
+
+`webhooks/dispatching.py` uses it for match conditions, and `policy/evaluation.py` for validations. An
+evaluation first runs on the event loop with a small cost budget, and is repeated in a thread if it exceeds
+that.
+
+CEL evaluation is synchronous, but the variable `authorizer` needs an asynchronous authorization check. So an
+evaluation is aborted at each new check, and repeated once the decision is known.
+
+A "form" (a `Resource`) is the API group and version in which the expressions see the request's objects.
+"""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -22,12 +32,12 @@ from orchestra.store.objects.admission.configurations import Configured
 
 T = TypeVar("T")
 
-# What expressions do not see of a namespace's metadata.
+# The fields of a namespace's metadata that are hidden from expressions.
 _HIDDEN: Final = ("managedFields", "ownerReferences")
 
 
 class _Unanswered(Exception):
-    """An expression has asked the authorizer something new. Its argument is the AccessCheck."""
+    """Aborts an evaluation that needs a new authorization decision. The argument is the AccessCheck."""
 
 
 async def conditions_hold(conditions: Sequence[Any], attributes: Attributes, form: Resource) -> bool | str:
@@ -44,12 +54,15 @@ async def conditions_hold(conditions: Sequence[Any], attributes: Attributes, for
 
 
 def _programs(configured: Configured) -> dict[Source, Compiled]:
-    """Holds the programs of the webhooks, however many there are."""
+    """Creates the cache of compiled match conditions for a snapshot of the configurations.
+
+    It needs no size limit, because it is dropped with the snapshot.
+    """
     return {}
 
 
 async def programs_of(source: Source) -> Compiled:
-    """Compiles a stored policy or webhook, unless this master has done so."""
+    """Compiles the expressions of a policy or a webhook in a thread. The compiler caches its results."""
     return await compute_in_thread(partial(compiled, source), "compiling")
 
 
@@ -58,13 +71,18 @@ class Expressions:
 
     def __init__(self, attributes: Attributes) -> None:
         self._attributes = attributes
+        # The cost that evaluations may still spend on the event loop before yielding to it.
         self._trial = Budget(QUICK_COST)
         self._decisions: dict[AccessCheck, Decision] = {}
 
     async def run(
         self, programs: Compiled, form: Resource, params: Json | None, what: Callable[[Evaluation], T]
     ) -> T:
-        """Returns `what` of an evaluation for the request in a form. Raises: ApiError."""
+        """Calls `evaluate` with an Evaluation of the programs for this request, and returns its result.
+
+        params: the policy's parameter object, if any.
+        Raises: ApiError.
+        """
         values = await self._values(programs.names, form) | {"params": params}
         is_cheap = True
         while True:
@@ -78,7 +96,8 @@ class Expressions:
             except TooCostly:
                 is_cheap = False
             except _Unanswered as unanswered:
-                authorize, asked = self._attributes.configured.authorize, unanswered.args[0]
+                authorize = self._attributes.configured.authorize
+                asked = unanswered.args[0]
                 self._decisions[asked] = (
                     Decision(True) if authorize is None else await authorize(self._attributes.author, asked)
                 )
@@ -89,7 +108,7 @@ class Expressions:
         return self._decisions[asked]
 
     async def _values(self, names: set[str], form: Resource) -> dict[str, Any]:
-        """Makes the values of the variables that are named."""
+        """Returns the values of the CEL variables in `names`, which are those that the expressions use."""
         attributes = self._attributes
         values = dict[str, Any]()
         if "object" in names or "oldObject" in names:
@@ -112,7 +131,10 @@ class Expressions:
 
     async def _namespace(self) -> Json | None:
         attributes = self._attributes
-        if attributes.form.stored is NAMESPACE or (stored := await attributes.namespace_object()) is None:
+        if attributes.form.stored is NAMESPACE:
+            return None
+        stored = await attributes.namespace_object()
+        if stored is None:
             return None
         document = document_of(Resource(NAMESPACE), stored)
         for field in _HIDDEN:

@@ -1,7 +1,8 @@
-"""Looks up the other objects that admission depends on, nearly always without a read.
+"""A cache of the other objects that admission plugins read, such as namespaces, ServiceAccounts and classes.
 
-An answer is remembered, and the write's transaction checks that it still holds. If it does not, the chain
-forgets the answer and tries again. So no master acts on an outdated namespace, account or class.
+The cache needs no watch. Each lookup adds a precondition to the write request: a comparison that holds while
+the cached result is current. The write's transaction checks it. If it fails, the write chain drops the entry
+and retries. So admission nearly never reads the store, and yet no master acts on an outdated object.
 """
 
 from collections.abc import Callable, Sequence
@@ -15,15 +16,16 @@ from orchestra.store.objects.encoding import Decoder
 from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.options import WriteOptions
 
-# Counted in encoded objects, as the Decoder counts.
+# The size limit of the cache, counted in bytes of encoded objects, and the overhead counted for each entry.
 REMEMBERED_BYTES: Final = 1 << 20
 _ENTRY_BYTES: Final = 400
-# A transaction has room for 128 comparisons. A longer list is read for each write.
+# A list of more objects is not cached but read for each write, because each object needs a comparison, and a
+# transaction may have only 128.
 _COMPARED_MAX: Final = 16
 
 
 class Reliant(Protocol):
-    """What `Facts` needs of a request: see `contract.Request`."""
+    """The part of a write request that `LookupCache` uses. `contract.Request` documents the fields."""
 
     dry_run: bool
     premises: dict[bytes, Sequence[Compare]]
@@ -33,32 +35,37 @@ class Reliant(Protocol):
 
 
 class _Fact(NamedTuple):
+    # No object or one for a single key, and any number for a key prefix.
     objects: Sequence[Any]
+    # These hold as long as `objects` is current.
     holds: Sequence[Compare]
     size: int
 
 
 class Facts:
-    """The remembered answers of one store. Bound: REMEMBERED_BYTES; the oldest are dropped first."""
+    """The cached lookups of one store. Beyond CACHE_BYTES, the oldest entries are evicted first."""
 
     def __init__(self, store: GuardedStore, decoder: Decoder) -> None:
         self._store = store
         self._decoder = decoder
+        # By the store key of an object, or by the key prefix of a list.
         self._known: dict[bytes, _Fact] = {}
         self._bytes = 0
 
     async def one(
         self, request: Reliant, kind: Kind[ObjectT], name: str, namespace: str = ""
     ) -> ObjectT | None:
-        """An object that the write depends on, None if it does not exist."""
+        """Returns an object, or None if it is missing, and makes the result a precondition of the write."""
         key = kind.key(namespace, name).encode()
         fact = self._known.get(key)
-        # A dry run has no transaction that would check the answer.
+        # A dry run has no transaction that would detect an outdated entry, so its first lookup reads the
+        # store.
         if fact is None or (request.dry_run and key not in request.premises):
             kv = await self._store.get(key)
             same = Compare(key, Target.MOD, Result.EQUAL, kv.mod_revision if kv else 0)
             fact = self._remember(key, kind, [kv] if kv else [], [same])
-        # If two plugins got different answers, the earlier one fails the write.
+        # If two plugins got different results, keep the earlier precondition, which will fail the
+        # transaction.
         request.premises.setdefault(key, fact.holds)
         if fact.objects:
             found: ObjectT = fact.objects[0]
@@ -68,7 +75,10 @@ class Facts:
         return None
 
     async def current(self, kind: Kind[ObjectT], name: str) -> ObjectT | None:
-        """Reads an object for a warning, which a second attempt could not take back. It may be None."""
+        """Reads a cluster-scoped object from the store, or returns None. It adds no precondition.
+
+        Use this to decide on a warning, because a retry of the write could not withdraw a wrong one.
+        """
         kv = await self._store.get(kind.key("", name).encode())
         return self._decoder.decode(kind, kv) if kv else None
 
@@ -79,7 +89,10 @@ class Facts:
         namespace: str = "",
         only: Callable[[ObjectT], bool] = bool,
     ) -> Sequence[ObjectT]:
-        """The objects of a kind that the write depends on. `only` picks them, and is the same for a kind."""
+        """Returns the objects of a kind, and makes that result a precondition of the write.
+
+        only: filters the objects. It must be the same in all calls for a kind, because the result is cached.
+        """
         prefix = kind.key(namespace, "").encode()
         fact = self._known.get(prefix)
         if fact is None or (request.dry_run and prefix not in request.premises):
@@ -88,7 +101,7 @@ class Facts:
             kvs = [kv for kv in found.kvs if only(self._decoder.decode(kind, kv))]
             if len(kvs) > _COMPARED_MAX:
                 return [self._decoder.decode(kind, kv) for kv in kvs]
-            # The first comparison notices new and changed objects, the others notice deleted ones.
+            # The first comparison detects new and changed objects, and the others detect deleted ones.
             holds = [Compare(prefix, Target.MOD, Result.LESS, found.revision + 1, end)]
             holds += (Compare(kv.key, Target.MOD, Result.EQUAL, kv.mod_revision) for kv in kvs)
             fact = self._remember(prefix, kind, kvs, holds)
@@ -96,7 +109,7 @@ class Facts:
         return fact.objects
 
     def forget(self, request: Reliant) -> None:
-        """Drops the answers that a write has relied on, after it has failed."""
+        """Drops the entries that a failed write has used, so that its retry reads them again."""
         for key in request.premises:
             self._drop(key)
 
@@ -116,7 +129,7 @@ class Facts:
 
 
 class InformedPlugin(Plugin[ObjectT]):
-    """A plugin that looks up other objects."""
+    """The base class of admission plugins that look up other objects."""
 
     def __init__(self, facts: Facts) -> None:
         self._facts = facts

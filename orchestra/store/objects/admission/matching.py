@@ -1,7 +1,11 @@
-"""Decides which requests a webhook, a policy or a binding sees: by its rules, and then by its selectors."""
+"""Matches a request against the rules and selectors of a webhook, an admission policy or a policy binding.
+
+A "form" (a `Resource`) is one API group and version in which a kind is served. With `matchPolicy:
+Equivalent`, a rule also matches a request that was made in another form of the same kind.
+"""
 
 from collections.abc import Iterable, Sequence
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 from orchestra.base.errors import not_found
 from orchestra.objects.kinds import NAMESPACE
@@ -9,6 +13,10 @@ from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.selectors import selector_from
 from orchestra.store.objects.admission.attributes import Attributes
 from orchestra.store.objects.admission.contract import DELETE
+
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import WebhookLike
+    from orchestra.pb import admissionregistration
 
 _ANY: Final = "*"
 
@@ -18,22 +26,23 @@ class Rule:
 
     __slots__ = ("_groups", "_names", "_operations", "_resources", "_scope", "_versions")
 
-    def __init__(self, rule: Any, names: Iterable[str] = ()) -> None:
+    def __init__(self, rule: "admissionregistration.RuleWithOperations", names: Iterable[str] = ()) -> None:
         self._operations = frozenset(rule.operations)
         self._groups = frozenset(rule.rule.apiGroups)
         self._versions = frozenset(rule.rule.apiVersions)
+        # Pairs of (resource, subresource). The subresource is "" if the entry has no slash.
         self._resources = frozenset(each.partition("/")[::2] for each in rule.rule.resources)
         self._scope = rule.rule.scope or _ANY
         self._names = frozenset(names)
 
     def covers(self, operation: str, resource: str, subresource: str) -> bool:
-        """Whether the rule has this operation on this resource, in whatever group and version."""
+        """Returns whether the rule matches the operation and the resource, ignoring group and version."""
         return (operation in self._operations or _ANY in self._operations) and not self._resources.isdisjoint(
             ((resource, subresource), (resource, _ANY), (_ANY, subresource), (_ANY, _ANY))
         )
 
     def serves(self, form: Resource) -> bool:
-        """Whether the rule has the group, the version and the scope of a form."""
+        """Returns whether the rule matches the group, the version and the scope of a form."""
         return (
             (form.group in self._groups or _ANY in self._groups)
             and (form.version in self._versions or _ANY in self._versions)
@@ -41,19 +50,19 @@ class Rule:
         )
 
     def names(self, name: str) -> bool:
-        """Whether the rule is for an object of this name."""
+        """Returns whether the rule matches an object of this name."""
         return not self._names or name in self._names
 
 
 def matching_form(rules: Sequence[Rule], is_equivalent: bool, attributes: Attributes) -> Resource | None:
-    """The form in which one of the rules matches a request, None if none does.
+    """Returns the form in which one of the rules matches a request, or None if no rule matches.
 
-    That is the request's own form if possible. `is_equivalent` stands for that matchPolicy.
+    The request's own form is preferred. `is_equivalent` is whether the matchPolicy is Equivalent.
     """
     own = attributes.form
     operation = attributes.operation
     subresource = attributes.subresource
-    # All forms of a kind have one plural.
+    # All forms of a kind have the same plural name, so this filter holds for each of them.
     rules = [
         each
         for each in rules
@@ -70,12 +79,12 @@ class Selectors:
 
     __slots__ = ("namespaces", "objects")
 
-    def __init__(self, match: Any) -> None:
+    def __init__(self, match: "WebhookLike | admissionregistration.MatchResources") -> None:
         self.namespaces = selector_from(match.namespaceSelector)
         self.objects = selector_from(match.objectSelector)
 
     async def select(self, attributes: Attributes) -> bool:
-        """Whether both select the request. Raises: NotFound if its namespace has to be known, and is gone."""
+        """Returns whether both selectors match. Raises: NotFound if the namespace is needed and missing."""
         if not self.objects.everything and not any(map(self.objects.matches, attributes.labels)):
             return False
         is_namespace = attributes.form.stored is NAMESPACE

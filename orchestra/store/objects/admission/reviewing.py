@@ -1,7 +1,16 @@
-"""The place of webhooks and admission policies in the chain. Both are `Reviewer`s.
+"""Connects the "reviewers", which are admission webhooks and admission policies, to the write chain.
 
-The order is Kubernetes': built-in plugins mutate, reviewers mutate, and both once more if a reviewer has
-changed the object. After validation the built-in plugins admit, reviewers validate, and quotas come last.
+`writes/chain.py` calls `ReviewDispatcher.begin` for each write, and gets a `WriteReview` if a reviewer
+matches. Requests whose object is not stored, such as a Binding or an exec, use
+`ReviewDispatcher.review_subresource`.
+
+The order is that of Kubernetes. The built-in plugins mutate, then the reviewers, and then both once more if a
+reviewer has changed the object. After validation the built-in plugins check the object, then the reviewers,
+and quotas come last.
+
+A "form" (a `Resource`) is one API group and version of a kind. A request's preconditions are comparisons that
+hold while the cached objects that admission has used are current. The one for STAMP_KEY covers the cached
+webhook and policy configurations.
 """
 
 import asyncio
@@ -38,21 +47,27 @@ _SCALE: Final = Part("autoscaling/v1", "Scale")
 
 
 class Outdated(Exception):
-    """What the write relies on has changed. The chain asks for another attempt."""
+    """Cached data that the write has used is outdated. The write chain refreshes its caches and retries."""
 
 
 class Reviewer:
-    """Admission that objects of the cluster configure. It is asked only while there are such objects.
+    """An admission step that is configured by objects in the cluster. It runs only while such objects exist.
 
-    Its steps may be repeated for one call. They raise an ApiError to refuse the request.
+    Its methods may run several times for one API call. They raise an ApiError to refuse the request.
     """
 
     def wants(self, attributes: Attributes) -> bool:
-        """Whether one of its rules may match. This is asked at each write, and has to be quick."""
+        """Returns whether one of its rules may match the request.
+
+        This runs on each write, so keep it fast.
+        """
         raise NotImplementedError
 
     async def mutate(self, attributes: Attributes, again: Callable[[], Awaitable[None]]) -> None:
-        """Changes the object with `attributes.replace`. `again` repeats the built-in plugins."""
+        """Changes the object with `attributes.replace_object`.
+
+        `rerun_plugins` repeats the built-in plugins.
+        """
 
     async def validate(self, attributes: Attributes) -> None:
         """Checks the valid object as it will be stored."""
@@ -60,19 +75,22 @@ class Reviewer:
 
 @dataclass(slots=True)
 class _Fresh:
-    """Makes `Facts` read from the store and not from its cache, for a request that has no transaction."""
+    """A stand-in request for reviews without a transaction.
+
+    As a dry run, it makes lookups bypass the cache.
+    """
 
     dry_run: bool = True
     premises: dict[bytes, Sequence[Compare]] = field(default_factory=dict)
     how: WriteOptions = DEFAULT_OPTIONS
 
 
-# What a subresource takes: a message such as a Binding, or the JSON of a connection's options.
+# The object of a subresource request: a message such as a Binding, or the options of a CONNECT as JSON.
 _PartT = TypeVar("_PartT")
 
 
 class Review:
-    """One attempt of a write before the reviewers that want it."""
+    """Runs the matching reviewers on one attempt of a write."""
 
     def __init__(
         self,
@@ -85,6 +103,7 @@ class Review:
         self._attributes = attributes
         self._reviewers = reviewers
         self._configurations = configurations
+        # The keys of the preconditions that have already been checked against the store.
         self._confirmed: set[bytes] = set()
         # Strong references would be a cycle, which would keep the request and the configurations in memory.
         review = weakref.proxy(self)
@@ -115,6 +134,7 @@ class Review:
                 await each.validate(self._attributes)
 
     def _show(self, managers: bytes | None) -> None:
+        """Gives the reviewers a copy of the write's current object, with `packed_managed_fields` if given."""
         request = self._request
         attributes = self._attributes
         if attributes.part is _SCALE:
@@ -125,7 +145,11 @@ class Review:
                 set_pack(attributes.obj.metadata, managers)
 
     def _take(self, obj: Any) -> None:
-        """Makes a patched object that of the write. The caller's rights were checked for its place."""
+        """Makes a patched object the object of the write.
+
+        The patch must not move it to another namespace or rename it, because the caller was authorized for
+        the original.
+        """
         request = self._request
         shown = self._attributes.obj
         own = obj.metadata
@@ -141,7 +165,8 @@ class Review:
         if self._attributes.part is _SCALE:
             request.obj = scaling.scaled(request.obj, obj, None, request.how.view)
         else:
-            # As in Kubernetes, no manager owns what a webhook sets, unless the webhook says so.
+            # As in Kubernetes, no manager owns the fields that a webhook sets, unless the webhook also
+            # patches metadata.managedFields.
             if not request.subresource and own.managedFields != public(shown).metadata.managedFields:
                 request.managers = recording.pack_given(own, request.managers or b"")
             request.obj = obj
@@ -149,17 +174,21 @@ class Review:
         self._show(request.managers)
 
     async def _confirm(self) -> None:
+        """Checks the new preconditions before a webhook is called. Raises: PreconditionsOutdated."""
         premises = self._request.premises
         doubted = [each for key in premises.keys() - self._confirmed for each in premises[key]]
         if not self._request.dry_run and not await self._configurations.store.holds(doubted):
             raise Outdated
-        # The write began before any later change of a configuration, so that is no reason to repeat it.
+        # The configurations were current after the write began, so a later change is no reason to retry it.
         premises.pop(STAMP, None)
         self._confirmed.update(premises)
 
 
 class Reviewing:
-    """Finds the reviewers of each request to one ObjectStore. `author` returns who makes the current one."""
+    """Finds the reviewers for each request to one ObjectStore.
+
+    `author` returns the current request's user.
+    """
 
     def __init__(
         self,
@@ -178,7 +207,10 @@ class Reviewing:
         self._facts = facts
 
     def begin(self, request: Request) -> Review | None:
-        """Makes the write rely on the known configurations. Returns None if no reviewer wants it."""
+        """Makes the cached configurations a precondition of a write, and returns its review.
+
+        Returns None if no reviewer matches the write.
+        """
         kind = request.kind
         configured = self.configurations.current
         if kind in CONFIGURING:
@@ -186,7 +218,10 @@ class Reviewing:
                 request.claims += STAMPING
             return None
         request.premises[STAMP] = configured.holds
-        if configured.is_empty or request.is_reviewed or (author := self._author()).is_exempt:
+        if configured.is_empty or request.is_reviewed:
+            return None
+        author = self._author()
+        if author.is_exempt:
             return None
         name = (request.old or request.obj).metadata.name
         operation = request.operation.value
@@ -204,12 +239,13 @@ class Reviewing:
         if not (wanting := [each for each in self._reviewers if each.wants(attributes)]):
             return None
         if request.subresource == "scale":
-            attributes.part, attributes.old = _SCALE, scaling.scale_of(request.existing, request.how.view)
+            attributes.part = _SCALE
+            attributes.old = scaling.scale_of(request.existing, request.how.view)
         _describe(attributes, request.how, request.dry_run, request.options)
         return Review(request, attributes, wanting, self.configurations)
 
     def wants_part(self, kind: Kind, subresource: str, namespace: str, name: str, author: Author) -> bool:
-        """Whether a rule of the known configurations may match a CREATE that `review_part` would get."""
+        """Returns whether a rule of the cached configurations may match a CREATE of this subresource."""
         if self.configurations.current.is_empty:
             return False
         form = self._form(kind)
@@ -229,10 +265,12 @@ class Reviewing:
         how: WriteOptions = DEFAULT_OPTIONS,
         trusts_copy: bool = False,
     ) -> _PartT:
-        """Reviews a request whose object is not stored, and returns the object as webhooks have left it.
+        """Reviews a request whose object is not stored, and returns the object as patched by webhooks.
 
-        It is a CONNECT if `obj` is the JSON of its options, and else the CREATE of the message `obj`.
-        trusts_copy: no read is made if the known configurations have no rule for the request.
+        The operation is CONNECT if `obj` is a dictionary with the connection's options. Otherwise it is the
+        CREATE of the message `obj`, whose type is `subresource_type`.
+
+        trusts_cache: whether to skip refreshing the configurations if no cached rule matches the request.
         Raises: ApiError.
         """
         if trusts_copy and self.configurations.current.is_empty:
@@ -253,6 +291,7 @@ class Reviewing:
         wanting = [each for each in self._reviewers if each.wants(attributes)]
         with _marking_errors():
             for each in wanting:
+                # No built-in plugin sees these objects, so there is nothing to rerun.
                 await each.mutate(attributes, partial(asyncio.sleep, 0))
             for each in wanting:
                 await each.validate(attributes)
@@ -260,7 +299,7 @@ class Reviewing:
         return reviewed
 
     def _form(self, kind: Kind, obj: Any = None) -> Resource:
-        """The form of a request that names none. A custom object has its version in itself."""
+        """Returns the default form of a request. That of a custom object follows from its apiVersion."""
         api_version = kind.api_version if kind.is_built_in else obj.apiVersion
         return self._kinds.named(api_version, kind.kind) or Resource(kind, api_version)
 
@@ -278,15 +317,25 @@ class Reviewing:
         patience = author.patience
         until = math.inf if patience is None else asyncio.get_running_loop().time() + patience
         return Attributes(
-            operation, form, subresource, namespace, name, author, configured,
-            self._kinds, self._convert, self._facts, reliant, patient_until=until,
-        )  # fmt: skip
+            operation,
+            form,
+            subresource,
+            namespace,
+            name,
+            author,
+            configured,
+            self._kinds,
+            self._convert,
+            self._facts,
+            reliant,
+            patient_until=until,
+        )
 
 
 def _describe(
     attributes: Attributes, how: WriteOptions, dry_run: bool, options: "meta.DeleteOptions | None"
 ) -> None:
-    """Adds the options of a request. `options` are those of a delete."""
+    """Copies a request's options into its attributes. `options` is None except for a delete."""
     attributes.dry_run = dry_run
     attributes.warn = how.warn
     if attributes.operation != CONNECT:
@@ -299,6 +348,7 @@ def _describe(
 
 @contextmanager
 def _marking_errors() -> Iterator[None]:
+    """Marks the API errors raised in the block as coming from a webhook or a policy."""
     try:
         yield
     except ApiError as error:

@@ -1,7 +1,9 @@
-"""Allocates cluster IPs to Services.
+"""Allocates cluster IPs to Services, for the admission plugin `ServiceAllocation`.
 
-An allocated address is an IPAddress object. It is created and deleted in the transaction that writes the
-Service.
+Each allocated address is recorded as an IPAddress object. The allocator writes nothing itself. It returns
+"reservations", which create and delete these objects in the transaction that writes the Service.
+
+Addresses come from the ServiceCIDRs. The one named `kubernetes` also records the cluster's other ranges.
 """
 
 import random
@@ -43,7 +45,7 @@ _PREFIX = IP_ADDRESS.prefix.encode()
 
 
 async def service_cidrs(store: GuardedStore, decoder: Decoder) -> dict[str, networking.ServiceCIDR]:
-    """All ServiceCIDRs by name."""
+    """Reads all ServiceCIDRs, and returns them by name."""
     prefix = SERVICE_CIDR.prefix.encode()
     found = await store.range(Range(prefix, prefix_end(prefix)))
     return {each.metadata.name: each for each in (decoder.decode(SERVICE_CIDR, kv) for kv in found.kvs)}
@@ -54,6 +56,7 @@ def _key(address: str) -> bytes:
 
 
 def _asked(spec: core.ServiceSpec) -> tuple[object, ...]:
+    """Returns the fields of a Service that affect the allocation, for comparing two specs."""
     return (
         spec.clusterIP,
         spec.clusterIPs[:],
@@ -64,9 +67,10 @@ def _asked(spec: core.ServiceSpec) -> tuple[object, ...]:
 
 
 class ClusterIps:
-    """Chooses the cluster IPs of Services, and makes the claims for their IPAddress objects.
+    """Chooses the cluster IPs of Services, and builds the reservations for their IPAddress objects.
 
-    It allocates nothing until the cluster has its ranges. `prepared` gives a new object its identity.
+    It allocates nothing until the ServiceCIDR `kubernetes` exists. `prepare_create` returns a new IPAddress
+    with its uid and creationTimestamp.
     """
 
     def __init__(
@@ -82,7 +86,7 @@ class ClusterIps:
         self._prepared = prepared
 
     async def plan(self, new: core.Service, old: core.Service | None, *, strict: bool = False) -> Claims:
-        """Sets the IP families and addresses of `new` (a private copy); returns what to commit with it.
+        """Sets the IP families and addresses of `new`, a private copy. Returns the reservations to commit.
 
         With `strict`, it refuses an address outside of the service ranges, as Kubernetes does.
         Raises: Invalid; Forbidden when all addresses are taken.
@@ -91,9 +95,8 @@ class ClusterIps:
             return NO_CLAIMS
         held = rules.addresses_of(old)
         taken = []
-        if new.spec.type != "ExternalName" and KUBERNETES in (
-            cidrs := await service_cidrs(self._store, self._decoder)
-        ):
+        cidrs = {} if new.spec.type == "ExternalName" else await service_cidrs(self._store, self._decoder)
+        if KUBERNETES in cidrs:
             ranges = ranges_of(cidrs[KUBERNETES])
             networks = service_networks(cidrs.values())
             errors = FieldErrors()
@@ -114,7 +117,7 @@ class ClusterIps:
         return Claims(taken, await self.release(new, (each for each in held if each not in kept)))
 
     async def repair(self, service: core.Service) -> Claims:
-        """Does what `plan` does, for a Service that was stored without it.
+        """Like `plan`, for a stored Service that lacks its addresses or their IPAddress objects.
 
         An address that the Service cannot keep is replaced.
         """
@@ -140,7 +143,7 @@ class ClusterIps:
         return Claims(await self._fill(service, held, ranges, networks))
 
     async def release(self, service: core.Service, addresses: Iterable[str]) -> list[Op]:
-        """The operations that free those of the addresses that are recorded as the Service's."""
+        """Returns the operations that delete the addresses' IPAddress objects, if the Service owns them."""
         found = [await self._store.get(_key(address)) for address in addresses]
         return [
             Txn([Compare(kv.key, Target.CREATE, Result.EQUAL, kv.create_revision)], [DeleteRange(kv.key)])
@@ -155,7 +158,7 @@ class ClusterIps:
     async def _fill(
         self, service: core.Service, held: Sequence[str], ranges: ClusterRanges, networks: Sequence[Network]
     ) -> list[Claim]:
-        """Gives the Service an address of each of its families, and claims those that it does not hold."""
+        """Gives the Service an address for each of its IP families, and reserves those not in `held`."""
         spec = service.spec
         claims = list[Claim]()
         if spec.clusterIP == HEADLESS:
@@ -175,8 +178,13 @@ class ClusterIps:
         return claims
 
     async def _free(self, service: core.Service, networks: Sequence[Network], reserved: str) -> str:
-        """Returns an address that seems to be free. The transaction finds out whether it really is."""
+        """Returns an address that seems to be free; the transaction makes sure.
+
+        reserved: the address of the Service `kubernetes`, which is never chosen.
+        """
         for network in self._rng.choices(networks, [each.num_addresses for each in networks], k=PROBES):
+            # Each range has two bands (KEP-3070). The first is for dynamic allocation, and the second is kept
+            # for Services that name their address, unless the first is full.
             band = rules.bands(network)[0]
             address = str(network[self._rng.randrange(band.start, band.stop)])
             found = await self._store.range(Range(_key(address), count_only=True, serializable=True))

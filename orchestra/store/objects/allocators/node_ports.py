@@ -1,7 +1,8 @@
-"""Allocates node ports to Services.
+"""Allocates node ports to Services, for the admission plugin `ServiceAllocation`.
 
-An allocated port is a key, `/registry/ranges/nodeports/<port>`, whose value names the Service. It is created
-and deleted in the transaction that writes the Service.
+An allocated port is a store key, `/registry/ranges/nodeports/<port>`, whose value names the Service. The
+allocator writes nothing itself. It returns "reservations", which create and delete these keys in the
+transaction that writes the Service.
 """
 
 import random
@@ -18,7 +19,7 @@ from orchestra.store.objects.reservations import Claim, Claims
 
 NODE_PORT_FIRST = 30_000
 NODE_PORT_LAST = 32_767
-# Ports below are allocated only if a Service names one, or all others are taken. Source: Kubernetes KEP-3668.
+# Lower ports are allocated only if a Service names one, or all others are taken. Source: Kubernetes KEP-3668.
 DYNAMIC_FIRST = 30_086
 
 PREFIX = b"/registry/ranges/nodeports/"
@@ -26,12 +27,15 @@ _WITH_NODE_PORTS = ("NodePort", "LoadBalancer")
 
 
 def port_key(port: int) -> bytes:
-    """The key that holds a node port."""
+    """Returns the store key that records the allocation of a node port."""
     return PREFIX + b"%d" % port
 
 
 def _named(service: core.Service | None) -> dict[int, str]:
-    """The node ports in a Service, each with its first field. Protocols may share a port."""
+    """Maps each node port of a Service to the path of the first field that has it.
+
+    Protocols may share one.
+    """
     if service is None or service.spec.type not in _WITH_NODE_PORTS:
         return {}
     found: dict[int, str] = {}
@@ -48,7 +52,7 @@ def _owner(service: core.Service) -> bytes:
 
 
 def release(old: core.Service, new: core.Service | None = None) -> list[Op]:
-    """The operations that release the ports that `new` does not keep."""
+    """Returns the operations that release the node ports that `old` has and `new` does not."""
     ops: list[Op] = []
     for port in sorted(_named(old).keys() - _named(new).keys()):
         delete = DeleteRange(port_key(port))
@@ -66,7 +70,7 @@ class NodePorts:
         self._rng = rng
 
     async def plan(self, new: core.Service, old: core.Service | None) -> Claims:
-        """Sets the missing node ports of `new` (a private copy); returns what to commit with it.
+        """Sets the missing node ports of `new`, a private copy. Returns the reservations to commit.
 
         Raises: Invalid for a port outside the range; TooManyRequests when all are taken.
         """
@@ -84,7 +88,8 @@ class NodePorts:
         lacking = [port for port in spec.ports if not port.nodePort and allocates_node_ports(spec)]
         lacks_check = has_health_check(spec) and not spec.healthCheckNodePort
         if lacking or lacks_check:
-            free = await self._free(len(lacking) + lacks_check, {*held, *named})
+            count = len(lacking) + (1 if lacks_check else 0)
+            free = await self._free(count, {*held, *named})
             claims += [Claim(port_key(number), _owner(new)) for number in free]
             if lacks_check:
                 spec.healthCheckNodePort = free.pop()
@@ -93,6 +98,7 @@ class NodePorts:
         return Claims(claims, () if old is None else release(old, new))
 
     async def _free(self, count: int, own: set[int]) -> list[int]:
+        """Picks `count` free ports at random, other than the Service's `own`. Raises: TooManyRequests."""
         found = await self._store.range(Range(PREFIX, prefix_end(PREFIX), keys_only=True))
         taken = own | {int(kv.key[len(PREFIX) :]) for kv in found.kvs}
         for first in (DYNAMIC_FIRST, NODE_PORT_FIRST):

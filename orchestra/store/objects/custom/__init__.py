@@ -1,1 +1,6 @@
-"""The way of custom objects through the store. An ObjectStore loads this when it meets the first one."""
+"""Reads and writes of custom objects (instances of CustomResourceDefinitions), which have several versions.
+
+An ObjectStore imports this package when it first handles a custom object. Start with `objects.py`, which
+assembles the reader (`reading.py`), the writer (`writing.py`, `operations.py`) and the converter
+(`conversion.py`).
+"""

@@ -1,4 +1,11 @@
-"""Converts custom objects between the versions of their definition, by its webhook if it has one."""
+"""Converts custom objects between the versions of their CustomResourceDefinition, by webhook if it has one.
+
+`reading.py` converts stored objects to the version that a client asks for, and `operations.py` converts
+written objects to the storage version. The parameter `form` is always the target `Version`.
+
+An object's `schemaHash` names the schema by which it was last pruned and defaulted. If that is the version's
+current schema, those steps are skipped.
+"""
 
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
@@ -22,15 +29,15 @@ T = TypeVar("T")
 
 # The time for one call of a webhook. Kubernetes has no limit but that of the whole request.
 WEBHOOK_SECONDS: Final = 30.0
-# One call has at most this many objects, and no further one after this many bytes.
+# A batch for one webhook call ends when it reaches this many objects or this many bytes.
 BATCH_OBJECTS: Final = 500
 BATCH_BYTES: Final = 512 << 10
-# An answer may have twice the bytes of its request, and this many more.
+# A response may have twice the size of its request, plus this many bytes.
 _GROWTH_BYTES: Final = 3 << 20
 
 
 class Converter:
-    """Converts for one ObjectStore."""
+    """Converts the custom objects of one ObjectStore."""
 
     def __init__(self, remote: Remote, new_uid: Callable[[], str]) -> None:
         self._remote = remote
@@ -39,7 +46,10 @@ class Converter:
     async def served(
         self, objects: "Sequence[custom.CustomObject]", form: Any
     ) -> "list[custom.CustomObject]":
-        """Stored objects in a version. Each first gets the defaults of its own. Raises: InternalError."""
+        """Returns stored objects as they are served in the version `form`.
+
+        Each object is first pruned and defaulted in the version in which it is stored. Raises: InternalError.
+        """
         found: list[custom.CustomObject] = []
         for batch in batches(objects, lambda obj: obj.ByteSize()):
             if found:
@@ -54,7 +64,10 @@ class Converter:
     async def converted(
         self, objects: "Sequence[custom.CustomObject]", form: Version
     ) -> "Sequence[custom.CustomObject]":
-        """At most one batch of objects in a version, pruned. Raises: InternalError."""
+        """Converts at most one batch of objects to the version `form`, and prunes them.
+
+        Raises: InternalError.
+        """
         others = [obj for obj in objects if obj.apiVersion != form.api_version]
         if not others:
             return objects
@@ -66,7 +79,7 @@ class Converter:
     async def by_webhook(
         self, objects: "Sequence[custom.CustomObject]", form: Version
     ) -> "list[custom.CustomObject]":
-        """What the definition's webhook makes of objects of other versions. Raises: InternalError."""
+        """Calls the conversion webhook to convert objects to the version `form`. Raises: InternalError."""
         webhook = form.definition.webhook
         review = Review(webhook.conversionReviewVersions, self._new_uid(), objects, form.api_version)
         try:
@@ -84,7 +97,7 @@ class Converter:
 
 
 def batches(items: Sequence[T], size_of: Callable[[T], int]) -> Iterator[Sequence[T]]:
-    """Cuts a list into what one call of a webhook, or one step between two turns of the loop, may take."""
+    """Splits a list into batches, each small enough for one webhook call or one event loop iteration."""
     first = size = 0
     for end, item in enumerate(items, 1):
         size += size_of(item)
@@ -95,7 +108,7 @@ def batches(items: Sequence[T], size_of: Callable[[T], int]) -> Iterator[Sequenc
 
 
 def _is_long(pairs: "Sequence[tuple[Version, custom.CustomObject]]") -> bool:
-    """Whether it takes long to prune these objects, each by its version."""
+    """Returns whether pruning these objects, each by its version, is slow enough to need a thread."""
     size = sum(obj.ByteSize() for _, obj in pairs)
     return size > LONG_BYTES or any(form.is_slow_to_load for form, _ in pairs)
 
@@ -107,10 +120,10 @@ def _read(pairs: "Sequence[tuple[Version, custom.CustomObject]]") -> "list[custo
 
 
 def _own_version(obj: "custom.CustomObject", form: Version) -> Version:
-    """The version in which an object is stored. Raises: InternalError if the definition has lost it."""
+    """Returns the version in which an object is stored. Raises: InternalError if the CRD no longer has it."""
     definition = form.definition
     own: Version | None = definition.versions.get(obj.apiVersion)
-    # An object that stands for a deleted one has only its name, and no version.
+    # The placeholder for a deleted object in a watch event has only its name, and no real version.
     if own is None and definition.webhook and obj.apiVersion != form.stored.api_version:
         raise InternalError(
             f"request to convert CR from an invalid group/version: {obj.apiVersion}. {form.resource} "

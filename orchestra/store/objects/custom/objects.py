@@ -1,4 +1,4 @@
-"""All that one ObjectStore needs for custom objects, in one piece that it can load late."""
+"""Bundles everything that an ObjectStore needs for custom objects, so that one lazy import loads it all."""
 
 from collections.abc import Callable
 
@@ -12,7 +12,7 @@ from orchestra.store.objects.writes.chain import Managers
 
 
 class CustomObjects:
-    """A converter, and the reader and the writer that use it."""
+    """The version converter for custom objects, and the reader and the writer that use it."""
 
     def __init__(
         self,

@@ -1,7 +1,16 @@
-"""Creates and updates of custom objects. They pass the chain in the version of their request."""
+"""The write requests that create and update custom objects.
+
+`writing.py` builds them, and `writes/chain.py` calls their methods. An object goes through defaulting,
+admission and validation in the version of the request (`form`), and is converted to the storage version in
+`commit`.
+
+A custom object has typed metadata, and keeps all its other fields as JSON in `content`. To "settle" the
+content is to prune it and set its defaults by the version's schema. `schemaHash` names the schema by which it
+was settled, or is 0. A "strict" write gets exactly Kubernetes' behaviour.
+"""
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Self, TypeVar
 
 from orchestra.base.errors import BadRequest, Violation
 from orchestra.base.offloading import LONG_BYTES, weight
@@ -22,22 +31,23 @@ T = TypeVar("T")
 
 
 class _Custom(Write[CustomObject]):
-    """What both have in common."""
+    """The steps that the create and the update of a custom object have in common."""
 
     form: Version
     converter: Converter
-    # The object as the store has it, in whatever version. A create has None.
+    # The currently stored object, unconverted. `old` is this object in the request's version. None for a
+    # create.
     stored: CustomObject | None = None
     # The content when it was last pruned and defaulted.
     _settled: bytes | None = None
 
-    def bound(self, form: Version, converter: Converter, stored: CustomObject | None = None) -> Any:
-        """Completes a new request, and returns it."""
+    def bound(self, form: Version, converter: Converter, stored: CustomObject | None = None) -> Self:
+        """Sets the attributes that only a custom object's request has, and returns the request."""
         self.form = form
         self.converter = converter
         self.stored = stored
         if self.how.strict and self.obj.schemaHash == form.schema_hash:
-            # The door has settled it, to report its unknown fields.
+            # The API has already settled the content, in order to report unknown fields.
             self._settled = self.obj.content
         return self
 
@@ -55,8 +65,7 @@ class _Custom(Write[CustomObject]):
         if self.is_verbatim:
             return
         self.form.adopt(obj)
-        if self.how.strict and (warning := strict.drop_repeated_owners(obj.metadata)):
-            self.how.warn(warning)
+        self._drop_repeated_owners()
         if obj.content == self._settled:
             return
         for each in self.form.settle(obj):
@@ -67,7 +76,7 @@ class _Custom(Write[CustomObject]):
         self._settled = obj.content
 
     def default_again(self) -> None:
-        # A large object gets its defaults only in `prepare`, beside the loop.
+        # A large object gets its defaults only in `prepare`, which runs in a thread.
         if not self.is_large:
             self.set_defaults()
 
@@ -91,7 +100,7 @@ class _Custom(Write[CustomObject]):
         read = await self._convert()
         if self.stored is not None and _is_same(self.obj, self.stored):
             return Written(self.existing)
-        # The answer is converted first, so that no webhook can fail a write that has taken effect.
+        # Convert the response before the commit, so that a failing webhook cannot fail a committed write.
         [answer] = await self.converter.converted([read], self.form)
         written = await committer.commit(self, kv)
         if isinstance(written, WriteConflict) or answer is written.obj:
@@ -100,7 +109,7 @@ class _Custom(Write[CustomObject]):
         return Written(answer)
 
     async def _convert(self) -> CustomObject:
-        """Makes `obj` what is to be stored. Returns it with the defaults that each read will give it."""
+        """Converts `obj` to the storage version. Returns it with the defaults that a later read will add."""
         storage = self.form.definition.storage
         obj = self.obj
         obj.schemaHash = self.form.schema_hash if obj.content == self._settled else 0
@@ -146,7 +155,8 @@ class CustomUpdate(_Custom, Update[CustomObject]):
     old: CustomObject
     stored: CustomObject
 
-    # Whether `old` is the stored object itself, because a controller is about to change its metadata.
+    # Whether `old` is the stored object itself, without conversion. That is so for a controller's write,
+    # which names no version and usually changes only metadata.
     is_unconverted = False
 
     @property
@@ -175,7 +185,10 @@ class CustomUpdate(_Custom, Update[CustomObject]):
 
     @property
     def _is_outdated(self) -> bool:
-        """Whether even the same object is stored otherwise now. Storage migration relies on such writes."""
+        """Whether an unchanged object would now be stored differently, for example in a new storage version.
+
+        Such an update must not be skipped, because storage version migration relies on it.
+        """
         storage = self.form.definition.storage
         stored = self.stored
         return bool(

@@ -1,4 +1,12 @@
-"""Lists and watches of custom objects in one version, selected by the fields of that version."""
+"""Lists and watches custom objects in the version that the client asks for.
+
+`ObjectStore` calls this module. The parameter `form` is the requested `orchestra.objects.custom.Version`.
+Objects are converted to it before a field selector is applied to their content, because each version declares
+its own selectableFields.
+
+`form.serves(value)` tells whether stored bytes are already in that version, pruned and defaulted. Such
+objects are sent without being parsed.
+"""
 
 import asyncio
 from collections.abc import Iterator, Sequence
@@ -28,7 +36,7 @@ if TYPE_CHECKING:
 
 
 class CustomReader:
-    """Reads for one ObjectStore. Objects that are stored as they are served are never parsed."""
+    """Filters and encodes the custom objects of one ObjectStore's lists."""
 
     def __init__(self, converter: Converter, decoder: Decoder) -> None:
         self._converter = converter
@@ -37,7 +45,10 @@ class CustomReader:
     def filter(
         self, form: Any, namespace: str, labels: Selector | None, fields: FieldSelector | None
     ) -> Filter:
-        """The filter of a list, whose field selector may name selectable fields. Raises: BadRequest."""
+        """Returns the filter for a list, whose field selector may use selectableFields.
+
+        Raises: BadRequest.
+        """
         of_metadata, of_content = selection.split(form, fields)
         refine = None if of_content.everything else partial(self._meeting, form, of_content)
         return Filter(form.stored, namespace, labels, of_metadata, refine)
@@ -52,7 +63,10 @@ class CustomReader:
         return found
 
     async def encoded(self, form: Any, kvs: Sequence[KeyValue]) -> Sequence[bytes]:
-        """The encoded objects of some keys in a version. Raises: InternalError."""
+        """Returns stored objects as protobuf bytes for a client, in the version `form`.
+
+        Raises: InternalError.
+        """
         if all(form.serves(kv.value) for kv in kvs):
             return Encoded(form.stored, kvs)
         served: list[KeyValue] = []
@@ -69,7 +83,7 @@ class CustomReader:
 
 
 async def _meets(obj: "custom.CustomObject", selector: FieldSelector) -> bool:
-    """Whether an object's content matches. Large content is parsed in a thread."""
+    """Returns whether an object's content matches the selector. Large content is parsed in a thread."""
     return await run(weight(obj.content) > LONG_BYTES, partial(selection.meets, obj, selector))
 
 
@@ -82,9 +96,9 @@ def _batches(kvs: Sequence[KeyValue]) -> Iterator[Sequence[KeyValue]]:
 
 
 class ServedWatch(ObjectWatch[Any]):
-    """A watch whose events are in one version. Iterating also raises InternalError if a conversion fails.
+    """A watch whose events are converted to one version. Iterating raises InternalError if that fails.
 
-    A converted event is kept with the store's, so that later watchers of that version share it.
+    Each converted event is cached on the original event, so that other watchers of that version reuse it.
     """
 
     def __init__(
@@ -106,8 +120,9 @@ class ServedWatch(ObjectWatch[Any]):
         )
         self._converter = converter
         self._form = form
-        # A batch that is read and not yet converted, and the revision before it.
+        # A batch that has been read but not yet converted. It is kept so that a cancelled read loses nothing.
         self._held: ObjectBatch | None = None
+        # The watch's revision before that batch.
         self._before = 0
 
     @property
@@ -142,18 +157,22 @@ class ServedWatch(ObjectWatch[Any]):
     async def _selected(
         self, events: Sequence[ObjectEvent[Any]], served: list[ObjectEvent[Any]]
     ) -> list[ObjectEvent[Any]]:
-        """The events through the selector: ADDED when an object begins to match, DELETED when it stops."""
+        """Applies the content selector to the converted events, `served`. `events` are their originals.
+
+        An object that begins to match is ADDED, and an object that stops matching is DELETED.
+        """
         earlier = [each.previous if each.type == "MODIFIED" else None for each in events]
         converted = iter(
             await self._converter.served([obj for obj in earlier if obj is not None], self._form)
         )
         found = []
         for event, previous in zip(served, earlier, strict=True):
-            # Without its earlier state, a modified object may have matched.
+            # If the previous state of a modified object is unknown, assume that it matched.
             before = event.obj if previous is None else next(converted)
             matches = await _meets(event.obj, self._of_content)
             if event.type != "MODIFIED":
-                found += [event] * matches
+                if matches:
+                    found.append(event)
             elif previous is None or await _meets(before, self._of_content):
                 found.append(event if matches else event.with_object("DELETED", stored(copy_of(before))))
             elif matches:

@@ -1,4 +1,12 @@
-"""Makes the requests of writes of custom objects: in which version they are, and who manages their fields."""
+"""Builds the write requests for custom objects: chooses their version, and computes their managed fields.
+
+The verbs in `verbs/` call `CustomWriter` for every kind that is not built in. `write_options.view` and `form`
+are the `Version` of the CustomResourceDefinition (CRD) in which a request is made. A `Scope` is the context
+in which managed fields are recorded: the field manager, the version, the subresource and the time.
+
+Each field manager's entry is in the version that the manager used. Updating the entries may therefore need
+the conversion webhook, which is why it happens here and not in the synchronous steps of the write chain.
+"""
 
 from collections.abc import Callable
 from contextlib import suppress
@@ -28,7 +36,7 @@ T = TypeVar("T")
 
 
 class CustomWriter:
-    """The part of one Writer that custom objects need."""
+    """Builds the requests for custom objects on behalf of one `Writer`."""
 
     def __init__(self, kinds: Registry, converter: Converter, managers: Managers) -> None:
         self._kinds = kinds
@@ -36,9 +44,10 @@ class CustomWriter:
         self._managers = managers
 
     def in_version(self, kind: Kind, how: WriteOptions, api_version: str = "") -> WriteOptions:
-        """The options with today's form of a version: that of their view, `api_version`, or the stored one.
+        """Returns the options with `view` set to a version of the current CRD.
 
-        Each attempt of a write asks again, since the definition may have changed. Raises: NotFound.
+        The version is that of the existing `view`, or else `api_version`, or else the storage version. Each
+        attempt of a write calls this again, because the CRD may have changed. Raises: NotFound.
         """
         definition = cast("Definition | None", self._kinds.definition(kind))
         if definition is None:
@@ -50,14 +59,14 @@ class CustomWriter:
         return how if form is how.view else replace(how, view=form)
 
     def as_stored(self, kind: Kind, how: WriteOptions, stored: Any) -> WriteOptions:
-        """For a write that has no view and converts nothing, the options with the stored object's version."""
+        """Returns the options with `view` defaulted to the stored object's version, to avoid a conversion."""
         definition = self._kinds.definition(kind)
         if how.view is not None or definition is None:
             return how
         return replace(how, view=definition.versions.get(stored.apiVersion, definition.storage))
 
     async def create(self, plain: Create[Any]) -> Create[Any]:
-        """The request that creates a custom object in the version `plain.how.view`."""
+        """Turns a generic create request into one for a custom object, in the version of its options."""
         how = self.in_version(plain.kind, plain.how)
         form = cast("Version", how.view)
         request: CustomCreate = CustomCreate(
@@ -82,11 +91,12 @@ class CustomWriter:
         how: WriteOptions,
         size: int,
     ) -> Update | None:
-        """The request that writes over a stored object.
+        """Returns the request that updates a stored object, or None if there is nothing to write.
 
-        make: returns the wanted object, or None to leave it, and its managers if it knows them. It gets the
-        old object in the version `how.view`, and without a view as it is stored, which needs no webhook.
-        size: about how many bytes `make` works on beside the old object.
+        make: returns the desired object (None to write nothing), and its packed managed fields (None to have
+            them computed). It gets the old object in the version `write_options.view`. Without a view it gets
+            the object as stored, which needs no webhook.
+        size: about how many bytes `make` processes in addition to the old object.
         Raises: NotFound for a subresource that the version lacks; InternalError if a conversion fails.
         """
         old = stored
@@ -116,7 +126,7 @@ class CustomWriter:
         return request
 
     async def _record(self, request: CustomCreate | CustomUpdate) -> None:
-        """Takes the chain's first steps, which may be long, or need the webhook."""
+        """Sets the defaults and computes the managed fields, which may need a thread or the webhook."""
         if request.is_large:
             await request.aside(partial(check_values, request))
         await request.aside(request.set_defaults)
@@ -127,21 +137,26 @@ class CustomWriter:
         scope = self._managers.scope(request.kind, request.subresource, request.how)
         pack = partial(recording.pack_after, new=new, old=old)
         if old is not None and new.content != old.content and request.form.definition.webhook:
-            # Without the webhook, the fields of managers of other versions are compared by their paths alone.
+            # If the webhook fails, fall back to comparing the fields of other versions by their paths alone.
             with suppress(InternalError):
                 request.managers = await self.across_versions(scope, request.is_large, pack)
                 return
         request.managers = await request.aside(partial(pack, scope))
 
     async def across_versions(self, scope: Scope, is_long: bool, step: Callable[[Scope], T]) -> T:
-        """Runs a pure step whose scope converts objects. Raises: InternalError if a conversion fails.
+        """Runs a synchronous step that may convert objects through its scope.
 
-        The step cannot wait for the webhook. So it stops at each conversion that is not known, and begins
-        again when the webhook has answered. Bound: a few conversions for each version that has a manager.
+        The step cannot await the webhook. So it is aborted at each conversion that is not cached yet, and is
+        restarted when the webhook has responded. It needs a few conversions for each version that has a field
+        manager.
+
+        is_long: whether to run the step in a thread.
+        Raises: InternalError if a conversion fails.
         """
         form = cast("Version", scope.form)
         is_long = is_long or form.is_slow_to_load
         if form.definition.webhook:
+            # The converted objects, by (target apiVersion, encoded source object).
             known: dict[tuple[str, bytes], custom.CustomObject] = {}
             forms = {name: _Converting(each, known) for name, each in form.definition.versions.items()}
             scope = scope._replace(form=forms[form.api_version], form_of=forms.get)
@@ -154,11 +169,11 @@ class CustomWriter:
 
 
 class _Unconverted(Exception):
-    """A step needs a conversion. Its arguments are the conversion's key, the version and the object."""
+    """Aborts a step that needs a conversion. The arguments are the cache key, the version and the object."""
 
 
 class _Converting(CustomForm):
-    """A version whose `from_stored` converts, as far as the conversions are known."""
+    """Wraps a version, so that `from_stored` returns a cached conversion or raises `_ConversionNeeded`."""
 
     def __init__(self, form: Version, known: "dict[tuple[str, bytes], custom.CustomObject]") -> None:
         self._form = form

@@ -1,5 +1,6 @@
 """Lists of objects.
 
-`lister.py` reads pages of one revision, and `continue_tokens.py` encodes where the next page begins.
-`filters.py` applies label and field selectors, for watches too. `node_index.py` finds the pods of one node.
+Start with `lister.py`, which reads pages at one revision. `continue_tokens.py` encodes where the next page
+begins. `filters.py` applies label and field selectors, also for watches. `node_index.py` finds one node's
+pods.
 """

@@ -1,4 +1,7 @@
-"""Continue tokens: where and at which revision the next page of a list begins."""
+"""Encodes and decodes the continue tokens of paginated lists, for `lister.py`.
+
+A token is base64-encoded JSON with the key and the revision at which the next page begins.
+"""
 
 import base64
 import binascii
@@ -9,9 +12,9 @@ from typing import Final
 from orchestra.base.errors import BadRequest, Expired
 from orchestra.base.records import dataclass
 
-# How long after a list's first page an expiring token holds. Kubernetes compacts its history this often.
+# How long after a list's first page an expiring token is valid. Kubernetes compacts its history this often.
 TOKEN_SECONDS: Final = 300
-# The revision of a token that continues at the newest one.
+# In place of a revision, this means that the list continues at the newest revision.
 NEWEST: Final = -1
 _VERSION: Final = "orchestra/v1"
 _NOT_VALID: Final = "continue key is not valid: use the token of the page before unchanged"
@@ -19,18 +22,19 @@ _NOT_VALID: Final = "continue key is not valid: use the token of the page before
 
 @dataclass(frozen=True, slots=True)
 class Position:
-    """The rest of a list: the keys below `prefix` from `start` on, at a revision or at NEWEST.
+    """The position at which a list continues."""
 
-    began: when the first page was read, in seconds of the wall clock; 0 if the token does not expire by age.
-    """
-
+    # The key prefix of the whole list.
     prefix: bytes
+    # The first key of the next page. It begins with `prefix`.
     start: bytes
+    # The revision of the list, or NEWEST.
     revision: int
+    # When the first page was read, in Unix seconds. It is 0 if the token does not expire by age.
     began: int = 0
 
     def token(self) -> str:
-        """The opaque text that a client sends back."""
+        """Returns the opaque continue token for this position."""
         start = self.start[len(self.prefix) :].decode()
         fields = {"v": _VERSION, "rv": self.revision, "of": self.prefix.decode(), "start": start}
         if self.began:
@@ -40,11 +44,14 @@ class Position:
         )
 
     def is_aged(self, now: int) -> bool:
-        """Whether the token has expired by its age."""
+        """Returns whether the token has expired by age. `now` is in Unix seconds."""
         return bool(self.began) and now - self.began > TOKEN_SECONDS
 
     def expired(self) -> Expired:
-        """The error for a token that no longer holds, with one that goes on at the newest revision."""
+        """Returns the error for an expired token.
+
+        It includes a token that continues at the newest revision.
+        """
         error = Expired(
             "The provided continue parameter is too old to display a consistent list result. You can start a "
             "new list without the continue parameter, or use the continue token in this response to retrieve "
@@ -57,7 +64,7 @@ class Position:
 
 
 def read_token(token: str, prefix: bytes) -> Position:
-    """The position of a token for the same list. Raises: BadRequest."""
+    """Decodes a token, which must belong to the list with this key prefix. Raises: BadRequest."""
     of, start, revision, began = _fields(token)
     if of != prefix.decode():
         raise BadRequest("continue key is not valid: it belongs to a list of another kind or namespace")
@@ -65,15 +72,19 @@ def read_token(token: str, prefix: bytes) -> Position:
 
 
 def revision_in(token: str) -> int:
-    """The revision at which a token continues, or NEWEST. Raises: BadRequest."""
+    """Returns the revision at which a token continues, or NEWEST. Raises: BadRequest."""
     return _fields(token)[2]
 
 
 def _fields(token: str) -> tuple[object, bytes, int, int]:
+    """Returns a token's list prefix, relative start key, revision and start time. Raises: BadRequest."""
     try:
         fields = json.loads(base64.b64decode(token + "=" * (-len(token) % 4), altchars=b"-_", validate=True))
-        version, of, start = fields["v"], fields["of"], fields["start"].encode()
-        revision, began = fields["rv"], fields.get("at", 0)
+        version = fields["v"]
+        of = fields["of"]
+        start = fields["start"].encode()
+        revision = fields["rv"]
+        began = fields.get("at", 0)
     except (binascii.Error, ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
         raise BadRequest(_NOT_VALID) from error
     numbers = type(revision) is int and type(began) is int and (0 < revision < 1 << 63 or revision == NEWEST)

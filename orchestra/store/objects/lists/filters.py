@@ -1,4 +1,9 @@
-"""Which objects of a kind a list or a watch returns."""
+"""Applies the namespace, label selector and field selector of a list or a watch to stored objects.
+
+Decoding is the main cost of a selector, so it is avoided in two ways. An object whose bytes lack a string
+that the selector requires cannot match. And `BulkFilter` evaluates the selector on "excerpts": the encoded
+object cut down to the fields that the selector reads.
+"""
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import field
@@ -18,29 +23,31 @@ from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, KeyValue, Result, Target
 from orchestra.store.objects.encoding import Decoder
 
-# Fewer objects than this are simply decoded.
+# Fewer objects than this are decoded completely, without making excerpts.
 EXCERPTS_FROM: Final = 16
 # Of a larger object, only the metadata is decoded if the selectors need no more.
 _LARGE_BYTES: Final = 256 << 10
-# One step of a list looks at no more keys than this, nor at more bytes unless they are of one object.
+# A list yields to the event loop after at most this many keys or bytes. A larger object is a step by itself.
 _STEP_KEYS: Final = 500
 _STEP_BYTES: Final = 1 << 20
+# The size limit of the cache of results by excerpt.
 _VERDICTS_MAX: Final = 16_384
 
 
 @dataclass(frozen=True, slots=True)
 class Filter(Generic[ObjectT_co]):
-    """A kind, a namespace ("": all) and selectors."""
+    """Selects objects of one kind by namespace ("" for all), labels and fields."""
 
     kind: Kind[ObjectT_co]
     namespace: str = ""
     labels: Selector | None = None
     fields: FieldSelector | None = None
-    # Chooses among the keys that the selectors match. Only lists heed it.
+    # A further filter on the objects that the selectors match, for the selectableFields of custom objects.
+    # Only lists apply it.
     refine: Callable[[Sequence[KeyValue]], Awaitable[Sequence[KeyValue]]] | None = None
     # Whether the key range alone selects the objects: no selector needs them decoded.
     everything: bool = field(init=False, compare=False)
-    # Strings, as they are encoded, that every matching object contains.
+    # Length-prefixed strings that the protobuf encoding of every matching object contains.
     strings: tuple[bytes, ...] = field(init=False, compare=False)
 
     def __post_init__(self) -> None:
@@ -63,16 +70,16 @@ class Filter(Generic[ObjectT_co]):
                 yield from (value, key)
 
     def exact(self, path: str) -> str | None:
-        """The value that a field must have, None if it can have several."""
+        """Returns the value that the field selector requires at a path, or None if it allows several."""
         return None if self.fields is None else self.fields.exact(path)
 
     @property
     def scope(self) -> str:
-        """The one namespace in which objects can match; "" if there is no such."""
+        """The only namespace in which objects can match, or "" if they can be in any."""
         return (self.namespace or self.exact("metadata.namespace") or "") if self.kind.namespaced else ""
 
     def keys(self) -> tuple[bytes, bytes]:
-        """The range of keys to read; one key if a field selector names the object."""
+        """Returns the start and the end of the key range. The end is empty if the filter names one object."""
         kind = self.kind
         namespace = self.scope
         name = self.exact("metadata.name")
@@ -82,7 +89,7 @@ class Filter(Generic[ObjectT_co]):
         return prefix, prefix_end(prefix)
 
     def unwritten_since(self, revision: int) -> Compare:
-        """Holds while no key of the range has been created or changed after a revision."""
+        """Returns a comparison that fails if a key in the range was created or changed after `revision`."""
         start, end = self.keys()
         return Compare(start, Target.MOD, Result.LESS, revision + 1, end)
 
@@ -92,13 +99,13 @@ class Filter(Generic[ObjectT_co]):
             self.fields.check(self.kind.message)
 
     def matches(self, obj: ApiObject) -> bool:
-        """Whether both selectors hold for the object."""
+        """Returns whether both selectors match a decoded object."""
         if self.labels is not None and not self.labels.matches(obj.metadata.labels):
             return False
         return self.fields is None or self.fields.matches(obj)
 
     def selects(self, kv: KeyValue, decoder: Decoder) -> bool:
-        """matches(), for a stored object. One that lacks a string which a selector demands is not decoded."""
+        """Returns whether both selectors match a stored object. It decodes the object only if necessary."""
         if self.everything:
             return True
         for string in self.strings:
@@ -117,8 +124,8 @@ class Filter(Generic[ObjectT_co]):
 class Sieve:
     """Applies a Filter to the many stored objects of one list, and decodes almost none of them.
 
-    It drops those that lack a string which a selector demands. It cuts the others down to the fields that the
-    selectors read, in which most objects are alike, and judges each such excerpt once.
+    It first drops the objects that lack a required string, and then cuts the others down to excerpts. Most
+    objects have equal excerpts, and each distinct excerpt is decoded and evaluated only once.
     """
 
     def __init__(self, wanted: Filter, decoder: Decoder) -> None:
@@ -144,12 +151,16 @@ class Sieve:
             for excerpt in set(excerpts).difference(verdicts):
                 verdicts[excerpt] = wanted.matches(wanted.kind.message.FromString(excerpt))
         except DecodeError:
-            # This names the damaged object.
+            # Decode the whole objects instead, which raises an error that names the damaged one.
             return [kv for kv in kvs if wanted.selects(kv, self._decoder)]
         return list(compress(kvs, map(verdicts.__getitem__, excerpts)))
 
     @cached_property
     def _cut(self) -> Callable[[bytes], bytes] | None:
+        """The function that cuts an encoded object down to its excerpt.
+
+        None if the selector rules that out.
+        """
         wanted = self._wanted
         paths = [] if wanted.fields is None else wanted.fields.stored_fields(wanted.kind.message)
         if paths is None:
@@ -159,7 +170,10 @@ class Sieve:
         return excerpter(cast("Any", wanted.kind.message), frozenset(paths))
 
     async def all_selected(self, kvs: Sequence[KeyValue], limit: int = 0) -> list[KeyValue]:
-        """Does what `selected` does, in slices. With a limit, it ends once it has at least that many."""
+        """Like `selected`, but yields to the event loop.
+
+        With a limit, it stops at that many matches or more.
+        """
         taken: list[KeyValue] = []
         for number, step in enumerate(_steps(kvs)):
             if number:

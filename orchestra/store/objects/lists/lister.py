@@ -1,4 +1,7 @@
-"""Lists objects, filtered by selectors, in pages of one revision."""
+"""Lists stored objects, with selectors and pagination. All pages of one list are read at the same revision.
+
+`ObjectStore.list` uses it, and so do quota admission, eviction and the deletion of collections.
+"""
 
 import asyncio
 from collections.abc import Iterator, Sequence
@@ -22,13 +25,14 @@ __all__ = ["CHUNK_KEYS", "Encoded", "EncodedPage", "Filter", "Lister", "Page", "
 # A page is read in chunks of this many keys. With selectors, the chunks grow up to a limit.
 CHUNK_KEYS = 500
 _CHUNK_KEYS_MAX = 16_000
-# So many objects are decoded in one step.
+# This many objects are decoded between two chances to yield to the event loop.
 _STEP_OBJECTS = 100
+# How often a list at the newest revision is started, if that revision is compacted while the list is read.
 READ_TRIES = 4
-# How long a read waits for a revision that the store has not reached, and how often it looks.
+# How long a read waits for a revision that the store has not reached, and how often it polls in that time.
 FUTURE_SECONDS = 3.0
 _FUTURE_LOOKS = 12
-# Written, empty, only to give the store a new revision.
+# This key is written, with an empty value, only to advance the store's revision.
 _REVISION_KEY = b"/orchestra/revision"
 
 
@@ -57,7 +61,10 @@ class EncodedPage:
 
 
 class Encoded(Sequence[bytes]):
-    """Stored objects, each encoded when it is read: a list holds no copies while a slow client takes it."""
+    """A sequence of objects as protobuf bytes for a client, each of which is built only when it is accessed.
+
+    A list therefore holds no copies of the stored objects while a slow client downloads it.
+    """
 
     def __init__(self, kind: Kind, kvs: Sequence[KeyValue]) -> None:
         self._kind = kind
@@ -79,7 +86,10 @@ class Encoded(Sequence[bytes]):
 
 
 def longest(items: Sequence[bytes]) -> int:
-    """The length of the longest of some encoded objects. It encodes none that is still in its stored form."""
+    """Returns the length of the longest item.
+
+    For a lazy sequence it uses the stored lengths, which are close.
+    """
     if isinstance(items, Encoded):
         return max((len(kv.value) for kv in items._kvs), default=0)
     return max(map(len, items), default=0)
@@ -87,7 +97,7 @@ def longest(items: Sequence[bytes]) -> int:
 
 @dataclass(frozen=True, slots=True)
 class RawPage:
-    """A page of stored keys."""
+    """A page of stored entries that are not decoded yet. The other fields are those of `ObjectPage`."""
 
     kvs: list[KeyValue]
     revision: int
@@ -96,11 +106,12 @@ class RawPage:
 
 
 class Lister:
-    """Reads pages, for ObjectStore."""
+    """Reads pages of objects from the key-value store."""
 
     def __init__(self, store: GuardedStore, decoder: Decoder) -> None:
         self._store = store
         self._decoder = decoder
+        # When this lister last wrote _REVISION_KEY, in Unix seconds.
         self._moved_on_at = 0
 
     async def page(
@@ -114,12 +125,14 @@ class Lister:
         exact: bool = False,
         now: int = 0,
     ) -> RawPage:
-        """At most `limit` objects (0: all).
+        """Reads a page of at most `limit` objects, or of all objects if that is 0.
 
-        continue_: continues a list at its revision. after: starts after this key, at the newest revision.
-        revision: the page is not older than this one, or with `exact` of this one.
-        now: the wall clock's seconds, if tokens are to expire by their age.
-        Raises: BadRequest for an invalid token; Expired when the revision is compacted; what `reach` raises.
+        continue_: a token that continues a list at its revision.
+        after: starts the page after this key, at the newest revision.
+        revision: the page is at least as new as this revision, or with `exact` at exactly this revision.
+        now: the time in Unix seconds if tokens should expire by age, and otherwise 0.
+        Raises: BadRequest for an invalid token; Expired when the revision is compacted; DeadlineExceeded if
+        the store does not reach the revision soon.
         """
         if limit < 0:
             raise BadRequest(f"limit must not be negative: {limit}")
@@ -139,7 +152,7 @@ class Lister:
             raise Expired("The resourceVersion for the provided list is too old.") from error
 
     async def current(self, wanted: Filter[ObjectT]) -> tuple[list[ObjectT], Compare]:
-        """All objects, and a comparison that holds until one is created or changed."""
+        """Returns all matching objects, and a comparison that holds until one is created or changed."""
         page = await self.page(wanted)
         return await self.decoded(wanted.kind, page.kvs), wanted.unwritten_since(page.revision)
 
@@ -154,11 +167,11 @@ class Lister:
             raise at.expired() from error
 
     async def _has_moved_on(self, revision: int, now: int) -> bool:
-        """Whether the store is past the revision of an aged token; writes one empty key if nothing else did.
+        """Returns whether the store is past the revision of an aged token, and advances it if necessary.
 
-        A client that is told that its revision has expired relies on getting a newer one. Kubernetes keeps
-        that promise by writing a key every five minutes. Here only such a client causes the write, and no
-        more often.
+        A client whose token has expired relies on getting a newer revision when it lists again. Kubernetes
+        guarantees that by writing a key every five minutes. Orchestra writes an empty key only for such a
+        client, and no more often than that.
         """
         if await newest_revision(self._store) > revision:
             return True
@@ -168,11 +181,11 @@ class Lister:
         try:
             return (await self._store.commit((), [Put(_REVISION_KEY, b"")])).succeeded
         except Unavailable:
-            # The store takes no writes now. It still has the token's revision, so the list can go on.
+            # The store accepts no writes now. It still has the token's revision, so the list can continue.
             return False
 
     async def _read_newest(self, wanted: Filter, at: Position, limit: int) -> RawPage:
-        """Reads at the newest revision; again at a newer one if it is compacted while a long list is read."""
+        """Reads at the newest revision, and starts again if that is compacted while a long list is read."""
         for _ in range(READ_TRIES - 1):
             try:
                 return await self._read(wanted, at, limit)
@@ -181,7 +194,7 @@ class Lister:
         return await self._read(wanted, at, limit)
 
     async def _read(self, wanted: Filter, at: Position, limit: int) -> RawPage:
-        """Reads a page in chunks, an unlimited list at once: a local store returns references, not copies."""
+        """Reads a page in chunks. An unlimited list is one read, because a local store returns references."""
         if (page := await self._read_node(wanted, at, limit)) is not None:
             return page
         taken: list[KeyValue] = []
@@ -211,7 +224,8 @@ class Lister:
                 and wanted.refine is None
                 and len(taken) * 100 < len(result.kvs)
             ):
-                # So few match that it reads all keys at once, since each read waits for the leader.
+                # Less than 1 % of the first chunk matched, so the page would need many chunks. Start again
+                # with a single read of all keys, because each read costs a round trip to the leader.
                 taken = []
                 revision = 0
                 size = 0
@@ -225,9 +239,15 @@ class Lister:
         return NodeIndex(self._store)
 
     async def _read_node(self, wanted: Filter, at: Position, limit: int) -> RawPage | None:
-        """Reads the newest pods of one node by their index. None for any other list, or several pages."""
-        is_wide = wanted.kind is POD and at.revision == NEWEST and not wanted.scope and wanted.refine is None
-        if not is_wide or not (node := wanted.exact(NODE_FIELD)):
+        """Reads the pods of one node through the node index.
+
+        Returns None if the list is of anything else, needs several pages, or the index is not built yet.
+        """
+        is_cluster_wide_pod_list = (
+            wanted.kind is POD and at.revision == NEWEST and not wanted.scope and wanted.refine is None
+        )
+        node = wanted.exact(NODE_FIELD) if is_cluster_wide_pod_list else None
+        if not node:
             return None
         found = await self._by_node.keys_on(node)
         if found is None or len(found[0]) > min(limit or CHUNK_KEYS, CHUNK_KEYS):
@@ -238,7 +258,7 @@ class Lister:
 
     @staticmethod
     def _cut(wanted: Filter, taken: list[KeyValue], result: RangeResult, at: Position) -> RawPage:
-        """A full page, with a continue token unless the range ends with it."""
+        """Returns a page that has reached its limit, with a continue token unless the range ends there."""
         last = taken[-1].key
         if len(result.kvs) == result.count and result.kvs[-1].key == last:
             return RawPage(taken, at.revision, "", None)
@@ -257,14 +277,14 @@ class Lister:
 
 
 async def newest_revision(store: GuardedStore) -> int:
-    """The revision of the newest write that any master has acknowledged."""
+    """Returns the revision of the newest write that any master has acknowledged."""
     return (await store.range(Range(_REVISION_KEY, count_only=True))).revision
 
 
 async def reach(store: GuardedStore, revision: int) -> None:
     """Returns once the store has reached a revision.
 
-    Raises: DeadlineExceeded after FUTURE_SECONDS, with the cause that makes clients list anew.
+    Raises: DeadlineExceeded after FUTURE_SECONDS, with the cause that makes Kubernetes' clients list again.
     """
     if revision <= store.unguarded.revision:
         return

@@ -1,6 +1,8 @@
 """An index of the keys of pods by their node, so that listing one node's pods does not read all pods.
 
-A DaemonSet's pods list their own node's, so without it their start would cost nodes times pods.
+`lister.py` uses it for lists with the field selector `spec.nodeName`. The pods of a DaemonSet often list the
+pods of their own node. Without the index, starting them would cost the number of nodes times the number of
+pods.
 """
 
 import asyncio
@@ -24,10 +26,11 @@ from orchestra.store.objects.lists.filters import Filter
 log = get_logger("store.objects")
 
 NODE_FIELD: Final = "spec.nodeName"
-# Building the index takes several times as long as a look at all pods. With more than these, no list waits.
+# Building the index takes several times as long as scanning all pods. With more pods than this, it is built
+# in the background, and lists scan in the meantime.
 AT_ONCE_PODS: Final = 1000
 _STEP_KEYS: Final = 100
-# Stands for the node of a pod that cannot be decoded, which may be any.
+# The node name under which undecodable pods are indexed. They could be on any node, so every lookup has them.
 _DAMAGED: Final = "?"
 
 
@@ -37,31 +40,37 @@ def _node_in(excerpt: bytes) -> str:
 
 
 class NodeIndex:
-    """It is built at its first use, and each later use reads the changes since the last one.
+    """Maps nodes to the keys of their pods, and back.
 
-    So it costs nothing while nobody asks. Bound: two entries for each pod.
+    It is built at its first use, and each later use first reads the changes since the previous one. So it
+    costs no time while it is unused. It has two entries for each pod.
     """
 
     def __init__(self, store: GuardedStore) -> None:
         self._store = store
         self._range = Filter(POD).keys()
+        # Cuts an encoded pod down to its node name, so that the rest is not decoded.
         self._cut = excerpter(core.Pod, frozenset({tuple(NODE_FIELD.split("."))}))
         self._lock = asyncio.Lock()
         self._keys: dict[str, set[bytes]] = {}
         self._nodes: dict[bytes, str] = {}
-        # It has all changes up to the first revision. After a cancelled call it has some up to the second.
-        self._revision = self._begun = 0
+        # The index has all changes up to this revision. It is 0 until the index is built.
+        self._revision = 0
+        # A cancelled update may have applied some later changes, up to this revision. The next update must go
+        # at least that far for the index to be consistent again.
+        self._begun = 0
         self._building: asyncio.Task[None] | None = None
 
     async def keys_on(self, node: str) -> tuple[list[bytes], int] | None:
-        """The sorted keys of a node's pods, and the revision at which they are so, which is a current one.
+        """Returns the sorted keys of a node's pods, and the current revision at which they are valid.
 
-        None while the index is being built. Raises: Unavailable, DeadlineExceeded.
+        Returns None while the index is being built. Raises: Unavailable, DeadlineExceeded.
         """
         if self._building is not None:
             return None
         known = self._revision
-        (start, end) = self._range
+        start, end = self._range
+        # This read yields the current revision. Only while there is no index does it also count the pods.
         found = await self._store.range(Range(start, b"" if known else end, count_only=True))
         if found.count > AT_ONCE_PODS:
             self._building = self._building or asyncio.create_task(
@@ -110,7 +119,8 @@ class NodeIndex:
     async def _read_all(self) -> None:
         """Compares the index with all pods, and decodes those that have changed."""
         result = await self._store.range(Range(*self._range))
-        self._begun, gone = result.revision, self._nodes.copy()
+        self._begun = result.revision
+        gone = self._nodes.copy()
         for first in range(0, len(result.kvs), _STEP_KEYS):
             await yield_if_due(for_response=self._building is None)
             for kv in result.kvs[first : first + _STEP_KEYS]:

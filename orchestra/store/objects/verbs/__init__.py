@@ -1,6 +1,6 @@
-"""The methods of `ObjectStore` that write.
+"""The methods of `ObjectStore` that write, as a stack of base classes.
 
-`writer.py` has create, update, patch and delete, `applying.py` adds both kinds of apply, and `pods.py` adds
-what only pods have. Each method makes the wanted object, and hands it to `writes/chain.py`. The other modules
-have the details of one verb each.
+Start with `writer.py`, which has create, update, patch and delete. `applying.py` adds client-side and
+server-side apply, and `pods.py` adds the verbs that only pods have. Each verb builds a request with the
+desired object and passes it to `writes/chain.py`. Each of the other modules has the details of one verb.
 """

@@ -1,4 +1,12 @@
-"""Client-side and server-side apply as verbs of the store."""
+"""The two apply verbs of `ObjectStore`.
+
+`apply` has the semantics of client-side `kubectl apply`, a three-way merge with the last-applied annotation,
+but runs on the master; Orchestra's gRPC API calls it. `server_apply` is Kubernetes' server-side apply, whose
+merge rules are in `orchestra.objects.ownership`. Both create the object if it does not exist.
+
+`write_options.view` is the API version of the request. A `Scope` is the context in which managed fields are
+recorded: the field manager, the API version, the subresource and the time.
+"""
 
 from contextlib import suppress
 from dataclasses import replace
@@ -29,12 +37,12 @@ from orchestra.store.objects.writes.operations import Create, Update
 
 Outcome = Literal["created", "configured", "unchanged"]
 
-# A manifest up to this size has too few values for a thread.
+# A manifest up to this size is processed on the event loop, and a larger one in a thread.
 _SHORT_BODY_BYTES = 4 << 10
 
 
 class ApplyingWriter(Writer):
-    """The Writer with two more verbs."""
+    """Adds `apply` and `server_apply` to the basic write verbs."""
 
     async def apply(
         self, obj: ObjectT, *, dry_run: bool = False, how: WriteOptions = DEFAULT_OPTIONS
@@ -85,11 +93,13 @@ class ApplyingWriter(Writer):
         dry_run: bool = False,
         how: WriteOptions,
     ) -> tuple[ApiObject, bool]:
-        """Makes `how.manager` the owner of the fields of a manifest.
+        """Server-side apply: merges a manifest, and makes `write_options.manager` the owner of its fields.
 
-        Returns the object, and whether it is new.
-        body: in the form of `how.view`, or without one in any form of the kind; a Scale for "scale".
-        force: takes fields from other managers.
+        Returns the object, and whether it was created.
+
+        body: the manifest as parsed JSON, in the version `write_options.view`, or in any version of the kind
+            if that is None. For the subresource "scale" it is a Scale.
+        force: whether to take over conflicting fields from other managers.
         Raises: Conflict, with a violation for each field that others own; BadRequest; Invalid; NotFound.
         """
         if not how.manager:
@@ -102,11 +112,13 @@ class ApplyingWriter(Writer):
         elif kind.is_built_in:
             lifecycle.check_has(kind, subresource, name)
         scope = self._managers.scope(kind, subresource, how)
+        # Any size over LONG_BYTES makes the steps run in a thread.
         size = LONG_BYTES + 1 if is_longer(body, _SHORT_BODY_BYTES) else 0
 
         def read() -> dict[str, Any]:
             if not kind.is_built_in:
                 json_size(body, PATCH_BYTES_MAX)
+                # Called only for its check: it raises if the body is too large.
             return configuration(SCALE if subresource == "scale" else scope.form, body)
 
         config = await self._pure(kind, how, size, read)
@@ -134,7 +146,7 @@ class ApplyingWriter(Writer):
                     name=name,
                 )
             _check_place(kind, new, namespace, name)
-            # As in Kubernetes, an apply creates its object whatever version it names.
+            # As in Kubernetes, an apply creates a missing object regardless of its resourceVersion.
             new.metadata.ClearField("resourceVersion")
             made = Create(kind, new, dry_run=dry_run, how=how, managers=managers, uid=self.new_uid())
             return made if kind.is_built_in else await self._custom.writer.create(made)
@@ -153,11 +165,14 @@ class ApplyingWriter(Writer):
 def _applied(
     scope: Scope, old: ApiObject | None, config: dict[str, Any], force: bool, view: Resource | None
 ) -> tuple[ApiObject, bytes]:
+    """Merges the manifest `config` into `old`. Returns the new object and its packed managed fields."""
     if scope.subresource != "scale":
         new, managers = recording.applied(scope, old, config, force=force)
         if view is not None:
             view.check_applied(new, config, scope.subresource)
         if kind_of(new) in SLEEPING_KINDS and waking_replicas(new) and asks_for_none(config):
+            # Orchestra had scaled this idle workload to zero, and the manifest now asks for zero replicas
+            # explicitly. Record that, so that the next request does not start the workload again.
             new.metadata.annotations[ASLEEP] = STAYS_DOWN
         return new, managers
     # Only an apply of a whole object can create one.
@@ -170,7 +185,7 @@ def _applied(
 
 
 def _check_place(kind: Kind, obj: ApiObject, namespace: str, name: str) -> None:
-    """Gives the object the request's namespace. Raises: BadRequest if it names another place."""
+    """Gives the object the request's namespace. Raises: BadRequest if it has another namespace or name."""
     metadata = obj.metadata
     if not kind.namespaced:
         metadata.ClearField("namespace")

@@ -1,4 +1,4 @@
-"""Checks of delete requests, and deletion of collections."""
+"""Helpers for the delete verbs in `writer.py`: dry runs, deleting a collection, and undecodable objects."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -13,12 +13,13 @@ from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.lists.lister import Filter, Lister
 from orchestra.store.objects.writes.commit import modified
 
+# Deleting a collection lists this many objects at a time, and deletes this many of them concurrently.
 COLLECTION_PAGE = 500
 COLLECTION_AT_ONCE = 64
 
 
 def is_dry_run(options: meta.DeleteOptions | None) -> bool:
-    """Whether this is a dry run. Raises: BadRequest for a dryRun value other than "All"."""
+    """Returns whether the options ask for a dry run. Raises: BadRequest for a value other than "All"."""
     values = list(options.dryRun) if options is not None else []
     for value in values:
         if value != "All":
@@ -32,10 +33,11 @@ async def delete_matching(
     delete: Callable[[str, str], Awaitable[object]],
     deleted: Callable[[ObjectT], None] | None,
 ) -> int:
-    """Deletes every matching object by its namespace and name; returns how many it deleted.
+    """Deletes every object that matches the filter, and returns how many were deleted.
 
-    Bound: holds COLLECTION_PAGE objects, deletes COLLECTION_AT_ONCE at once.
-    Raises: the first error of `delete`, after the deletions that run beside it have ended.
+    delete: deletes one object, given its namespace and name.
+    on_deleted: is called with each deleted object, as it was listed.
+    Raises: the first error of `delete`, after the concurrent deletions have finished.
     """
 
     async def delete_one(obj: ObjectT) -> None:
@@ -65,13 +67,16 @@ async def delete_matching(
                 return count
             after = page.kvs[-1].key
     except Unavailable as error:
-        # Objects before the failed one are deleted.
+        # Earlier objects may already be deleted, so the error must not promise that nothing was written.
         error.not_done = False
         raise
 
 
 async def remove_unreadable(store: GuardedStore, kind: Kind[ObjectT], kv: KeyValue) -> ObjectT:
-    """Deletes a key that holds no object, and returns an object with only its name. Raises: Conflict."""
+    """Deletes a key whose value cannot be decoded, and returns an object with only its name.
+
+    Raises: Conflict if the value is decodable after all, or has changed since it was read.
+    """
     obj = name_only(kind, kv.key)
     try:
         Decoder().decode(kind, kv)

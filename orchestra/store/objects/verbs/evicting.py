@@ -1,7 +1,8 @@
-"""Eviction: deletes a pod if its disruption budgets allow that.
+"""Eviction: builds the request that deletes a pod if its PodDisruptionBudgets allow that.
 
-The pods are counted in the store, since a budget's status may lag. The transaction that deletes the pod also
-writes each budget's status, so of two evictions that have counted the same pods only one succeeds.
+`ObjectStore.evict` (in `pods.py`) calls it. The healthy pods are counted in the store, because a budget's
+status may lag. The transaction that deletes the pod also writes each budget's status, as a "reservation" (an
+additional key that must be unchanged). So if two evictions have counted the same pods, only one succeeds.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -13,6 +14,7 @@ from orchestra.base.records import dataclass
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import POD, POD_DISRUPTION_BUDGET, ApiObject, Kind, ObjectT
 from orchestra.objects.kinds.registry import Registry
+from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.policies import budgets
 from orchestra.pb import core, meta, policy
@@ -29,19 +31,20 @@ if TYPE_CHECKING:
 
 RETRY_AFTER_MS = 1000
 _REFUSED = "Cannot evict pod as it would violate the pod's disruption budget"
-# The transaction also checks this many of the pods that have to stay: it has room for 128 comparisons.
+# The transaction also checks that up to this many of the pods that must stay healthy are unchanged. A
+# transaction may have 128 comparisons in all.
 WITNESSES_MAX = 96
 
 
 @dataclass(frozen=True, slots=True)
 class Cause:
-    """Why a pod is evicted, as its condition DisruptionTarget will say."""
+    """Why a pod is evicted. `reason` and `message` go into the pod's condition DisruptionTarget."""
 
     reason: str
     message: str
     # Whether the eviction goes ahead regardless of disruption budgets.
     overrides_budgets: bool = False
-    # Whether webhooks see a DELETE of the pod in the place of an Eviction.
+    # Whether webhooks see a DELETE of the pod instead of the CREATE of an Eviction.
     is_delete: bool = False
 
 
@@ -49,7 +52,7 @@ BY_API = Cause("EvictionByEvictionAPI", "Eviction API: evicting")
 
 
 class Evictor:
-    """Makes the requests that evict pods."""
+    """Builds the delete requests that evict pods."""
 
     def __init__(self, store: GuardedStore, decoder: Decoder, clock: Clock, kinds: Registry) -> None:
         self._kinds = kinds
@@ -61,7 +64,10 @@ class Evictor:
     async def request(
         self, options: meta.DeleteOptions | None, cause: Cause, how: WriteOptions, pod: core.Pod
     ) -> Delete:
-        """The delete of a pod, with what it takes from budgets. Raises: TooManyRequests, BadRequest."""
+        """Returns the request that deletes a pod and updates its budgets.
+
+        Raises: TooManyRequests if a budget forbids the eviction; BadRequest.
+        """
         request = Delete(POD, copy_of(pod), pod, "eviction", is_dry_run(options), how, options)
         request.is_reviewed = not cause.is_delete
         if not pod.metadata.HasField("deletionTimestamp") and pod.status.phase not in FINISHED:
@@ -70,10 +76,12 @@ class Evictor:
             try:
                 request.claims = await self._claims(pod)
             except TooManyRequests as error:
-                # A caller that means another pod is to hear that, and not to wait for this one's budget.
+                # Check the DeleteOptions' preconditions first. A caller that meant another pod of this name
+                # should get that error, and not wait for this pod's budget.
                 request.prepare(self._clock.wall_ns())
                 if how.strict:
-                    # Kubernetes' clients compare the message, and would repeat the call after a Retry-After.
+                    # Kubernetes' clients compare the exact message, and would retry by themselves if the
+                    # response had a Retry-After.
                     raise TooManyRequests(f"{_REFUSED}.", violations=error.violations) from None
                 raise
         return request
@@ -87,9 +95,10 @@ class Evictor:
         return Claims(claims.taken, unchanged=(no_others, *claims.unchanged[:WITNESSES_MAX]))
 
     async def _spend(self, budget: policy.PodDisruptionBudget, pod: core.Pod) -> Claims:
+        """Returns the reservations that charge the eviction to one budget. Raises: TooManyRequests."""
         if budget.status.observedGeneration == budget.metadata.generation:
-            # A drain asks again and again. Refusing is always safe, so the status may refuse without a new
-            # count.
+            # A drain retries many times. Refusing is always safe, so the budget's status is enough to refuse,
+            # without counting the pods.
             _check(budget, budget.status, pod)
         pods, _ = await self._lister.current(Filter(POD, pod.metadata.namespace, budgets.selector_of(budget)))
         counted = pods if budgets.needs_replicas(budget) else ()
@@ -106,7 +115,7 @@ class Evictor:
         return Claims([rewriting(spent)], unchanged=[unchanged(each) for each in staying])
 
     async def _controllers(self, pods: Sequence[core.Pod]) -> budgets.Lookup:
-        """Reads the controllers of pods, and their controllers."""
+        """Reads the controlling owners of the pods, recursively. Returns a lookup by kind and name."""
         found: dict[tuple[Kind, str], Any] = {}
         waiting: list[ApiObject] = list(pods)
         while waiting:
@@ -129,20 +138,23 @@ async def custom_replicas(
     kinds: Registry,
     read: Callable[[Kind, str, str], Awaitable[Any]],
 ) -> dict[str, int]:
-    """Returns the replicas of the custom objects that control pods and have a scale, by their uids."""
-    named = {
-        (form, pod.metadata.namespace, owner.name): None
-        for pod in pods
-        for owner in pod.metadata.ownerReferences
-        if owner.controller
-        and (form := kinds.named(owner.apiVersion, owner.kind))
-        and form.scalable
-        and not form.stored.is_built_in
-    }
+    """Returns the replicas, by uid, of the custom objects that control the pods and have a scale subresource.
+
+    read: reads an object by kind, namespace and name, and returns None if it does not exist.
+    """
+    # An ordered set of (the owner's resource in the referenced version, namespace, name).
+    named: dict[tuple[Resource, str, str], None] = {}
+    for pod in pods:
+        for owner in pod.metadata.ownerReferences:
+            if owner.controller:
+                resource = kinds.named(owner.apiVersion, owner.kind)
+                if resource and resource.scalable and not resource.stored.is_built_in:
+                    named[resource, pod.metadata.namespace, owner.name] = None
     found = {}
     for form, namespace, name in named:
         if (obj := await read(form.stored, namespace, name)) is not None:
-            # The paths of the stored version need no conversion, so no webhook can hold up an eviction.
+            # Prefer the scale paths of the version in which the object is stored. They need no conversion, so
+            # no conversion webhook can delay an eviction.
             stored = kinds.named(obj.apiVersion, obj.kind)
             version = cast("Version", stored if stored and stored.scalable else form)
             found[obj.metadata.uid] = version.replicas(obj)

@@ -1,4 +1,12 @@
-"""Applies patches and client-side apply to objects, on their JSON form. Pure."""
+"""Computes the result of a patch or of a client-side apply, on the JSON form of an object. It does no I/O.
+
+`writer.py` calls it for JSON patches, merge patches and strategic merge patches. `applying.py` calls it for
+the three-way merge with the last-applied annotation.
+
+`write_options.view` is the API version of the request, which may differ from the stored one. A "strict" write
+gets exactly Kubernetes' behaviour and messages; the REST API asks for that. Other writes come from
+Orchestra's gRPC API, and get Orchestra's own messages.
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, cast
@@ -51,18 +59,18 @@ LAST_APPLIED_LENGTH_MAX = 64 * 1024
 # Longer strings are left out of an annotation that would be too long.
 LONG_TEXT = 253
 PATCH_TYPES = ("merge", "json", "strategic")
-# This many unknown and repeated fields of a patch are named.
+# A response reports at most this many unknown and duplicate fields of a patch.
 REMARKS_MAX = 100
 _SCALE = ("autoscaling/v1", "Scale")
 
 
 def parse_patch(patch: bytes) -> Any:
-    """The patch as JSON. Raises: BadRequest."""
+    """Parses a patch as JSON. Raises: BadRequest."""
     return read_patch(patch, "")[0]
 
 
 def read_patch(patch: bytes, patch_type: str) -> tuple[Any, list[str]]:
-    """The patch as JSON, and a remark on each repeated field and each unknown field of an operation.
+    """Parses a patch. Also returns a message for each duplicate field and each unknown field of an operation.
 
     Raises: BadRequest.
     """
@@ -89,13 +97,13 @@ def patched(
     how: WriteOptions = DEFAULT_OPTIONS,
     repeated: Sequence[str] = (),
 ) -> Any:
-    """`old` with the patch applied to it, or to its form in `how.view`. `repeated` comes from read_patch().
+    """Returns a copy of `old` with a patch applied. `remarks` are the messages that `read_patch` returned.
 
     Raises: BadRequest for a malformed patch, Invalid for a result that is not a valid object of the kind.
     """
     form = how.view
     shown = old if form is None else form.from_stored(old)
-    # Most of a patch's cost is the way to JSON and back, so what it cannot change goes around that.
+    # Most of a patch's cost is the conversion to JSON and back, so the parts that it cannot change skip that.
     untouched = _untouched(shown, patch_type, patch)
     rest = copy_of(shown) if untouched else shown
     for part in untouched:
@@ -109,7 +117,7 @@ def patched(
 
 
 def _untouched(old: ApiObject, patch_type: str, patch: Any) -> list[str]:
-    """Those of an object's spec and status that a merge patch or a strategic one leaves alone."""
+    """Returns the names of the parts, "spec" and "status", that the patch cannot change."""
     if patch_type == "json" or not isinstance(patch, dict) or any(str(key).startswith("$") for key in patch):
         return []
     fields = old.DESCRIPTOR.fields_by_name
@@ -121,7 +129,7 @@ def _untouched(old: ApiObject, patch_type: str, patch: Any) -> list[str]:
 def patched_scale(
     kind: Kind, old: Any, patch_type: str, patch: Any, how: WriteOptions, repeated: Sequence[str]
 ) -> Any:
-    """`old` with the replicas of its patched scale.
+    """Patches the Scale of `old`, and returns a copy of `old` with the resulting replicas.
 
     Raises: NotFound for a kind that cannot be scaled; BadRequest, Invalid.
     """
@@ -163,9 +171,10 @@ def _patched(
     decoded = decode(type(old), body, strict=how.unknown_fields != "Ignore", null_items=how.strict)
     problems = [*decoded.problems]
     if patch_type == "strategic" and not how.strict:
-        # gRPC refuses unknown fields, so a directive that had nothing to act on must not count as one.
+        # The gRPC API refuses unknown fields. A leftover directive such as `$patch` must not count as one.
         problems = [each for each in problems if not (each.path and is_directive(str(each.path[-1])))]
     if schema_of(type(old)).is_custom:
+        # Prunes the custom object by its schema and sets its defaults.
         problems += cast("Any", how.view).settle(decoded.message)
     if problems or repeated:
         _judge(problems, repeated, type_[1], old.metadata.name, how)
@@ -184,10 +193,11 @@ def _check_type(
     """Refuses a patched object whose apiVersion and kind, `stated`, are not `type_`. Raises: ApiError."""
     name = old.metadata.name
     is_custom = schema_of(type(old)).is_custom
-    api_version, kind = (
-        default if given is None or given == "" else given
-        for given, default in zip(stated, type_, strict=True)
-    )
+    api_version, kind = stated
+    if api_version is None or api_version == "":
+        api_version = type_[0]
+    if kind is None or kind == "":
+        kind = type_[1]
     if is_custom and kind != type_[1]:
         raise wrong_kind(kind, type_[1], name)
     if is_custom and api_version != type_[0]:
@@ -195,7 +205,7 @@ def _check_type(
         raise invalid(type_[1], name, [Violation("apiVersion", why)])
     why = f"a patch must not change apiVersion or kind of a {type_[1]}"
     if how.strict and patch_type == "strategic" and isinstance(api_version, str) and isinstance(kind, str):
-        # Kubernetes reads the result of a strategic patch as the path's type, whatever type it states.
+        # Kubernetes decodes the result of a strategic merge patch as the URL's type, whatever type it states.
         return
     if (api_version, kind) != type_:
         raise invalid(type_[1], name, [Violation("patch", why)]) if how.strict else BadRequest(why)
@@ -207,7 +217,10 @@ def _check_type(
 
 
 def _as_patched(old: ApiObject, patch_type: str, how: WriteOptions) -> dict[str, Any]:
-    """The JSON that a patch changes. Only a JSON patch can read managed fields; the others replace them."""
+    """Returns the JSON to apply a patch to.
+
+    It has managedFields only for a JSON patch, which can read them.
+    """
     if patch_type == "json":
         return (served_json if how.strict else to_json)(public(old))
     shown = to_json(old, fill_required=False)
@@ -218,18 +231,19 @@ def _as_patched(old: ApiObject, patch_type: str, how: WriteOptions) -> dict[str,
 def _judge(
     problems: Sequence[FieldProblem], repeated: Sequence[str], kind: str, name: str, how: WriteOptions
 ) -> None:
-    """Refuses a patched object that does not decode. Unknown and repeated fields go by the options."""
+    """Refuses a patched object that does not decode, and applies fieldValidation to other problems."""
     refuses = how.unknown_fields == "Strict"
     unknown = [each for each in problems if each.reason == UNKNOWN]
-    # Without `strict`, unknown fields are reported like all mistakes, with a guess at what was meant.
+    # A non-strict write reports unknown fields like other violations, with a suggestion of the intended name.
     if wrong := [each for each in problems if each.reason != UNKNOWN or (refuses and not how.strict)]:
         raise invalid(kind, name, [each.violation() for each in wrong])
-    remarks = [*repeated, *(f'unknown field "{each.field}"' for each in unknown)][:REMARKS_MAX]
+    messages = [*repeated, *(f'unknown field "{each.field}"' for each in unknown)][:REMARKS_MAX]
     if refuses and how.strict:
-        message = f"Invalid value: strict decoding error: {', '.join(remarks)}"
+        message = f"Invalid value: strict decoding error: {', '.join(messages)}"
         raise invalid(kind, name, [Violation("patch", message)])
-    for remark in remarks if how.unknown_fields != "Ignore" else ():
-        how.warn(remark)
+    if how.unknown_fields != "Ignore":
+        for message in messages:
+            how.warn(message)
 
 
 def _object(kind: Kind, name: str, body: dict[str, Any]) -> Any:
@@ -244,7 +258,7 @@ def _content(manifest: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def applied_manifest(obj: ApiObject, form: Resource | None = None) -> dict[str, Any]:
-    """The manifest passed to apply, with itself as its last-applied annotation."""
+    """Returns the object as a manifest for apply, with its last-applied annotation added."""
     if isinstance(obj, core.Secret) and obj.stringData:
         # Recorded as data, so that a key left out of a later apply is removed.
         obj = copy_of(obj)
@@ -262,22 +276,27 @@ def applied_manifest(obj: ApiObject, form: Resource | None = None) -> dict[str, 
 
 
 def _last_applied(obj: ApiObject, manifest: dict[str, Any]) -> str:
-    """The annotation from which the next apply learns which fields to remove. It needs names, not values.
+    """Returns the last-applied annotation, from which the next apply learns which fields to remove.
 
-    So the values of a Secret are left out, and long strings if the annotation would be too long.
+    That needs only the names of fields. So the values of a Secret are omitted, and so are long strings if the
+    annotation would be too long.
     """
     if isinstance(obj, core.Secret) and "data" in manifest:
         manifest = {**manifest, "data": dict.fromkeys(manifest["data"], "")}
     text = _json(manifest)
     if len(text) > LAST_APPLIED_LENGTH_MAX:
-        text = _json(manifest := _without_long_texts(manifest))
+        manifest = _without_long_texts(manifest)
+        text = _json(manifest)
     if len(text) > LAST_APPLIED_LENGTH_MAX and schema_of(type(obj)).is_custom:
         text = _json(_without_items(manifest))
     return text
 
 
 def _without_items(value: Any) -> Any:
-    """An apply replaces each list of a custom object as a whole, so the items need no record."""
+    """Empties all lists.
+
+    An apply replaces a custom object's lists as a whole, so their items do not matter.
+    """
     if isinstance(value, dict):
         return {key: _without_items(inner) for key, inner in value.items()}
     return [] if isinstance(value, list) else value
@@ -299,7 +318,7 @@ def _without_long_texts(value: Any) -> Any:
 
 
 def first_applied(obj: ObjectT, manifest: Mapping[str, Any]) -> ObjectT:
-    """The object that a first apply creates: a copy of `obj` with the annotation."""
+    """Returns the object that the first apply creates: a copy of `obj` with the last-applied annotation."""
     new = copy_of(obj)
     if schema_of(type(obj)).is_custom:
         # As in later applies, null stands for a field that is left out.
@@ -311,7 +330,7 @@ def first_applied(obj: ObjectT, manifest: Mapping[str, Any]) -> ObjectT:
 def merged(
     kind: Kind, current: ObjectT, manifest: Mapping[str, Any], form: Resource | None = None
 ) -> ObjectT | None:
-    """`current` with the changes between the last applied manifest and this one; None if there are none.
+    """Applies to `current` the changes from its last applied manifest to `manifest`. None means no change.
 
     Raises: BadRequest, Invalid.
     """
@@ -339,9 +358,9 @@ def merged(
 
 
 def _forget_copied_requests(new: ApiObject, current: ApiObject, manifest: Mapping[str, Any]) -> None:
-    """Removes from the new pod template the requests that are mere copies of limits which change.
+    """Removes resource requests that were only defaulted from limits, if those limits now change.
 
-    `templates.forget_copied_requests` explains why. Requests that the manifest states are kept.
+    `orchestra.objects.workloads.templates` explains why. Requests that the manifest states are kept.
     """
     template = template_of(new)
     old = template_of(current)

@@ -1,9 +1,12 @@
-"""Creates many pods of one template, and admits the template only once a second.
+"""A fast path for controllers that create many pods from one template, such as the ReplicaSet controller.
 
-The first pod takes the whole chain. The others are copies of it as it was admitted, each with a name, a uid
-and a name of the token's volume of its own. A copy takes only the chain's last step: it is charged to the
-quotas, and its transaction checks all that admission has relied on. If that fails, it takes the whole chain.
-So does every pod that a webhook or a policy wants to see.
+The first pod goes through the whole write chain: defaulting, admission and validation. It then becomes the
+prototype. Further pods in the same second are byte-level copies of it, each with its own name, uid and name
+of the ServiceAccount token volume.
+
+A copy goes only through the commit. It is charged to the ResourceQuotas, and its transaction checks the
+prototype's preconditions, which are the revisions of the objects that admission has read. If the commit
+fails, the pod goes through the whole chain. So does every pod that a webhook or an admission policy matches.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -24,21 +27,21 @@ from orchestra.store.objects.writes.operations import Create
 
 @record
 class _Prototype:
-    """An admitted pod, encoded, with the random texts in it that each copy replaces."""
+    """An admitted pod as protobuf bytes, and the random strings in those bytes that each copy replaces."""
 
     data: bytes
     name: bytes
     uid: bytes
-    # Empty if admission has added no volume for the token.
+    # The name of the token volume. Empty if admission has not added one.
     volume: bytes
-    # Its creationTimestamp. A pod of another second is no copy of it.
+    # The pod's creationTimestamp. The prototype is valid only during this second.
     seconds: int
     premises: dict[bytes, Sequence[Compare]]
 
 
 @dataclass(slots=True)
 class _Original(Create[core.Pod]):
-    """A create that is passed to `admitted` when only its commit is left."""
+    """A create that goes through the whole chain, and calls `on_admitted` just before its commit."""
 
     admitted: Callable[[Create[core.Pod]], None] = lambda request: None
 
@@ -48,9 +51,9 @@ class _Original(Create[core.Pod]):
 
 
 class PodSeries:
-    """The pods that one of Orchestra's controllers creates from a template in one step of its work.
+    """Creates the pods that a controller needs from one template in one reconciliation.
 
-    `new_uid` and `suffix` return a uid and the random end of a name.
+    `new_uid` returns a new uid, and `suffix` the random suffix of a generated name.
     """
 
     def __init__(
@@ -74,7 +77,8 @@ class PodSeries:
 
         async def request() -> "Create[core.Pod]":
             nonlocal is_first_try
-            prototype, is_first_try = self._prototype if is_first_try else None, False
+            prototype = self._prototype if is_first_try else None
+            is_first_try = False
             uid = self._new_uid()
             suffix = self._suffix()
             if prototype is not None and prototype.seconds == self._clock.wall_ns() // NS_PER_SECOND:
@@ -85,7 +89,7 @@ class PodSeries:
         return await self._retrier.create(request)
 
     def _copy(self, prototype: _Prototype, uid: str, suffix: str) -> Create[core.Pod]:
-        # Each text keeps its length, so the encoding stays valid.
+        # Each replacement has the same length, so the protobuf encoding stays valid.
         data = prototype.data.replace(prototype.name, prototype.name[: -len(suffix)] + suffix.encode())
         data = data.replace(prototype.uid, uid.encode())
         if prototype.volume:
@@ -93,7 +97,7 @@ class PodSeries:
         return Create(POD, core.Pod.FromString(data), premises=prototype.premises, is_admitted=True)
 
     def _keep(self, request: Create[core.Pod]) -> None:
-        """Makes an admitted pod the prototype, unless a copy of it could differ from a pod of its own."""
+        """Makes an admitted pod the prototype, unless its copies could differ from fully admitted pods."""
         if request.is_reviewed or request.claims is not NO_CLAIMS or self._template.metadata.name:
             return
         metadata = request.obj.metadata
@@ -103,7 +107,7 @@ class PodSeries:
         if token_volume.find_token_volume(self._template.spec) is None:
             added = token_volume.find_token_volume(request.obj.spec)
             volume = b"" if added is None else added.name.encode()
-        # A random text may by chance be a part of another one.
+        # Replacing bytes is only safe if the random strings do not happen to occur elsewhere in the pod.
         if data.count(name) == 1 and not (volume and volume in self._template.SerializeToString() + name):
             seconds = metadata.creationTimestamp.seconds
             self._prototype = _Prototype(data, name, metadata.uid.encode(), volume, seconds, request.premises)

@@ -1,4 +1,8 @@
-"""Binding and eviction as verbs of the store. Webhooks see each as the CREATE of an object of its own."""
+"""The verbs of `ObjectStore` that only pods have: bind, evict, and fast paths for creates and status updates.
+
+As in Kubernetes, admission webhooks and policies see a binding as the CREATE of a Binding, and an eviction as
+the CREATE of an Eviction. They do not see the write of the pod that follows.
+"""
 
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -19,21 +23,24 @@ from orchestra.store.objects.writes.operations import Bind, NewPhase, Update
 
 _BINDING: Final = Part("v1", "Binding")
 _EVICTION: Final = Part("policy/v1", "Eviction")
-# The older way to bind, which stores nothing under its name.
+# The legacy resource `bindings`, an alternative to `pods/binding`. No objects of this kind are stored.
 _BINDINGS: Final = Resource(Kind(0, "Binding", "bindings"))
 
 
 class PodWriter(ApplyingWriter):
-    """The Writer with the verbs that only pods have."""
+    """Adds the verbs for pods to the other write verbs."""
 
     def series(self, template: core.Pod) -> PodSeries:
-        """Returns what creates pods from a template, which must not change meanwhile."""
+        """Returns a factory that creates many pods from one template.
+
+        Do not change the template meanwhile.
+        """
         return PodSeries(template, self._retrier, self.clock, self.new_uid, self._suffix)
 
     async def report_status(
         self, namespace: str, name: str, uid: str, status_after: Callable[[core.Pod], core.PodStatus | None]
     ) -> None:
-        """Replaces a pod's status, as mutate() of that subresource would, and with less work.
+        """Replaces a pod's status. It is equivalent to `mutate` with the subresource "status", but faster.
 
         `status_after` gets the stored pod, which is shared. It returns the new status, or None to write
         nothing. Raises: Conflict when the pod has another uid; Invalid; NotFound.
@@ -45,8 +52,8 @@ class PodWriter(ApplyingWriter):
                 return None
             new = copy_of(old)
             new.status.CopyFrom(status)
-            sort = NewPhase if status.phase != old.status.phase else Update
-            return sort(POD, new, old, "status")
+            request_type = NewPhase if status.phase != old.status.phase else Update
+            return request_type(POD, new, old, "status")
 
         await self._retrier.run_hopefully(POD, namespace, name, request)
 
@@ -59,9 +66,13 @@ class PodWriter(ApplyingWriter):
         *,
         how: WriteOptions = DEFAULT_OPTIONS,
     ) -> tuple[core.Pod, bool]:
-        """delete(), for a pod, within its disruption budgets. Raises: also TooManyRequests if one refuses."""
+        """Deletes a pod if its disruption budgets allow that. Returns its last state, and whether it is gone.
+
+        Raises: the errors of `delete`, and TooManyRequests if a budget forbids the eviction.
+        """
         if not cause.is_delete:
-            # Webhooks come before budgets: operators move a pod themselves when they hear of its eviction.
+            # Webhooks run before the budgets are checked, because some operators use an eviction webhook as
+            # the signal to move the pod themselves.
             metadata = meta.ObjectMeta(namespace=namespace, name=name)
             dry_run = is_dry_run(options)
             asked = policy.Eviction(
@@ -72,7 +83,7 @@ class PodWriter(ApplyingWriter):
             )
             if eviction is not asked:
                 options = copy_of(eviction.deleteOptions)
-                options.dryRun[:] = ["All"] * dry_run
+                options.dryRun[:] = ["All"] if dry_run else []
         request = partial(self._evictor.request, options, cause, how)
         written = await self._retrier.run(POD, namespace, name, request)
         return written.obj, written.removed
@@ -92,7 +103,7 @@ class PodWriter(ApplyingWriter):
     ) -> None:
         """Binds a pod to a node, and adds the annotations to it.
 
-        is_subresource: the request names `pods/binding`, and not `bindings`.
+        is_subresource: whether the request is for `pods/binding` rather than the legacy resource `bindings`.
         Raises: Conflict if it is bound, gated or being deleted, or has another uid or resourceVersion.
         """
 
@@ -106,12 +117,19 @@ class PodWriter(ApplyingWriter):
             )
             asked = core.Binding(metadata=metadata, target=core.ObjectReference(kind="Node", name=node_name))
             resource = POD if is_subresource else _BINDINGS
-            part = "binding" * is_subresource
-            # The transaction of the binding finds out if the known configurations are outdated.
+            subresource = "binding" if is_subresource else ""
+            # The cached webhook configurations suffice, because the transaction fails if they are outdated.
             binding: core.Binding = await self.reviewing.review_part(
-                resource, part, namespace, name, _BINDING, asked,
-                dry_run=dry_run, how=how, trusts_copy=not dry_run,
-            )  # fmt: skip
+                resource,
+                subresource,
+                namespace,
+                name,
+                _BINDING,
+                asked,
+                dry_run=dry_run,
+                how=how,
+                trusts_copy=not dry_run,
+            )
             return binding
 
         async def request(old: core.Pod) -> Bind:
@@ -129,6 +147,7 @@ class PodWriter(ApplyingWriter):
                 strict.annotate(bound.metadata, added)
             return Bind(POD, bound, old, "binding", dry_run, how, is_reviewed=True)
 
-        # A webhook of the Binding is not to be called for a pod that may be outdated.
+        # The scheduler's bindings may start from a possibly stale local read of the pod, but only if no
+        # webhook could be called for that stale pod.
         is_plain = not dry_run and not how.manager and self.reviewing.configurations.current.is_empty
         await (self._retrier.run_hopefully if is_plain else self._retrier.run)(POD, namespace, name, request)

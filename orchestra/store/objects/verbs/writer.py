@@ -1,4 +1,13 @@
-"""The verbs that write. Each makes a request of what it is given, and repeats it through the chain."""
+"""The basic write verbs of `ObjectStore`: create, update, patch, scale and delete.
+
+Each verb defines a function that builds a write request from the stored object. `Retrier` calls it, passes
+the request through the write chain (defaulting, admission, validation and commit; see `writes/chain.py`), and
+calls it again after a conflict.
+
+`write_options.view` is the API version of the request. A "strict" write is validated exactly as in
+Kubernetes. The `size` or "weight" of data is an estimate of the work on it, in bytes; work above LONG_BYTES
+runs in a thread.
+"""
 
 import asyncio
 import random
@@ -58,17 +67,19 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-# Makes a private, wanted object from the stored one and the attempt's options; None: nothing to write.
+# Builds the desired object, as a private copy, from the stored object and the options of the current attempt.
+# It returns None if there is nothing to write.
 Make = Callable[[ObjectT, WriteOptions], ObjectT | None]
 
 
 class Writer:
-    """The writing half of ObjectStore. `plugins` follow the built-in ones in the chain.
+    """The base class of ObjectStore, with the basic write verbs. `plugins` run after the built-in plugins.
 
-    A custom object is written in the version `how.view`, or else in its own. All verbs but the deletes return
-    it in that version.
+    A custom object is written in the version `write_options.view`, or in its own apiVersion if that is None.
+    All verbs except the deletes return the object in that version.
     """
 
+    # ObjectStore sets these.
     kinds: Registry
     remote: Remote
     encrypts: Callable[[Kind], bool]
@@ -116,21 +127,25 @@ class Writer:
         return CustomObjects(self.kinds, self.decoder, self._managers, self.remote, self.new_uid)
 
     def _in_version(self, kind: Kind, how: WriteOptions, obj: ApiObject | None = None) -> WriteOptions:
-        """For a custom kind, the options with a view. Raises: NotFound if it is not defined."""
+        """Returns the options with `view` set, for a custom kind. Raises: NotFound if it is not defined."""
         if kind.is_built_in:
             return how
         return self._custom.writer.in_version(kind, how, "" if obj is None else api_version_of(obj))
 
     async def _pure(self, kind: Kind, how: WriteOptions, size: int, step: Callable[[], T]) -> T:
-        """Runs a step that converts nothing, on data of the weight `size` in the version `how.view`."""
+        """Runs a step without I/O.
+
+        It uses a thread if `size` is large, or a large schema must be compiled.
+        """
         is_slow = how.view is not None and how.view.is_slow_to_load
         return await run_for(kind, size > LONG_BYTES or is_slow, step)
 
     def new_uid(self) -> str:
-        """A fresh uid."""
+        """Returns a new random uid."""
         return uuid4_of(self.rng.getrandbits(128))
 
     def _with_identity(self, obj: ObjectT) -> ObjectT:
+        """Returns a new object with the server-assigned metadata, such as uid and creationTimestamp."""
         return lifecycle.prepare_create(obj, now_ns=self.clock.wall_ns(), uid=self.new_uid(), name_suffix="")
 
     async def create(
@@ -147,7 +162,7 @@ class Writer:
             uid = self.new_uid()
             suffix = self._suffix()
             if has_many_values(kind):
-                # Parsing a large one has just taken much of this event loop iteration.
+                # Parsing a large object may just have taken long, so yield to the event loop.
                 await asyncio.sleep(0)
             made = Create(kind, copy_of(obj), dry_run=dry_run, how=how, uid=uid, name_suffix=suffix)
             return made if kind.is_built_in else await self._custom.writer.create(made)
@@ -189,7 +204,10 @@ class Writer:
         dry_run: bool = False,
         how: WriteOptions = DEFAULT_OPTIONS,
     ) -> tuple[ObjectT, bool]:
-        """update(), which creates a missing object if its kind allows that. Returns also whether it did."""
+        """Like `update`, but creates a missing object if its kind allows that.
+
+        Also returns whether it did.
+        """
         kind = kind_of(obj)
         namespace, name = namespaced_name(kind, obj)
         for _ in range(WRITE_TRIES_AT_ONCE):
@@ -244,12 +262,18 @@ class Writer:
         how: WriteOptions = DEFAULT_OPTIONS,
         size: int = 0,
     ) -> ObjectT:
+        """Updates an object with the result of `make`.
+
+        `size` is the weight of the patch or manifest, if any.
+        """
+
         async def request(old: ObjectT) -> Update | None:
             if not kind.is_built_in:
                 return await self._custom.writer.update(
                     kind, old, lambda _, now, shown: (make(shown, now), None), subresource, dry_run, how, size
                 )
-            # Without a size, `make` is a controller's function, which may read caches, or it only copies.
+            # Without a size, `make` stays on the event loop: either it only copies an object, or it is a
+            # controller's function, which may read caches that are not thread-safe.
             is_long = size > 0 and max(size, weight_of(old)) > LONG_BYTES
             new = await run_for(kind, True, partial(make, old, how)) if is_long else make(old, how)
             return None if new is None else Update(kind, new, old, subresource, dry_run, how)
@@ -277,7 +301,7 @@ class Writer:
         how = self._in_version(kind, how)
         read = partial(patching.read_patch, patch, patch_type)
         body, repeated = await self._pure(kind, how, weight(patch), read)
-        # A few operations that copy can make an object large.
+        # A short JSON patch with "copy" operations can make an object large. An escape could hide that word.
         may_copy = patch_type == "json" and (b"copy" in patch or b"\\u" in patch)
         size = LONG_BYTES + 1 if may_copy else weight(patch)
         patched = patching.patched_scale if subresource == "scale" else patching.patched
@@ -286,7 +310,9 @@ class Writer:
             new: ObjectT = patched(kind, old, patch_type, body, how, repeated)
             return new
 
-        # A JSON patch can copy the resourceVersion, and a pipelined write compares the stored bytes.
+        # Pipelining lets the patch build on an uncommitted write, which has no resourceVersion yet and is
+        # compared by its stored bytes. So it is off for JSON patches, which can copy the resourceVersion, and
+        # for encrypted kinds.
         pipelined = (
             patch_type != "json" and not has_many_values(kind) and not self.encrypts(kind) and not dry_run
         )
@@ -305,7 +331,8 @@ class Writer:
     ) -> autoscaling.Scale:
         """Sets the replicas of the object named in `scale.metadata`.
 
-        Raises: PreconditionFailed if it has other than `current_replicas`; Conflict; Invalid; NotFound.
+        Raises: PreconditionFailed if `current_replicas` is given and differs from the object's replicas;
+        Conflict; Invalid; NotFound.
         """
         namespace, name = namespaced_name(kind, scale)
         how = self._in_version(kind, how)
@@ -330,13 +357,13 @@ class Writer:
         """Deletes an object, or marks it for deletion if it has finalizers or a grace period.
 
         Returns its last state, and whether it is gone.
-        Raises: NotFound, PreconditionFailed, BadRequest, Forbidden (a permanent namespace).
+        Raises: NotFound, PreconditionFailed, BadRequest, Forbidden (for example for the namespace `default`).
         """
         dry_run = deleting.is_dry_run(options)
 
         async def request(old: ObjectT) -> Delete:
-            its = how if kind.is_built_in else self._custom.writer.as_stored(kind, how, old)
-            return Delete(kind, copy_of(old), old, "", dry_run, its, options)
+            attempt_options = how if kind.is_built_in else self._custom.writer.as_stored(kind, how, old)
+            return Delete(kind, copy_of(old), old, "", dry_run, attempt_options, options)
 
         try:
             written = await self._retrier.run(kind, namespace, name, request)
@@ -358,9 +385,9 @@ class Writer:
         how: WriteOptions = DEFAULT_OPTIONS,
         deleted: Callable[[ObjectT], None] | None = None,
     ) -> int:
-        """Deletes all matching objects; returns their number. Bound: see deleting.delete_matching.
+        """Deletes all matching objects, page by page, and returns their number.
 
-        deleted: is called for each, in the order of a list, with the object as it was listed.
+        deleted: is called with each deleted object, as it was listed and in the order of the list.
         """
         delete = partial(self.delete, kind, options=options, how=how)
         wanted = self._filter(kind, namespace, labels, fields, how.view)
@@ -374,7 +401,7 @@ class Writer:
         fields: FieldSelector | None,
         form: Resource | None,
     ) -> Filter[ObjectT]:
-        """The filter of a list. A version of a custom kind brings its selectable fields."""
+        """Returns the filter for a list. A custom kind's version, `form`, adds its selectableFields."""
         if form is None or kind.is_built_in:
             return Filter(kind, namespace, labels, fields)
         return cast("Filter[ObjectT]", self._custom.reader.filter(form, namespace, labels, fields))
@@ -382,7 +409,10 @@ class Writer:
     async def allocate(
         self, kind: Kind[ObjectT], namespace: str, name: str, plan: Callable[[ObjectT], Awaitable[Claims]]
     ) -> ObjectT:
-        """Like mutate(), without validation, and in one transaction with the claims that `plan` returns."""
+        """Like `mutate`, but without validation.
+
+        The reservations that `plan` returns join the transaction.
+        """
 
         async def request(old: ObjectT) -> Allocate:
             new = copy_of(old)
@@ -397,8 +427,9 @@ class Writer:
     async def put_events(self, namespace: str, events: Sequence[core.Event]) -> int:
         """Creates or overwrites the EventRecorder's Events of one namespace in one transaction.
 
-        Only their namespace is checked: the chain would cost more than the write. They must have no
-        resourceVersion. Returns the revision.
+        This bypasses the write chain, which would cost more than the write itself, and checks only that the
+        namespace is active. The Events must have no resourceVersion. Returns the revision of the write.
+
         Raises: NotFound and Forbidden (the namespace), Unavailable, Conflict.
         """
         name = events[0].metadata.name
@@ -419,6 +450,6 @@ class Writer:
 
 
 def namespaced_name(kind: Kind, obj: ApiObject) -> tuple[str, str]:
-    """Where an object is written: its namespace, "" for a cluster-scoped kind, and its name."""
+    """Returns an object's namespace, defaulted or "" for a cluster-scoped kind, and its name."""
     namespace = obj.metadata.namespace or lifecycle.NAMESPACE_DEFAULT
     return (namespace if kind.namespaced else ""), obj.metadata.name

@@ -1,7 +1,7 @@
 """Watches of objects.
 
-`object_watch.py` is one watch. While it keeps up, it reads from `watch_cache.py`, which has one watch of the
-store for each kind, like kube-apiserver's cacher, and finds a change's watchers with `watcher_index.py`.
-`events.py` turns the store's changes into ADDED, MODIFIED and DELETED. `coalescing.py` merges bursts of them
-for informers.
+Start with `object_watch.py`, which is one client's watch. While it keeps up, it reads from `watch_cache.py`.
+Like kube-apiserver's cacher, that has one watch of the key-value store for each kind, and uses
+`watcher_index.py` to find the watchers that a change concerns. `events.py` turns the store's changes into
+ADDED, MODIFIED and DELETED events. `coalescing.py` merges bursts of events for informers.
 """

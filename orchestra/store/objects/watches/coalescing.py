@@ -1,6 +1,7 @@
-"""Merges a burst of changes for a cache on which nobody acts yet.
+"""Merges bursts of watch events for an informer whose cache no controller uses yet.
 
-A pod is written three times within moments of its creation. A master that follows needs only the last state.
+A master that is not the leader keeps its informers filled, so that it can take over quickly. It needs only
+the last state of each object, whereas a pod is written three times within moments of its creation.
 """
 
 import asyncio
@@ -12,10 +13,11 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.kinds import ObjectT
 from orchestra.store.objects.watches.object_watch import ObjectBatch, ObjectEvent, ObjectWatch
 
-# Changes are gathered while they come faster than this, after those of two seconds.
+# Coalescing starts when changes arrive faster than this rate, beyond a burst of two seconds' worth.
 CHANGES_PER_SECOND: Final = 200
+# The longest time for which events are held back.
 SECONDS_MAX: Final = 5.0
-# A new leader has to apply at most about so many before its controllers start.
+# About how many objects' events are held back. A new leader must apply them before its controllers start.
 OBJECTS_MAX: Final = 4000
 
 
@@ -25,11 +27,12 @@ class Gathering:
     def __init__(self, clock: Clock) -> None:
         self._now_ns = clock.monotonic_ns
         self._pace = Pace(CHANGES_PER_SECOND, 2, NS_PER_SECOND)
-        # The watch, while it is being read ahead.
+        # The watch, while `coalesce` reads ahead in it. Setting this to None ends the reading.
         self._watch: ObjectWatch | None = None
 
     async def merged(self, first: ObjectBatch[ObjectT], watch: ObjectWatch[ObjectT]) -> ObjectBatch[ObjectT]:
-        """Returns the batch, during a burst together with the next ones. Raises what the watch raises."""
+        """Returns `first`, merged with the following batches during a burst. Raises the watch's errors."""
+        # The token bucket returns a delay of 0 while the rate is below the limit.
         if not self._pace.spend(self._now_ns(), len(first.events)):
             return first
         newest: dict[bytes, ObjectEvent[ObjectT]] = {}
@@ -39,10 +42,12 @@ class Gathering:
         try:
             while True:
                 for event in batch.events:
+                    # Remove the old entry first, so that the events stay in the order of their revisions.
                     newest.pop(event.key, None)
                     newest[event.key] = event
                 is_over = self._watch is None or len(newest) >= OBJECTS_MAX
-                if is_over or (following := await anext(watch, None)) is None:
+                following = None if is_over else await anext(watch, None)
+                if following is None:
                     return ObjectBatch(batch.revision, list(newest.values()))
                 batch = following
                 self._pace.spend(self._now_ns(), len(batch.events))
@@ -51,7 +56,7 @@ class Gathering:
             self._watch = None
 
     def hurry(self) -> None:
-        """Makes a call of `merged` return soon."""
+        """Makes a running call of `coalesce` return soon."""
         if self._watch is not None:
             self._watch.request_progress()
             self._watch = None

@@ -1,4 +1,9 @@
-"""The store's events as a watch of objects tells them: ADDED, MODIFIED and DELETED, through its selectors."""
+"""Turns changes of the key-value store into the ADDED, MODIFIED and DELETED events of a watch of objects.
+
+`object_watch.py` and `watch_cache.py` call it. The event for a change depends on the watch's selectors: an
+object that begins to match is ADDED, and an object that stops matching is DELETED. The "weight" of a change
+or an event is about its size in bytes.
+"""
 
 from collections import OrderedDict
 from collections.abc import Hashable, Sequence
@@ -14,7 +19,7 @@ ChangeType = Literal["ADDED", "MODIFIED", "DELETED"]
 
 # A batch ends with the revision that brings it to this weight.
 BATCH_BYTES: Final = 128 * 1024
-# The weight of the events that are kept for the next watcher that asks for them.
+# The total weight of the events that are cached for other watchers.
 SHARED_BYTES: Final = 1 << 20
 # An event weighs this much more than its stored object.
 EVENT_BYTES: Final = 256
@@ -23,8 +28,7 @@ EVENT_BYTES: Final = 256
 class ObjectEvent(Generic[ObjectT_co]):
     """One change of one object. `obj` and `previous` decode on access; encoded() never decodes.
 
-    One instance serves all watchers that are told the change at about the same time.
-    forms: the encodings that doors have made of it, each under a key of the door's choice.
+    All watchers that get the change at about the same time share one instance.
     """
 
     __slots__ = (
@@ -52,8 +56,10 @@ class ObjectEvent(Generic[ObjectT_co]):
     ) -> None:
         self.type: ChangeType = type_
         self.revision = revision
+        # A cache for the APIs: the event as they have encoded it for a client, under a key of their choice.
         self.forms: dict[Hashable, bytes] = {}
-        # The event in other versions of a custom kind, by their `serial`.
+        # A cache of the event converted to other versions of a custom kind, by each version's `serial`
+        # number.
         self.versions: dict[int, ObjectEvent] | None = None
         self._kind = kind
         self._decoder = decoder
@@ -65,7 +71,8 @@ class ObjectEvent(Generic[ObjectT_co]):
     @property
     def obj(self) -> ObjectT_co:
         """The object after the change; for DELETED its last state, with the deletion's resourceVersion."""
-        # If the object has only left a selector, the cache has its new state under this key and revision.
+        # DELETED bypasses the decoder's cache. If the object has only stopped matching a selector, the cache
+        # has its new state under this key and revision, whereas the event must show the old state.
         decoder = Decoder() if self.type == "DELETED" else self._decoder
         return decoder.at(self._kind, self._key, self._value, self.revision)
 
@@ -80,13 +87,13 @@ class ObjectEvent(Generic[ObjectT_co]):
         return len(self._value) + EVENT_BYTES
 
     def encoded(self) -> bytes:
-        """`obj`, encoded."""
+        """Returns `obj` as protobuf bytes for a client."""
         if self._encoded is None:
             self._encoded = with_revision(self._kind, self._key, self._value, self.revision)
         return self._encoded
 
     def with_object(self, type_: ChangeType, value: bytes) -> "ObjectEvent[ObjectT_co]":
-        """The event of the same change with another stored object, and without a previous one."""
+        """Returns an event for the same change, with other stored bytes and without a previous object."""
         return ObjectEvent(type_, self._kind, Decoder(), self._key, value, self.revision, None)
 
     @property
@@ -105,24 +112,23 @@ class ObjectEvent(Generic[ObjectT_co]):
 
 @dataclass(frozen=True, slots=True)
 class ObjectBatch(Generic[ObjectT_co]):
-    """The events of one or more whole revisions; a bookmark if there are none.
+    """The events of one or more whole revisions. A batch without events is a bookmark."""
 
-    revision: where to resume. initial_end: this batch completes the initial state.
-    """
-
+    # The revision from which the watch can be resumed after this batch.
     revision: int
     events: Sequence[ObjectEvent[ObjectT_co]]
+    # Whether this is the last batch of initial events.
     initial_end: bool = False
 
 
 def weight_of(change: Event) -> int:
-    """About how many bytes a change holds."""
+    """Returns about how many bytes a change holds."""
     before = change.prev_kv
     return max(len(change.kv.value), len(before.value) if before else 0) + EVENT_BYTES
 
 
 def is_blind(change: Event) -> bool:
-    """Whether the object had a state before the change that is not known, because it is compacted."""
+    """Returns whether the object existed before the change, but its previous state has been compacted."""
     kv = change.kv
     return change.prev_kv is None and (
         change.type == EventType.DELETE or kv.create_revision != kv.mod_revision
@@ -130,17 +136,17 @@ def is_blind(change: Event) -> bool:
 
 
 class Events:
-    """Makes the events of watches."""
+    """Builds the events of watches."""
 
     def __init__(self, decoder: Decoder) -> None:
         self.decoder = decoder
 
     def existing(self, kind: Kind, kv: KeyValue) -> ObjectEvent:
-        """The event for an object of the initial state."""
+        """Returns the ADDED event for an object of the initial state."""
         return self._event("ADDED", kind, kv, kv.value, None)
 
     def of(self, change: Event, wanted: Filter) -> ObjectEvent | None:
-        """A change through the selectors: ADDED when an object begins to match, DELETED when it stops."""
+        """Returns the event for a change as a watch with this filter sees it, or None if it sees nothing."""
         kv = change.kv
         before = change.prev_kv
         kind = wanted.kind
@@ -159,7 +165,7 @@ class Events:
 
 
 class SharedEvents(Events):
-    """Gives all who ask for an event the same one, so that it is encoded once. Bound: SHARED_BYTES."""
+    """Caches events up to SHARED_BYTES, so that all watchers get the same instance and it is encoded once."""
 
     def __init__(self, decoder: Decoder) -> None:
         super().__init__(decoder)
@@ -174,7 +180,8 @@ class SharedEvents(Events):
         if event is None:
             event = self._events[name] = super()._event(type_, kind, kv, value, before)
             self._weight += event.weight
-            # One change is told in at most three ways, however large the object is.
+            # Always keep three events, however large: one change can be ADDED, MODIFIED and DELETED for
+            # different watchers.
             while self._weight > SHARED_BYTES and len(self._events) > 3:
                 self._weight -= self._events.popitem(last=False)[1].weight
         return event

@@ -1,4 +1,14 @@
-"""Watches of typed objects: the existing ones, then the store's history, then a feed."""
+"""`ObjectWatch`: one watch of typed objects, as `ObjectStore.watch` returns it.
+
+A watch reads from up to three sources in turn:
+
+1. a list of the existing objects, if the client wants initial events;
+2. its own watch of the key-value store, to catch up from the store's history;
+3. a cursor in the watch cache (`watch_cache.py`), which all watchers of the kind share.
+
+If the client is too slow, the cache drops the cursor, and the watch goes back to the second source. The
+"weight" of an event is about its size in bytes. A bookmark is a batch without events.
+"""
 
 import asyncio
 from collections import deque
@@ -22,10 +32,12 @@ __all__ = ["BOOKMARK_EVENTS", "ObjectBatch", "ObjectEvent", "ObjectWatch"]
 class ObjectWatch(Generic[ObjectT_co]):
     """An open watch of one kind: `async for batch in watch`. Close it when done.
 
-    feeds: serve the watch whenever it is not behind. Without them it always reads the store on its own.
+    cache: the watch cache, used whenever the watch is not behind. With None, it always reads the store
+    itself.
     Iterating raises: Expired when the next revision is compacted; Unavailable.
-    A read that is cancelled loses nothing.
-    Bound: one batch, and references to the rest of the initial state or of the store's last batch.
+
+    Cancelling a read loses no events. The watch holds one batch, and references to the rest of the initial
+    state or of the store's last batch.
     """
 
     def __init__(
@@ -42,8 +54,11 @@ class ObjectWatch(Generic[ObjectT_co]):
         self._wanted = wanted
         self._feeds = feeds
         self._events = Events(decoder) if feeds is None else feeds.events
+        # Whether initial events remain to be sent.
         self._initial = revision == 0 if initial is None else initial
+        # All changes up to this revision have been returned. While there is a cursor, its revision applies.
         self._revision = revision if revision or self._initial else store.unguarded.revision
+        # The existing objects that remain to be sent. None until they are listed.
         self._existing: deque[KeyValue] | None = None
         # A watch has a cursor or a watch of the store, never both.
         self._cursor: Cursor | None = None
@@ -51,9 +66,13 @@ class ObjectWatch(Generic[ObjectT_co]):
         # What is left of the store's last batch, and that batch's revision.
         self._changes: deque[Event] = deque()
         self._changes_end = 0
+        # False from the drop of a cursor until the next batch from the store, so that the watch makes
+        # progress before it joins the cache again.
         self._may_join = True
+        # Whether more events are ready, so that the watch must yield to the event loop before it goes on.
         self._behind = False
         self._progress_requested = False
+        # The number of changes that the filter has rejected since the last batch. Many cause a bookmark.
         self._skipped = 0
         self._closed = False
 
@@ -66,7 +85,7 @@ class ObjectWatch(Generic[ObjectT_co]):
 
     @property
     def read_revision(self) -> int:
-        """Like `revision`, but it follows the store without bookmarks while there is nothing to read."""
+        """Like `revision`, but it also advances with the store while there are no events to read."""
         return self.revision if self._watch is None or self._changes else self._watch.read_revision
 
     def __aiter__(self) -> Self:
@@ -113,8 +132,10 @@ class ObjectWatch(Generic[ObjectT_co]):
         events = []
         weight = 0
         for _ in range(min(CHUNK_KEYS, len(kvs))):
-            events.append(self._events.existing(wanted.kind, kv := kvs.popleft()))
-            if (weight := weight + len(kv.value)) >= BATCH_BYTES:
+            kv = kvs.popleft()
+            events.append(self._events.existing(wanted.kind, kv))
+            weight += len(kv.value)
+            if weight >= BATCH_BYTES:
                 break
         self._initial = self._behind = bool(kvs)
         return ObjectBatch(self._revision, events, initial_end=not kvs)
@@ -159,7 +180,7 @@ class ObjectWatch(Generic[ObjectT_co]):
         return self._next_changes()
 
     def _joined(self) -> bool:
-        """Goes over to the kind's feed, if that has all events that the watch has not read."""
+        """Switches to the watch cache if that has all unread events. Returns whether it did."""
         if self._feeds is None or not self._may_join:
             return False
         self._cursor = self._feeds.join(self._wanted, self._revision)
@@ -173,7 +194,7 @@ class ObjectWatch(Generic[ObjectT_co]):
         return True
 
     def _next_changes(self) -> ObjectBatch | None:
-        """The next whole revisions of the store's last batch."""
+        """Returns the next events from the store's last batch, or None. It never splits a revision."""
         changes = self._changes
         events = []
         weight = 0

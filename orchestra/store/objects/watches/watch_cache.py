@@ -1,8 +1,11 @@
-"""Feeds: one watch of the store for each kind, from which all of the doors' watches of that kind are served.
+"""The watch cache: serves all API watches of a kind from one watch of the key-value store.
 
-Watchers with equal filters are one audience. Its events are a chain of links, and a watcher is a cursor on
-that chain, so an event is made once, and a link is freed when the last cursor has passed it. A feed never
-waits for a watcher. It drops a cursor that is too far behind, whose watcher then reads the store's history.
+A `KindFeed` reads the changes of one kind. Its watchers with equal filters form a group. A group's events are
+a singly linked list, and each watcher (an `ObjectWatch`) has a `Cursor` into that list. So each event is
+built once, and a link is freed when the last cursor has passed it.
+
+A feed never waits for a watcher. It drops a cursor that is too far behind, and that watcher then catches up
+from the store's history. The "weight" of a change or an event is about its size in bytes.
 """
 
 import asyncio
@@ -32,27 +35,30 @@ from orchestra.store.objects.watches.watcher_index import Audiences
 
 log = get_logger("store.feeds")
 
-# A cursor is dropped when the kind has had changes of this weight since the first one that it has not read.
+# A cursor is dropped when the changes of the kind since its first unread event exceed this weight.
 BEHIND_BYTES: Final = 4 << 20
-# The weight of the kind's newest changes that a feed keeps. A watch resumes from these whatever other kinds
-# have pushed out of the store's history.
+# A feed keeps the kind's newest changes up to this weight. A watch can resume from them even if writes of
+# other kinds have caused the store's history to be compacted.
 RECENT_BYTES: Final = 256 * 1024
-# A feed outlives its last watcher by this long, for a client that comes back.
+# A feed outlives its last watcher by this long, in case the client reconnects.
 LINGER_SECONDS: Final = 60.0
-# Watchers without events get a bookmark after so many revisions, and at most this often.
+# All watchers get a bookmark after this many revisions, but at most once in this many seconds.
 BOOKMARK_EVENTS: Final = 500
 BOOKMARK_SECONDS: Final = 5.0
-# One turn of the loop tries so many filters, or wakes watchers with events of this weight. To wake one weighs
-# _WAKE_BYTES.
+# Limits on the work in one event loop iteration: the number of filters that are evaluated, and the weight of
+# the events for which watchers are woken. Waking a watcher counts as _WAKE_BYTES in addition to its events.
 _TURN_FILTERS: Final = 1000
 _TURN_BYTES: Final = 1 << 20
 _WAKE_BYTES: Final = 16 * 1024
 
 
 class _Link:
-    """Events of one audience, up to `revision`. The last link of a chain is empty, and is filled next.
+    """A node in a group's linked list, with the group's events up to `revision`.
 
-    fed: the weight of all changes that the feed had read by then.
+    The last link of a list is always empty and has no `next`. It is filled when the next events arrive.
+
+    weight: the total weight of `events`.
+    total_weight: the feed's `_total_weight` when the link was filled, which measures how far a cursor lags.
     """
 
     __slots__ = ("events", "fed", "next", "revision", "weight")
@@ -71,6 +77,8 @@ class _Link:
 
 
 class _Audience:
+    """The watchers that have the same filter. `last` is the empty link at the end of their list."""
+
     __slots__ = ("cursors", "last", "wanted")
 
     def __init__(self, wanted: Filter) -> None:
@@ -81,14 +89,19 @@ class _Audience:
 
 
 class Cursor:
-    """One watcher's place in a feed. Once `dropped`, it has no more events, and `revision` stays."""
+    """One watcher's position in a feed.
+
+    Once `dropped`, it has no more events, and its `revision` is fixed.
+    """
 
     __slots__ = ("_audience", "_feed", "_link", "_revision", "_waiter", "bookmark_due", "dropped")
 
     def __init__(self, feed: "Feed", audience: _Audience, link: _Link, revision: int) -> None:
         self._feed = feed
         self._audience = audience
+        # The first unread link.
         self._link = link
+        # The revision after which the watch began, or at which the cursor was dropped.
         self._revision = revision
         self._waiter: asyncio.Future[None] | None = None
         self.bookmark_due = False
@@ -108,11 +121,11 @@ class Cursor:
         return self._link.weight
 
     def is_before(self, fed: int) -> bool:
-        """Whether it has not read events from before the feed had read this weight."""
+        """Returns whether it has unread events from before the feed had read this total weight."""
         return self._link.next is not None and self._link.fed < fed
 
     def take(self) -> ObjectBatch | None:
-        """The next batch; None if there is none."""
+        """Returns the next batch and advances the cursor. Returns None if there is no event or bookmark."""
         link = self._link
         weight = 0
         events: list[ObjectEvent] = []
@@ -130,7 +143,7 @@ class Cursor:
         return ObjectBatch(self.revision, events)
 
     def changed(self) -> asyncio.Future[None]:
-        """A future that is done when there may be a batch, or the cursor is dropped."""
+        """Returns a future that is done when there may be a batch, or when the cursor is dropped."""
         self._waiter = asyncio.get_running_loop().create_future()
         return self._waiter
 
@@ -151,12 +164,14 @@ class Cursor:
         """Leaves the feed, and frees the unread events. The caller wakes the reader."""
         if not self.dropped:
             self._revision = self.revision
-            self.dropped, self.bookmark_due, self._link = True, False, _Link()
+            self.dropped = True
+            self.bookmark_due = False
+            self._link = _Link()
             self._feed.leave(self, self._audience)
 
 
 class Feed:
-    """The changes of one kind up to `revision`, handed to its audiences by a task."""
+    """Reads and distributes the changes of one kind. Those up to `revision` have been distributed."""
 
     def __init__(self, feeds: "Feeds", kind: Kind) -> None:
         self.kind = kind
@@ -167,30 +182,36 @@ class Feed:
         self._recent: deque[Event] = deque()
         self._recent_since = self.revision
         self._recent_bytes = 0
+        # The weight of all changes read so far, and its value at the last search for lagging cursors.
         self._fed = self._swept = 0
+        # The revision and the event loop time of the last bookmark for all watchers.
         self._bookmarked = self.revision
         self._bookmarked_at = -math.inf
+        # An ordered set of the cursors that have requested a bookmark.
         self._asking: dict[Cursor, None] = {}
         self._source = feeds.store.watch(*Filter(kind).keys(), start_revision=self.revision + 1, prev_kv=True)
         self._loop = asyncio.get_running_loop()
         self._end = self._loop.call_later(LINGER_SECONDS, self._stop)
-        # The task serves all callers, and must not keep the context of the first.
+        # The task serves all watchers, so it must not inherit the context variables of the first request.
         self._task = self._loop.create_task(
             self._run(), name=f"feed/{kind.plural}", context=contextvars.Context()
         )
 
     def join(self, wanted: Filter, revision: int) -> Cursor | None:
-        """A cursor for the events after a revision; None if the feed no longer has them all."""
+        """Returns a cursor for the events after a revision, or None if the feed no longer has them all."""
         if revision < self._recent_since:
             return None
         missed = self._since(revision, wanted) if revision < self.revision else []
         self._end.cancel()
         audience = self._audiences.of.get(wanted)
         if audience is None:
-            self._audiences.add(wanted, audience := _Audience(wanted))
+            audience = _Audience(wanted)
+            self._audiences.add(wanted, audience)
         link = audience.last
         if missed:
-            (link := _Link()).fill(missed, self.revision, self._fed, audience.last)
+            # A private link with the missed events, which leads into the group's shared list.
+            link = _Link()
+            link.fill(missed, self.revision, self._fed, audience.last)
         cursor = Cursor(self, audience, link, revision)
         audience.cursors[cursor] = None
         return cursor
@@ -228,7 +249,7 @@ class Feed:
                     await self._hand_out(batch)
                     await self._bookmark(asking)
         except ApiError as error:
-            # Each watcher now reads the store on its own, and meets the error there if it concerns it.
+            # Each watcher now reads the store itself, and gets the error there if it still applies.
             log.debug("a feed has ended", kind=self.kind.plural, why=error)
         finally:
             self._stop()
@@ -237,7 +258,10 @@ class Feed:
                 cursor.wake()
 
     async def _hand_out(self, batch: WatchBatch) -> None:
-        """Gives each audience its events, in pieces of whole revisions between which the watchers run."""
+        """Distributes a batch to the groups.
+
+        It yields to the event loop at times, but only between revisions.
+        """
         event_of = self._feeds.events.of
         told: dict[_Audience, list[ObjectEvent]] = {}
         revision = weight = tried = 0
@@ -269,10 +293,12 @@ class Feed:
         return weight
 
     async def _publish(self, told: dict[_Audience, list[ObjectEvent]], revision: int) -> None:
+        """Appends each group's new events to its list, drops lagging cursors, and wakes the watchers."""
         self.revision = revision
         woken: list[Cursor] = []
         for audience, events in told.items():
-            link, audience.last = audience.last, _Link()
+            link = audience.last
+            audience.last = _Link()
             link.fill(events, revision, self._fed, audience.last)
             woken += audience.cursors
         if self._fed - self._swept >= BEHIND_BYTES // 4:
@@ -284,11 +310,13 @@ class Feed:
         await _wake(woken)
 
     async def _bookmark(self, asking: Iterable[Cursor]) -> None:
+        """Sends a bookmark to the cursors that requested one, or to all if the periodic bookmark is due."""
         if (
             self.revision - self._bookmarked >= BOOKMARK_EVENTS
             and self._loop.time() - self._bookmarked_at >= BOOKMARK_SECONDS
         ):
-            self._bookmarked, self._bookmarked_at = self.revision, self._loop.time()
+            self._bookmarked = self.revision
+            self._bookmarked_at = self._loop.time()
             asking = self._cursors()
         for cursor in asking:
             cursor.bookmark_due = not cursor.dropped
@@ -299,7 +327,10 @@ class Feed:
 
 
 async def _wake(cursors: Iterable[Cursor]) -> None:
-    """Wakes some in each turn of the loop. Changes that come meanwhile reach them together afterwards."""
+    """Wakes the cursors' readers, a limited number in each event loop iteration.
+
+    Changes that arrive in the meantime reach the readers afterwards, in one batch.
+    """
     weight = 0
     for cursor in cursors:
         if weight >= _TURN_BYTES:
@@ -310,7 +341,7 @@ async def _wake(cursors: Iterable[Cursor]) -> None:
 
 
 class Feeds:
-    """The feeds of one store: one for each kind that is watched."""
+    """The watch cache of one store. It has a feed for each kind that is being watched."""
 
     def __init__(self, store: Store, decoder: Decoder) -> None:
         self.store = store
@@ -319,14 +350,14 @@ class Feeds:
         self._turns = asyncio.Lock()
 
     def join(self, wanted: Filter, revision: int) -> Cursor | None:
-        """A cursor for the events after a revision; None if some of them must come from the store first."""
+        """Returns a cursor for the events after a revision, or None if the cache lacks some of them."""
         feed = self._feeds.get(wanted.kind)
         if feed is None:
             feed = self._feeds[wanted.kind] = Feed(self, wanted.kind)
         return feed.join(wanted, revision)
 
     def has(self, feed: Feed) -> bool:
-        """Whether the feed still takes watchers."""
+        """Returns whether the feed still accepts watchers."""
         return self._feeds.get(feed.kind) is feed
 
     def forget(self, feed: Feed) -> None:
@@ -337,6 +368,6 @@ class Feeds:
                 self.events.clear()
 
     async def turn(self) -> None:
-        """Returns to one caller in a turn of the loop, so that watchers that catch up leave room for Raft."""
+        """Lets one caller proceed in each event loop iteration, so that catching up does not starve Raft."""
         async with self._turns:
             await asyncio.sleep(0)

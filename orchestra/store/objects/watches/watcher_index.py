@@ -1,4 +1,9 @@
-"""The watchers of one kind, found by what they select: a change costs nothing for those it cannot concern."""
+"""Indexes the watchers of one kind by their filters, so that a change costs unrelated watchers nothing.
+
+`watch_cache.py` groups the watchers that have equal filters, and stores each group here. A group is indexed
+by its namespace and by one "term": a name, a node or a label that an object must have to match the filter.
+The index only finds candidates, to which the caller still applies the whole filter.
+"""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -12,7 +17,8 @@ from orchestra.store.objects.lists.filters import Filter
 from orchestra.store.objects.watches.events import is_blind
 
 Audience = TypeVar("Audience")
-# What an object must have to match a filter: one of the four below, and the values.
+# One of (_NAME, name), (_NODE, node), (_LABEL, key, value), or (_ANY,) for a filter that requires none of
+# them.
 Term = tuple[str, ...]
 _NAME: Final = "metadata.name"
 _NODE: Final = "spec.nodeName"
@@ -21,34 +27,39 @@ _ANY: Final = "any"
 
 
 def _term(wanted: Filter) -> Term:
-    """The rarest thing that a filter demands."""
+    """Returns the most selective term that a filter requires."""
     for path in (_NAME, _NODE):
         if (value := wanted.exact(path)) is not None:
             return path, value
-    if wanted.labels is not None and (labels := wanted.labels.exact()):
-        return _LABEL, *next(iter(labels.items()))
+    if wanted.labels is not None:
+        labels = wanted.labels.exact()
+        if labels:
+            return _LABEL, *next(iter(labels.items()))
     return (_ANY,)
 
 
 class Audiences(Generic[Audience]):
-    """An audience for each filter, indexed by its namespace and by its name, its node or one label."""
+    """Holds one group of watchers for each filter."""
 
     def __init__(self, kind: Kind, decoder: Decoder) -> None:
         self._kind = kind
         self._decoder = decoder
         self.of: dict[Filter, Audience] = {}
+        # The groups by namespace ("" for all), then by term, then by filter.
         self._index: dict[str, dict[Term, dict[Filter, Audience]]] = {}
+        # The number of filters for each type of term. Objects are decoded only if a node or a label is
+        # needed.
         self._terms: Counter[str] = Counter()
 
     def add(self, wanted: Filter, audience: Audience) -> None:
-        """Adds the audience of a filter that has none."""
+        """Adds the group for a filter that has none yet."""
         term = _term(wanted)
         self.of[wanted] = audience
         self._index.setdefault(wanted.scope, {}).setdefault(term, {})[wanted] = audience
         self._terms[term[0]] += 1
 
     def remove(self, wanted: Filter) -> None:
-        """Removes the audience of a filter."""
+        """Removes the group of a filter."""
         term = _term(wanted)
         terms = self._index[wanted.scope]
         del self.of[wanted], terms[term][wanted]
@@ -59,7 +70,7 @@ class Audiences(Generic[Audience]):
             del self._index[wanted.scope]
 
     def concerned(self, change: Event) -> Iterator[Audience]:
-        """The audiences that may match the object before or after a change, each once."""
+        """Yields each group whose filter may match the object before or after a change, once."""
         key = change.kv.key
         if is_blind(change):
             yield from (audience for wanted, audience in self.of.items() if in_range(key, *wanted.keys()))
@@ -75,6 +86,7 @@ class Audiences(Generic[Audience]):
                         yield from terms[term].values()
 
     def _terms_of(self, change: Event, name: str) -> dict[Term, None]:
+        """Returns the terms of the object before and after a change, as an ordered set."""
         terms: dict[Term, None] = {(_ANY,): None, (_NAME, name): None}
         by_node = self._terms[_NODE]
         by_label = self._terms[_LABEL]

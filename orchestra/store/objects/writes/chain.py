@@ -1,11 +1,16 @@
-"""The one path of every write, from any API or controller.
+"""The write chain: the steps that every write goes through, from any API or controller.
 
-An API decodes the request, and a verb of `verbs/` makes the wanted object of it. `Chain` then sets defaults,
-records field managers, mutates, validates, admits and commits. If another writer came between the reads and
-the transaction, `Retrier` has the verb make a new request, and repeats these steps.
+A verb in `verbs/` builds a write request with the desired object. `WriteChain` sets defaults, records field
+managers, runs mutating admission, validates, runs validating admission, and commits. If another write came
+between the reads and the transaction, `Retrier` has the verb build a new request and repeats the steps.
 
-Nothing here knows a kind: the rules of kinds are in their strategies and in the plugins of `admission`.
-Webhooks and policies follow the plugins.
+Rules for specific kinds are in their strategies and in the admission plugins. Webhooks and admission policies
+("reviewers") run after the plugins. Admission reads other objects from caches, and records their revisions as
+the request's preconditions, which the transaction checks.
+
+Steps on large objects run in a thread, so that they do not block the event loop. A "value" in this module is
+one field or list item of an object; the number of values is limited because it determines the cost of a
+write.
 """
 
 import asyncio
@@ -71,45 +76,47 @@ from orchestra.store.objects.writes.operations import Create, Update, Write
 if TYPE_CHECKING:
     from google.protobuf.message import Message
 
-# Makes the request of one attempt from the stored object; None: nothing to write.
+# Builds the request for one attempt from the stored object. It returns None if there is nothing to write.
 Attempt = Callable[[ObjectT], Awaitable[Write | None]]
 
-# A create is repeated when a generated name, port or address is taken, or a premise of admission has changed.
+# A create is retried when a generated name, port or address is taken, or a precondition of admission fails.
 CREATE_TRIES = 16
-# Each conflict means that another writer succeeded; after this many the error is the caller's.
+# Each conflict means that another writer succeeded. After this many, the caller gets a Conflict error.
 WRITE_TRIES = 64
 # Conflicts before a writer begins to back off.
 WRITE_TRIES_AT_ONCE = 3
 # Decoding a larger object takes a noticeable part of an event loop iteration.
 _LARGE_BYTES = 64 << 10
 
+# The writes that change managed fields.
 _RECORDED = (Create, Update)
 
-# For this many operations and subresources of a kind, the chain keeps which plugins want them.
+# The size limit, for each kind, of the cache of plugins by operation and subresource.
 _CHOICES_KEPT: Final = 64
 # A stored object that is over the limit of values may gain this many in one write, such as a few labels.
 _GROWTH_OVER_LIMIT: Final = 100
-# A stored object is counted up to this many values, which is more than its bytes can hold.
+# Counting the values of a stored object stops here. No object that fits into the store has this many.
 _STORED_VALUES_MAX: Final = 10_000_000
 
 
 class Managers:
-    """The step that records which field manager owns which field. `objects/ownership` has the rules."""
+    """The step that records metadata.managedFields. The rules are in `orchestra.objects.ownership`."""
 
     def __init__(self, kinds: Registry, clock: Clock) -> None:
         self._kinds = kinds
         self._clock = clock
 
     def record(self, request: Write) -> None:
-        """Sets `request.managers` by its object, which has its defaults and nothing yet of admission.
+        """Computes `request.packed_managed_fields`, after defaulting and before mutating admission.
 
-        An apply brings its managers along. Deletes, bindings and allocations leave them as they are.
+        A server-side apply has computed them already. Deletes, bindings and allocations do not change them.
         """
         how = request.how
         if how.keeps_managers:
             request.managers = packing.pack_of(request.existing.metadata)
         elif request.managers is None and isinstance(request, _RECORDED):
             if request.subresource == "status" and not how.manager:
+                # A fast path for the most common write: a status update by one of Orchestra's controllers.
                 request.managers = recording.pack_kept_by_own_status(request.old)
                 if request.managers is not None:
                     return
@@ -117,7 +124,7 @@ class Managers:
             request.managers = recording.pack_after(scope, request.obj, request.old)
 
     def scope(self, kind: Kind, subresource: str, how: WriteOptions) -> Scope:
-        """The scope of a write that is made now."""
+        """Returns the context for recording a write: its field manager, API version, subresource and time."""
         return Scope(
             how.manager,
             how.view or self.form(kind, kind.api_version) or Resource(kind),
@@ -128,7 +135,7 @@ class Managers:
         )
 
     def form(self, kind: Kind, api_version: str) -> Resource | None:
-        """The form of a kind in one version; None if it has none. That of a custom kind may not be served."""
+        """Returns the kind's Resource in an API version, or None. It also finds unserved versions of CRDs."""
         if (defined := self._kinds.definition(kind)) is not None:
             return defined.versions.get(api_version)
         group, _, version = api_version.rpartition("/")
@@ -137,13 +144,15 @@ class Managers:
 
 
 class _Chosen(NamedTuple):
+    """The admission plugins for one kind, operation and subresource, by the method that they override."""
+
     mutating: Sequence[Plugin[Any]]
     admitting: Sequence[Plugin[Any]]
     told: Sequence[Plugin[Any]]
 
 
 class Chain:
-    """Takes one attempt of a write from the wanted object to the store."""
+    """Runs one attempt of a write, from the desired object to the committed transaction."""
 
     def __init__(
         self,
@@ -164,7 +173,8 @@ class Chain:
         self._reviewing = reviewing
         self._defined = defined
         self._plugins = plugins
-        # Which plugins want each operation and subresource. It must not keep a kind whose definition is gone.
+        # Caches the plugins by kind, and then by (operation, subresource). The keys are weak, so that the
+        # kind of a deleted CustomResourceDefinition is freed.
         self._choices: WeakKeyDictionary[Kind, dict[tuple[Operation, str], _Chosen]] = WeakKeyDictionary()
 
     def _chosen(self, kind: Kind, operation: Operation, subresource: str) -> _Chosen:
@@ -182,9 +192,9 @@ class Chain:
         return found
 
     async def write(self, request: Write, kv: KeyValue | None = None) -> Written[Any] | WriteConflict:
-        """Writes the request's object in the place of `kv`, which is None for a create.
+        """Writes the request's object over the stored entry `kv`, which is None for a create.
 
-        A conflict asks for another attempt, with a new request. Raises: ApiError.
+        After a WriteConflict, the caller should try again with a new request. Raises: ApiError.
         """
         try:
             written = await (
@@ -193,13 +203,14 @@ class Chain:
         except Outdated:
             written = WriteConflict(kv)
         except (BadRequest, Forbidden, Invalid, NotFound):
-            # A refusal may rest on a remembered namespace, class or policy that has changed since.
+            # The refusal may be based on a cached namespace, class or policy that has changed since.
             if not request.premises or await self._store.holds(request.assumed):
                 raise
             written = WriteConflict(kv)
         if isinstance(written, WriteConflict):
             self._facts.forget(request)
             if written.kv == kv:
+                # The object itself is unchanged, so a precondition has failed. Refresh the other caches too.
                 await self._reviewing.configurations.refresh()
                 if not request.kind.is_built_in:
                     await self._defined.catch_up()
@@ -208,12 +219,13 @@ class Chain:
     async def _steps(self, request: Write, kv: KeyValue | None) -> Written | WriteConflict:
         plugins = self._chosen(request.kind, request.operation, request.subresource)
         if request.dry_run:
+            # A dry run has no transaction that would detect outdated webhook and policy configurations.
             await self._reviewing.configurations.refresh()
         if not request.kind.is_built_in:
             await self._defined.admit(request)
         review = self._reviewing.begin(request)
         if review is not None and kv is not None and is_expected(kv.mod_revision):
-            # A reviewer must not see an object that may never be stored.
+            # `kv` comes from a pending write. A reviewer must not see an object that may never be stored.
             return WriteConflict(kv)
         if request.how.hidden_annotations and request.operation is UPDATE:
             _keep_hidden_annotations(request)
@@ -224,6 +236,7 @@ class Chain:
             request.set_defaults()
             self._managers.record(request)
         if review is not None and not request.how.manager and request.is_idle:
+            # An update by Orchestra's own controllers that changes nothing is not worth calling a webhook.
             review = None
         for plugin in plugins.mutating:
             if is_large:
@@ -241,7 +254,7 @@ class Chain:
         else:
             is_changed = prepare() if request.kind.is_built_in else await request.aside(prepare)
         if not is_changed:
-            # As in Kubernetes, a caller's write gets its warnings and is reviewed even if it changes nothing.
+            # As in Kubernetes, an API request gets its warnings and is reviewed even if it changes nothing.
             if request.how.strict and not has_many_values(request.kind):
                 for warning in await run_for(request.kind, is_large, request.warnings):
                     request.how.warn(str(warning))
@@ -251,6 +264,7 @@ class Chain:
                 if not await self._store.holds(request.assumed):
                     return WriteConflict(kv)
             return Written(request.existing)
+        # `quickly` limits the cost of validation, and raises NeedsTime if it has to be repeated in a thread.
         try:
             if is_large:
                 await run_for(request.kind, True, partial(quickly, _validate, request))
@@ -299,9 +313,10 @@ class Retrier:
         self._rng = rng
 
     async def read(self, kind: Kind, namespace: str, name: str) -> KeyValue:
-        """The key of one object. Raises: BadRequest, NotFound."""
+        """Reads the stored entry of one object. Raises: BadRequest, NotFound."""
         if not name or "/" in name or "/" in namespace or (kind.namespaced and not namespace):
-            raise BadRequest(f"one {kind.singular} is named by its name{' and namespace' * kind.namespaced}")
+            identity = "name and namespace" if kind.namespaced else "name"
+            raise BadRequest(f"one {kind.singular} is named by its {identity}")
         kv = await self._store.get(kind.key(namespace, name).encode())
         if kv is None:
             raise not_found(kind.resource, name)
@@ -311,6 +326,7 @@ class Retrier:
         """Creates an object. Raises: AlreadyExists, Conflict, and what the chain raises."""
         for _ in range(CREATE_TRIES):
             request = await attempt()
+            # Whether the name comes from generateName, so that another attempt gets a different one.
             is_generated = request.is_admitted or not request.obj.metadata.name
             written: Written[ObjectT] | WriteConflict = await self._chain.write(request)
             if isinstance(written, Written):
@@ -343,10 +359,10 @@ class Retrier:
         *,
         pipelined: bool = False,
     ) -> Written[ObjectT]:
-        """Writes over a stored object, again after each conflict. Raises: NotFound, Conflict.
+        """Updates or deletes a stored object, and retries after each conflict. Raises: NotFound, Conflict.
 
-        pipelined: `attempt` has no side effects and does not use the resourceVersion, so it may be given what
-        a pending write is about to store.
+        pipelined: whether `attempt` may be given the object that a pending write is about to store (see
+            `WritePipeline`). It must then have no side effects, and must not use the resourceVersion.
         """
         read = await self.read(kind, namespace, name)
         kv: KeyValue | None = read
@@ -368,11 +384,11 @@ class Retrier:
     async def run_hopefully(
         self, kind: Kind[ObjectT], namespace: str, name: str, attempt: Attempt[ObjectT]
     ) -> Written[ObjectT]:
-        """run(), for an object that this master's copy of the store is likely to have as it is now.
+        """Like `run`, for an object that is probably current in this master's local copy of the store.
 
-        The first attempt does not ask a majority whether that copy is current: its transaction finds that
-        out. A refusal, or the finding that nothing changes, holds only once a read has confirmed the object.
-        `attempt` must have no side effects.
+        The first attempt skips the linearizable read, because its transaction fails anyway if the local copy
+        is stale. An error, or the result that nothing changes, involves no transaction, and is therefore
+        accepted only after a linearizable read has confirmed the object. `attempt` must have no side effects.
         """
         key = kind.key(namespace, name).encode()
         if (kv := await self._store.get(key, serializable=True)) is not None:
@@ -404,9 +420,10 @@ class Retrier:
     async def _after_pending(
         self, kind: Kind[ObjectT], key: bytes, attempt: Attempt[ObjectT]
     ) -> Written[ObjectT] | WriteConflict | None:
-        """Tries on top of a pending write. None if there is none, or if the store was not asked.
+        """Makes an attempt that builds on a pending write of the same object.
 
-        A refusal, or the finding that nothing changes, holds only for an object that is really stored.
+        Returns None if no write is pending, or if the attempt ended without a transaction. An error, or the
+        result that nothing changes, is only valid for an object that is really stored.
         """
         expected = self._pipeline.expected(key)
         if expected is None:
@@ -421,7 +438,7 @@ class Retrier:
 
 
 def _keep_hidden_annotations(request: Write) -> None:
-    """Puts back the annotations that an update lacks because its writer has not seen them."""
+    """Restores the annotations that an update lacks because the API has hidden them from this client."""
     from orchestra.objects.ownership.hidden_annotations import hidden_from
 
     stored = request.existing.metadata.annotations
@@ -435,7 +452,7 @@ async def _mutate_again(plugins: Sequence[Plugin[Any]], request: Write) -> None:
 
 
 def check_values(request: Write) -> None:
-    """Refuses a caller's write that takes an object over a limit on its values."""
+    """Refuses an API request that takes an object over its limit on values or on sizes. Raises: ApiError."""
     kind = request.kind
     new = request.obj
     old = request.old
@@ -443,7 +460,8 @@ def check_values(request: Write) -> None:
         return
     subject = f'{kind.singular} "{request.name}"'
     limit = strategy_of(kind).values_max
-    # Only schemas and the content of custom objects are cheap enough for the higher limit.
+    # CustomResourceDefinitions and custom objects have a higher limit, because schemas and custom content are
+    # cheap to process. Their metadata is not, so it has the default limit.
     if has_many_values(kind) and _grows_over(new.metadata, old and old.metadata, Strategy.values_max):
         raise too_many_values(f"the metadata of {subject}", Strategy.values_max)
     if _grows_over(new, old, limit):
@@ -456,7 +474,11 @@ def check_values(request: Write) -> None:
 
 
 def _grows_over(new: "Message", old: "Message | None", limit: int) -> bool:
-    """Whether `new` is over the limit. What an earlier release or a controller has stored stays writable."""
+    """Returns whether `new` has too many values.
+
+    An object that is already over the limit, because an earlier release or a controller stored it, stays
+    writable as long as it grows only a little.
+    """
 
     def count(obj: "Message", at_most: int) -> int:
         return count_values(obj.DESCRIPTOR, obj.SerializeToString(), at_most)
@@ -469,24 +491,27 @@ def _grows_over(new: "Message", old: "Message | None", limit: int) -> bool:
 
 
 def _validate(request: Write) -> None:
-    """Raises Invalid for what refuses the write, and warns of the rest."""
+    """Validates a write. Raises Invalid for violations that refuse it, and sends the others as warnings."""
     how = request.how
     found = request.violations()
-    if found and (refusing := [each for each in found if how.strict or not each.lenient]):
+    # A lenient violation is one that Orchestra 0.4.0 accepted. It refuses only strict writes.
+    refusing = [each for each in found if how.strict or not each.lenient] if found else found
+    if refusing:
         kind = request.kind.kind
         if how.strict:
-            # The violations of a custom kind's schema are Kubernetes' already.
-            ours = "" if request.kind.is_built_in else "metadata"
-            worded = (as_in_kubernetes(each) if each.path.startswith(ours) else each for each in refusing)
+            # Convert the violations to Kubernetes' wording. Those from a custom kind's schema have it
+            # already.
+            prefix = "" if request.kind.is_built_in else "metadata"
+            worded = (as_in_kubernetes(each) if each.path.startswith(prefix) else each for each in refusing)
             path_of = strategy_of(request.kind).kubernetes_path(request.obj)
             refusing = list(dict.fromkeys(each._replace(path=path_of(each.path)) for each in worded))
         raise invalid(kind, request.name, refusing)
-    # The command line finds the strategies' warnings itself, with their lines.
+    # Non-strict writes do not get the strategy's warnings, because Orchestra's command line computes those
+    # itself, with their line numbers in the manifest.
     for each in request.warnings() if how.strict else found:
         how.warn(str(each))
-    if (
-        not request.subresource
-        and request.operation is not DELETE
-        and (unheeded := strategy_of(request.kind).unheeded)
-    ):
-        how.warn(unheeded)
+    if not request.subresource and request.operation is not DELETE:
+        # Some kinds are stored but have no effect in Orchestra. Each write of such an object gets a warning.
+        no_effect_warning = strategy_of(request.kind).unheeded
+        if no_effect_warning:
+            how.warn(no_effect_warning)

@@ -1,10 +1,11 @@
-"""The chain's last step: charges the quotas, and stores an admitted write in one transaction.
+"""The last step of a write (see `chain.py`): charges quotas, and stores the object in one transaction.
 
-The transaction applies only if the object is unchanged since it was read, and if all that admission has
-relied on still holds.
+The transaction applies only if the object is unchanged since it was read, and if the request's preconditions
+hold, which are the revisions of the other objects that admission has looked at. It also writes the request's
+reservations: its node ports, IP addresses and quota usage.
 
-`Committer` builds the transaction. It uses `Pipeline` for concurrent patches of one object, and `EventLease`
-to make Events expire.
+`Committer` builds the transaction. It uses `WritePipeline` for concurrent patches of one object, and
+`EventLease` to make Events expire.
 """
 
 import asyncio
@@ -31,13 +32,15 @@ from orchestra.store.objects.guarded_store import Commit, GuardedStore
 from orchestra.store.objects.lists.lister import Lister
 from orchestra.store.objects.reservations import Claims
 
-# Stand-ins for revisions, each used once: Writers share the Decoder's cache, which goes by revision.
+# Negative placeholder revisions for pending writes. The counter is global so that each is used only once,
+# because all stores of a process share the decoder's cache, which is keyed by revision.
 _REVISIONS: Final = count(-1, -1)
 
-# An Event is kept this long, and up to SLICE_SECONDS longer.
+# An Event is kept for EVENT_TTL_SECONDS, and up to LEASE_SHARING_SECONDS longer.
 EVENT_TTL_SECONDS = 3600
 SLICE_SECONDS = 300
-# The store deletes a lease's keys in one step, which must stay short. kube-apiserver has the same limit.
+# The limit of Events on one lease, as in kube-apiserver. The store deletes all keys of an expired lease in
+# one step, which must stay short.
 EVENTS_MAX = 1000
 
 # All masters compete for a quota, and each conflict means that another write succeeded.
@@ -46,18 +49,19 @@ TRIES_UNDER_QUOTA: Final = 64
 
 @dataclass(slots=True)
 class PendingWrites:
-    """Pending writes of one key, each built on the one before. last: what the newest one is to store."""
+    """A sequence of uncommitted writes of one key, each of which builds on the previous one."""
 
+    # The entry that the newest of the writes will store, with a placeholder revision.
     last: KeyValue
 
 
 def is_expected(revision: int) -> bool:
-    """Whether a revision stands for one that is not committed yet."""
+    """Returns whether a revision is the placeholder of a write that is not committed yet."""
     return revision < 0
 
 
 def unchanged(kv: KeyValue) -> list[Compare]:
-    """The comparisons that hold while `kv`, stored or expected, is what the store has."""
+    """Returns comparisons that hold while the store has `kv`. A pending entry is compared by its value."""
     if not is_expected(kv.mod_revision):
         return [Compare(kv.key, Target.MOD, Result.EQUAL, kv.mod_revision)]
     return [
@@ -69,23 +73,27 @@ def unchanged(kv: KeyValue) -> list[Compare]:
 class Pipeline:
     """Lets a patch build on a write of the same object that is not committed yet.
 
-    Otherwise concurrent patches of one object conflict, and each needs a commit of its own: on a slow disk
-    their queue grows without end. A write that builds on a pending one applies only if the stored bytes are
-    the expected ones. So it is right whatever becomes of the pending one.
+    Otherwise concurrent patches of one object would conflict and be committed one after another, and on a
+    slow disk their queue would grow without limit. A write that builds on a pending write applies only if the
+    stored bytes are the expected ones, so it is correct whether or not the pending write succeeds.
 
-    Bound: one entry for each key that is being written.
+    Memory: one entry for each key that is being written.
     """
 
     def __init__(self) -> None:
         self._chains: dict[bytes, PendingWrites] = {}
 
     def expected(self, key: bytes) -> KeyValue | None:
-        """What the store will have if the pending writes of a key succeed; None if there are none."""
+        """Returns the entry that the pending writes of a key will store, or None if no write is pending."""
         chain = self._chains.get(key)
         return None if chain is None else chain.last
 
     def begin(self, kv: KeyValue, value: bytes) -> tuple[PendingWrites, KeyValue] | None:
-        """A write of `value` in the place of `kv` is sent. Give the result to `end`."""
+        """Registers a write of `value` over `kv` that is about to be sent. Pass the result to `end`.
+
+        Returns the sequence and this write's entry in it, or None if the write competes with the pending
+        sequence instead of extending it.
+        """
         chain = self._chains.get(kv.key)
         if chain is not None and chain.last is not kv:
             return None
@@ -95,7 +103,7 @@ class Pipeline:
         return chain, last
 
     def end(self, begun: tuple[PendingWrites, KeyValue] | None, *, succeeded: bool) -> None:
-        """The write has ended. Nothing more builds on one that has failed, or on those after it."""
+        """Unregisters a write. If it failed, later patches build neither on it nor on its successors."""
         if begun is not None:
             chain, own = begun
             if self._chains.get(own.key) is chain and (chain.last is own or not succeeded):
@@ -103,20 +111,26 @@ class Pipeline:
 
 
 class EventLease:
-    """The lease with which Events expire, shared by those written within a few minutes.
+    """The store lease (as in etcd) that makes Events expire. Events written within a few minutes share one.
 
-    It grants a new lease every SLICE_SECONDS and after EVENTS_MAX Events, when one is needed.
+    A new lease is granted on demand, after LEASE_SHARING_SECONDS or after EVENTS_MAX Events.
     """
 
     def __init__(self, store: GuardedStore, clock: Clock) -> None:
         self._store = store
         self._clock = clock
+        # The id of the current lease, or 0 if there is none.
         self._lease = 0
+        # The monotonic time after which new Events get a new lease.
         self._ends_ns = 0
+        # The number of Events on the current lease.
         self._events = 0
 
     async def current(self, events: int = 1) -> int:
-        """The lease for so many Events that are written now. Raises: Unavailable, DeadlineExceeded."""
+        """Returns the lease for `events` Events that are written now.
+
+        Raises: Unavailable, DeadlineExceeded.
+        """
         now_ns = self._clock.monotonic_ns()
         if not self._lease or now_ns >= self._ends_ns or self._events + events > EVENTS_MAX:
             self._lease = await self._store.lease_grant(EVENT_TTL_SECONDS + SLICE_SECONDS)
@@ -133,21 +147,23 @@ class EventLease:
 
 @record
 class WriteConflict:
-    """Another writer was first. kv: the stored object as it is now, None if there is none."""
+    """The result of an attempt that must be retried, because the object or a precondition has changed."""
 
+    # The object's stored entry as last seen, or None if the object does not exist.
     kv: KeyValue | None
 
 
 @record
 class Written(Generic[ObjectT_co]):
-    """The object as written. removed: it was deleted, and this was its last state."""
+    """The result of a successful write."""
 
     obj: ObjectT_co
+    # Whether the object was removed from the store. `obj` is then its last state.
     removed: bool = False
 
 
 class Committer:
-    """Commits the writes of one Chain."""
+    """Commits the writes of one `WriteChain`."""
 
     def __init__(self, store: GuardedStore, decoder: Decoder, clock: Clock, rng: random.Random) -> None:
         self.pipeline = Pipeline()
@@ -158,9 +174,10 @@ class Committer:
         self._event_lease = EventLease(store, clock)
 
     async def commit(self, request: Request, kv: KeyValue | None) -> Written | WriteConflict:
-        """Stores or removes the object, if the store still has `kv`.
+        """Stores or removes the object, if its stored entry is still `kv` (None for a create).
 
-        Losing the race for a quota repeats only this step. Bound: TRIES_UNDER_QUOTA.
+        A conflict on a ResourceQuota repeats only this step, up to TRIES_UNDER_QUOTA times.
+
         Raises: Forbidden (a quota), Invalid (a port or an address is taken), TooLarge, Conflict, Unavailable.
         """
         if not self._quotas.wants(request):
@@ -175,6 +192,7 @@ class Committer:
                 return written
             if not await self._store.holds([*request.assumed, *request.claims.compare]):
                 return written
+            # The object and all other comparisons are unchanged, so the conflict was on a quota.
             self._quotas.suspect(namespace)
             if charged.taken:
                 backoff = backoff or Backoff(1, 100, rng=self._rng)
@@ -187,10 +205,11 @@ class Committer:
         if request.dry_run:
             return await self._rehearse(request, key, claims)
         compare = [Compare(key, Target.VERSION, Result.EQUAL, 0)] if kv is None else unchanged(kv)
-        for premise in request.premises.values():
-            compare += premise
+        for comparisons in request.premises.values():
+            compare += comparisons
         look = [key]
         more = claims.released
+        # The two branches are equivalent if nothing is acquired. The second is a fast path for that case.
         if claims.taken:
             look += claims.keys
             compare += claims.compare
@@ -220,7 +239,7 @@ class Committer:
         return Written(self._decoder.remember(request.obj, key, len(data), commit.revision))
 
     async def _rehearse(self, request: Request, key: bytes, claims: Claims) -> Written | WriteConflict:
-        """Finds out by reads what the transaction of a dry run would have found."""
+        """Simulates the transaction of a dry run with reads."""
         if request.old is not None:
             request.obj.metadata.resourceVersion = request.old.metadata.resourceVersion
         elif (existing := await self._store.get(key)) is not None:
@@ -236,7 +255,10 @@ class Committer:
         more: Sequence[Op] = (),
         look: Sequence[bytes] = (),
     ) -> Commit:
-        """Commits encoded objects by their keys, with a lease if their kind expires."""
+        """Commits encoded objects, which `values` has by their keys.
+
+        Events get a lease, so that they expire.
+        """
         lease = await self._event_lease.current(len(values)) if strategy_of(kind).expires else 0
         puts = [Put(key, data, lease=lease) for key, data in values.items()]
         try:
@@ -263,7 +285,7 @@ def _revision(kv: KeyValue | None) -> int:
 
 
 def modified(kind: Kind, name: str) -> Conflict:
-    """The error of a write that other writers overtook too often."""
+    """Returns the error for a write that has run out of retries."""
     return Conflict(
         f'Operation cannot be fulfilled on {kind.resource} "{name}": the object has been modified; '
         "please apply your changes to the latest version and try again",

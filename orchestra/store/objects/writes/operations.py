@@ -1,4 +1,11 @@
-"""The sorts of write, and what each does at the chain's own steps.
+"""The types of write requests (create, update, delete, ...), and the steps that differ between them.
+
+The verbs in `verbs/` build these requests. `chain.py` calls their methods in this order, with admission in
+between: `set_defaults`, `prepare`, `violations`, `warnings`, `storage_error`, `commit`.
+
+A "strict" write is validated exactly as in Kubernetes; other writes get only a warning for some mistakes that
+earlier releases of Orchestra accepted. Managed fields are stored in a compressed ("packed") form, which
+`prepare` puts into the object.
 
 Source: the generic registry of Kubernetes' API server (k8s.io/apiserver/pkg/registry).
 """
@@ -27,67 +34,76 @@ from orchestra.store.objects.writes.commit import Committer, WriteConflict, Writ
 
 
 class Write(Request[ObjectT_co]):
-    """A request, with the steps that need no other object."""
+    """An admission request, extended with the steps of a write that do not depend on other objects."""
 
     __slots__ = ()
 
     @property
     def is_idle(self) -> bool:
-        """Whether it is an update to what is stored. Orchestra's own ones are not worth a webhook's call."""
+        """Whether this is an update that changes nothing."""
         return self.operation is UPDATE and bool(self.obj == self.old)
 
     def set_defaults(self) -> None:
-        """Fills in what the writer has left out."""
+        """Sets the default values of the fields that the writer has omitted."""
 
     def prepare(self, now_ns: int) -> bool:
-        """Makes `obj` what is to be stored, and sets `removes`. Returns False if nothing changes."""
+        """Turns `obj` into the object to store, and sets `removes`. Returns False if nothing changes."""
         return True
 
     def violations(self) -> list[Violation]:
-        """What is wrong with the prepared object."""
+        """Returns the validation errors of the prepared object."""
         return []
 
     def warnings(self) -> list[Violation]:
-        """What is valid, and does not work as the writer may expect."""
+        """Returns warnings about fields that are valid, but may not work as the writer expects."""
         return []
 
     def storage_error(self) -> ApiError | None:
-        """The error that Kubernetes' storage gives for the write, after all of admission."""
+        """Returns the error that Kubernetes' storage layer would raise after admission, if any."""
         return None
 
     def commit(self, committer: Committer, kv: KeyValue | None) -> Awaitable[Written | WriteConflict]:
-        """Stores the admitted object in the place of `kv`."""
+        """Stores the admitted object over the stored entry `kv`, which is None for a create."""
         return committer.commit(self, kv)
 
     def _drop_misplaced_namespace(self) -> None:
-        """Charts often give every object a namespace, and Kubernetes drops it where the kind has none."""
+        """Clears the namespace of a cluster-scoped object, as Kubernetes does. Helm charts often set one."""
         if not self.kind.namespaced:
             self.obj.metadata.ClearField("namespace")
 
     def _default_whole(self) -> None:
+        """Runs the checks that need the object as the user wrote it, and then sets its defaults."""
         self._drop_misplaced_namespace()
-        for each in () if self.subresource else validate_written(self.obj, self.old):
-            if self.how.strict:
-                raise invalid(self.kind.kind, self.name, [as_in_kubernetes(each)])
-            self.how.warn(str(each))
+        if not self.subresource:
+            for each in validate_written(self.obj, self.old):
+                if self.how.strict:
+                    raise invalid(self.kind.kind, self.name, [as_in_kubernetes(each)])
+                self.how.warn(str(each))
         set_defaults(self.obj)
-        if self.how.strict and (warning := strict.drop_repeated_owners(self.obj.metadata)):
-            self.how.warn(warning)
+        self._drop_repeated_owners()
+
+    def _drop_repeated_owners(self) -> None:
+        """Removes duplicate ownerReferences from a strict write with a warning, as Kubernetes does."""
+        if self.how.strict:
+            warning = strict.drop_repeated_owners(self.obj.metadata)
+            if warning:
+                self.how.warn(warning)
 
     def _view_violations(self) -> list[Violation]:
+        """Returns the violations that apply only in the request's API version, such as events.k8s.io/v1."""
         form = self.how.view
         return [] if form is None or form.view is None else form.view.violations(self.obj, self.old)
 
 
 @dataclass(slots=True)
 class Create(Write[ObjectT_co]):
-    """Stores a new object. `name_suffix` completes a generateName."""
+    """Stores a new object. `name_suffix` is the random text that is appended to a generateName."""
 
     operation = CREATE
 
     uid: str = ""
     name_suffix: str = ""
-    # Whether the object has come with a resourceVersion, and no webhook has removed it.
+    # Whether the request's object had a resourceVersion after mutating admission. `prepare` sets this.
     has_version: bool = False
 
     def set_defaults(self) -> None:
@@ -112,13 +128,13 @@ class Create(Write[ObjectT_co]):
 
     def storage_error(self) -> ApiError | None:
         if self.has_version and self.how.strict and not self.dry_run:
-            # Kubernetes answers so too, with the code 500.
+            # Kubernetes also responds with a status 500 here.
             return InternalError("resourceVersion should not be set on objects to be created")
         return None
 
 
 class Update(Write[ObjectT_co]):
-    """Replaces an object or a subresource of it. It removes an object whose last finalizer it takes."""
+    """Replaces an object or its subresource. Removing a terminating object's last finalizer deletes it."""
 
     __slots__ = ()
     operation = UPDATE
@@ -126,7 +142,7 @@ class Update(Write[ObjectT_co]):
 
     @property
     def _part(self) -> str:
-        """The subresource for the strategy, to which a scale is a change of the whole object."""
+        """The subresource to pass to the kind's strategy, which treats a scale as an update of the object."""
         return "" if self.subresource == "scale" else self.subresource
 
     def set_defaults(self) -> None:
@@ -162,9 +178,9 @@ class Update(Write[ObjectT_co]):
 
 
 class NewPhase(Update[ObjectT_co]):
-    """Orchestra's update of a pod's status to another phase: `obj` is a copy of `old` with that status.
+    """Orchestra's own status update that changes a pod's phase. `obj` is a copy of `old` with the new status.
 
-    That is a change in whatever form the status is, so the pod need not be compared or copied again.
+    This is a fast path. The pod is known to have changed, so it need not be compared or copied again.
     """
 
     __slots__ = ()
@@ -191,9 +207,10 @@ class Bind(Write[ObjectT_co]):
 
 
 class Allocate(Write[ObjectT_co]):
-    """Stores what a master has allocated to an object, with its claims.
+    """Stores what a master has allocated to an object, such as a Node's pod CIDR, with the reservations.
 
-    It is not validated: it sets fields that nobody else may change, also in objects of earlier releases.
+    It skips validation, because it sets fields that users may not change, and because it must also work on
+    objects that earlier releases stored.
     """
 
     __slots__ = ()
@@ -205,7 +222,7 @@ class Allocate(Write[ObjectT_co]):
 
 
 class Delete(Write[ObjectT_co]):
-    """Removes an object, or marks it until its grace period and its finalizers are over."""
+    """Removes an object, or marks it as terminating if it has a grace period or finalizers."""
 
     __slots__ = ()
     operation = DELETE

@@ -1,5 +1,5 @@
 """The built-in admission plugins, with a module for each subject.
 
-`built_in` in the package above lists them in their order. Plugins that check the caller are in
+`built_in_plugins` in the parent package lists them in their order. Plugins that check the API caller are in
 `orchestra.security.access.admission`.
 """

@@ -1,8 +1,8 @@
-"""Admission that limits how many definitions, webhooks, policies and routes a cluster has.
+"""An admission plugin that limits how many CRDs, webhooks, admission policies and routes a cluster has.
 
-Every master holds these in memory, and many requests have to consult them. The limits are far above what
-large installations bring. A write that adds nothing always passes, so objects from before a limit can be
-updated and deleted. Writes that arrive at the same moment may together exceed a limit by a few.
+Every master holds these objects in memory, and many requests have to consult them. The limits are far above
+the needs of large installations. A write that does not increase the count always passes, so objects that
+predate a limit can be updated and deleted. Concurrent writes may together exceed a limit slightly.
 """
 
 from collections.abc import Callable, Mapping
@@ -23,12 +23,12 @@ if TYPE_CHECKING:
 
 
 class Limit(NamedTuple):
-    """The most that all objects of a kind may hold together."""
+    """The cluster-wide limit on the objects of a kind, or on some items within them."""
 
     most: int
     # What is counted, in the plural.
     unit: str
-    # Returns how many an object holds. None stands for one.
+    # Returns the number of items in one object. If None, the objects themselves are counted.
     held_by: Callable[[Any], int] | None = None
 
 
@@ -57,12 +57,12 @@ LIMITS: Final[Mapping[str, Limit]] = {
 
 
 class ClusterLimits(Plugin):
-    """Refuses a caller's write that takes the cluster over one of LIMITS."""
+    """Refuses an API request that takes the cluster over one of LIMITS."""
 
     def __init__(self, store: GuardedStore, decoder: Decoder) -> None:
         self._store = store
         self._decoder = decoder
-        # For each kind with a `held_by`: the revision of the last look, and what each key held then.
+        # For each kind with `count_items`: the revision of the last count, and the count for each key then.
         self._counted: dict[Kind, tuple[int, dict[bytes, int]]] = {}
 
     def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
@@ -73,6 +73,7 @@ class ClusterLimits(Plugin):
 
     async def admit(self, request: Request) -> None:
         if not request.how.manager:
+            # Orchestra's own writes, which have no field manager, are not limited.
             return
         kind = request.kind
         limit = LIMITS[kind.resource]
@@ -93,7 +94,10 @@ class ClusterLimits(Plugin):
         )
 
     async def _total(self, kind: Kind, count: Callable[[Any], int]) -> int:
-        """Adds up what the stored objects hold. It decodes only those that have changed."""
+        """Returns the number of items in all stored objects.
+
+        It decodes only the objects that have changed.
+        """
         revision, known = self._counted.get(kind, (0, {}))
         changed = await self._store.range(_all_of(kind, after=revision))
         counts = dict(known)
@@ -104,6 +108,7 @@ class ClusterLimits(Plugin):
             except UnreadableObject:
                 counts[kv.key] = 0
         if len(counts) != changed.count:
+            # Some of the counted objects have been deleted.
             present = await self._store.range(_all_of(kind, revision=changed.revision))
             counts = {kv.key: counts[kv.key] for kv in present.kvs}
         self._counted[kind] = changed.revision, counts
@@ -111,7 +116,10 @@ class ClusterLimits(Plugin):
 
 
 def _all_of(kind: Kind, *, count_only: bool = False, after: int = 0, revision: int = 0) -> Range:
-    """The read of a kind's objects that have changed after a revision. Its `count` is that of all objects."""
+    """Returns a range request for a kind's objects that changed after the revision `after`.
+
+    The `count` in its result is still the number of all objects.
+    """
     prefix = kind.prefix.encode()
     first = after + 1 if after else 0
     return Range(prefix, prefix_end(prefix), revision=revision, count_only=count_only, min_mod_revision=first)

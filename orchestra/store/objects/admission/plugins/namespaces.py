@@ -1,4 +1,4 @@
-"""Admission by namespace: it has to exist, must not be ending, and may demand a level of Pod Security."""
+"""Admission plugins that depend on an object's namespace: Kubernetes' NamespaceLifecycle and PodSecurity."""
 
 from functools import partial
 
@@ -12,14 +12,14 @@ from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, O
 from orchestra.store.objects.admission.lookups import InformedPlugin
 from orchestra.store.objects.authors import AUTHOR
 
-# Created with the cluster; cannot be deleted.
+# These namespaces are created with the cluster, and cannot be deleted.
 PERMANENT = ("default", "kube-system")
-# A controller creates this one. It cannot be deleted either.
+# A controller creates this namespace. It cannot be deleted either.
 PUBLIC = "kube-public"
 
 
 class NamespaceLifecycle(InformedPlugin):
-    """Lets objects be created only in a namespace that is active, and keeps the permanent namespaces."""
+    """Refuses creates in a missing or terminating namespace, and the deletion of the system's namespaces."""
 
     def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
         return operation is DELETE if kind is NAMESPACE else operation is CREATE and kind.namespaced
@@ -43,9 +43,10 @@ class NamespaceLifecycle(InformedPlugin):
 
 
 class PodSecurity(InformedPlugin[core.Pod]):
-    """Enforces the namespace's level of Pod Security, and gives its pods the annotation CONFINED.
+    """Enforces the namespace's Pod Security level, and records the level in an annotation on the pod.
 
-    An update is checked if it gives the pod another container, image or device.
+    An update is checked only if it adds a container, changes an image, or changes the annotations with which
+    a pod asks Orchestra for a node's devices or files.
     """
 
     kinds = (POD,)
@@ -57,7 +58,8 @@ class PodSecurity(InformedPlugin[core.Pod]):
         if request.old is not None and _additions(pod) == _additions(request.old):
             return
         if mirrored_hash(pod) and AUTHOR.get().is_exempt:
-            # It shows a node's proxy, and no agent runs a mirror.
+            # This is the mirror pod that Orchestra creates to show a node's own proxy. No agent runs a mirror
+            # pod.
             return
         namespace = await self._facts.one(request, NAMESPACE, request.namespace)
         level = PRIVILEGED if namespace is None else level_of(namespace.metadata.labels, "enforce")
@@ -68,7 +70,7 @@ class PodSecurity(InformedPlugin[core.Pod]):
 
 
 def _additions(pod: core.Pod) -> tuple[int, list[str], dict[str, str]]:
-    """What can give a running pod more privileges, or another program the ones that it has."""
+    """Returns the updatable parts of a pod that can gain privileges, or give them to another program."""
     spec = pod.spec
     annotations = pod.metadata.annotations
     asked = {key: value for key, value in annotations.items() if key.startswith((DEVICES, NODE_FILES))}

@@ -1,4 +1,8 @@
-"""Admission of Services, of the ranges that their addresses come from, and of Ingresses."""
+"""Admission plugins for Services, ServiceCIDRs and Ingresses.
+
+Orchestra records the cluster's address ranges in the ServiceCIDR named `kubernetes`. It has a built-in
+Ingress controller, whose IngressClass is OWN_CLASS.
+"""
 
 from dataclasses import replace
 from typing import TYPE_CHECKING
@@ -24,7 +28,7 @@ if TYPE_CHECKING:
 
 
 class ServiceRanges(InformedPlugin["networking.ServiceCIDR"]):
-    """Keeps the cluster's address ranges apart, and keeps the ServiceCIDR that holds them."""
+    """Refuses conflicting address ranges, and the deletion of the ServiceCIDR `kubernetes`."""
 
     kinds = (SERVICE_CIDR,)
     operations = (CREATE, UPDATE, DELETE)
@@ -37,14 +41,14 @@ class ServiceRanges(InformedPlugin["networking.ServiceCIDR"]):
         others = await self._facts.all(request, SERVICE_CIDR)
         cidrs = {each.metadata.name: each for each in (*others, request.obj)}
         services = tuple(service_networks(cidrs.values()))
-        if KUBERNETES in cidrs and (
-            why := conflict(replace(ranges_of(cidrs[KUBERNETES]), services=services))
-        ):
-            raise request.forbidden(why)
+        if KUBERNETES in cidrs:
+            why = conflict(replace(ranges_of(cidrs[KUBERNETES]), services=services))
+            if why:
+                raise request.forbidden(why)
 
 
 class DefaultIngressClass(InformedPlugin["networking.Ingress"]):
-    """Gives a new Ingress that names no class the default one; of several, the newest."""
+    """Gives the default IngressClass to a new Ingress that names no class. Of several, the newest wins."""
 
     kinds = (INGRESS,)
 
@@ -53,21 +57,26 @@ class DefaultIngressClass(InformedPlugin["networking.Ingress"]):
         if ingress.spec.HasField("ingressClassName") or CLASS_ANNOTATION in ingress.metadata.annotations:
             return
         if defaults := await self._facts.all(request, INGRESS_CLASS, only=is_default):
-            # Orchestra's own class is about to give up its annotation if another has one.
+            # Prefer a user's class: Orchestra's own class loses its default annotation soon after another
+            # class gets one.
             others = [each for each in defaults if each.metadata.name != OWN_CLASS] or defaults
             newest = max(others, key=lambda each: each.metadata.creationTimestamp.seconds)
             ingress.spec.ingressClassName = newest.metadata.name
 
 
 class MissingIngressClass(InformedPlugin["networking.Ingress"]):
-    """Warns of a class that does not exist. Many charts name `nginx`, and get no address and no event."""
+    """Warns if an Ingress names an IngressClass that does not exist.
+
+    Many Helm charts name `nginx`. Their Ingress would otherwise get no address, and no Event to explain why.
+    """
 
     kinds = (INGRESS,)
     operations = (CREATE, UPDATE)
 
     async def admit(self, request: "Request[networking.Ingress]") -> None:
         name = request.obj.spec.ingressClassName
-        # A dry run has not stored the class that the same manifests bring.
+        # In a dry run, a class from the same set of manifests has not been stored, so the warning could be
+        # wrong.
         if request.dry_run or name in ("", OWN_CLASS, request.old and request.old.spec.ingressClassName):
             return
         if await self._facts.current(INGRESS_CLASS, name) is not None:
@@ -81,7 +90,7 @@ class MissingIngressClass(InformedPlugin["networking.Ingress"]):
 
 
 class ServiceAddresses(Plugin["core.Service"]):
-    """Gives a Service its node ports and cluster IPs, and frees them in the write that removes it."""
+    """Allocates a Service's node ports and cluster IPs, and releases them in the write that removes it."""
 
     kinds = (SERVICE,)
     operations = (CREATE, UPDATE, DELETE)
@@ -100,6 +109,6 @@ class ServiceAddresses(Plugin["core.Service"]):
                 released=release(old) + await self._addresses.release(old, addresses_of(old))
             )
         elif request.operation is not DELETE and not request.subresource:
-            request.claims += await self._ports.plan(new, old) + await self._addresses.plan(
-                new, old, strict=request.how.strict
-            )
+            ports = await self._ports.plan(new, old)
+            addresses = await self._addresses.plan(new, old, strict=request.how.strict)
+            request.claims += ports + addresses

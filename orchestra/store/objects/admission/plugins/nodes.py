@@ -1,4 +1,4 @@
-"""Admission of Nodes."""
+"""The admission plugin for Nodes, which corresponds to Kubernetes' TaintNodesByCondition."""
 
 from typing import TYPE_CHECKING
 
@@ -11,7 +11,11 @@ if TYPE_CHECKING:
 
 
 class NewNodeTaint(Plugin["core.Node"]):
-    """Keeps pods off a Node that a caller creates, until its agent connects. An agent's own Node is ready."""
+    """Taints a Node that is created through the API as not ready, so that it gets no pods yet.
+
+    The taint is removed when the node's agent (Orchestra's kubelet) connects. A Node that Orchestra registers
+    for a connecting agent does not go through this plugin, because it is ready.
+    """
 
     kinds = (NODE,)
     needs_caller = True

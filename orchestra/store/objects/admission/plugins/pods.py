@@ -1,4 +1,11 @@
-"""Admission of pods: what they get from their account, their classes, and by default."""
+"""Admission plugins for pods: default tolerations, ServiceAccounts, PriorityClasses and RuntimeClasses.
+
+They correspond to Kubernetes' DefaultTolerationSeconds, ServiceAccount, Priority and RuntimeClass. The
+plugins look up the related objects; the rules themselves are in `orchestra.objects.pods`.
+
+A "strict" write, such as one through the REST API, gets exactly Kubernetes' behaviour. Other writes stay
+compatible with Orchestra 0.4.0.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -20,7 +27,7 @@ _IS_DEFAULT = attrgetter("globalDefault")
 
 
 class DefaultTolerations(Plugin["core.Pod"]):
-    """Gives a pod the two default tolerations."""
+    """Gives a pod the default tolerations for nodes that are not ready or unreachable."""
 
     kinds = (POD,)
     operations = (CREATE, UPDATE)
@@ -29,14 +36,14 @@ class DefaultTolerations(Plugin["core.Pod"]):
         default_tolerations.add_defaults(request.obj, request.old)
 
     async def mutate_again(self, request: "Request[core.Pod]") -> None:
-        # The default tolerations that the pod has by now are not its author's.
+        # The first pass has added default tolerations, which must not be mistaken for the user's own.
         default_tolerations.add_missing(request.obj, request.old)
 
 
 class PodAccount(InformedPlugin["core.Pod"]):
-    """Gives a new pod its ServiceAccount, with the token's volume and the pull secrets.
+    """Sets a new pod's ServiceAccount, mounts its token, and copies its imagePullSecrets.
 
-    `suffix` returns the random end of a name.
+    `suffix` returns the random suffix for the name of the token volume.
     """
 
     kinds = (POD,)
@@ -59,7 +66,7 @@ class PodAccount(InformedPlugin["core.Pod"]):
         namespace = request.namespace
         spec.serviceAccountName = spec.serviceAccount = name
         account = await self._facts.one(request, SERVICE_ACCOUNT, name, namespace)
-        # A new namespace's first pod may be faster than the controller that makes the default account.
+        # The first pod of a new namespace may arrive before the controller has created the default account.
         if account is None and name != DEFAULT:
             request.refuse_if_strict(
                 f'error looking up service account {namespace}/{name}: serviceaccount "{name}" not found'
@@ -71,13 +78,18 @@ class PodAccount(InformedPlugin["core.Pod"]):
 
 
 def _keep_account(request: "Request[core.Pod]") -> None:
-    """Lets a program replace a pod by the manifest that it created it from, as 0.4.0 did."""
+    """Restores the account and the token volume that admission added, if an update omits them.
+
+    A client can then update a pod with the manifest from which it was created, as in Orchestra 0.4.0.
+    """
     spec = request.obj.spec
     old = request.existing.spec
     if not spec.serviceAccountName and old.serviceAccountName == DEFAULT:
         spec.serviceAccountName = spec.serviceAccount = DEFAULT
-    if token_volume.find_token_volume(spec) is None and (name := token_volume.removable_volume_name(old)):
-        token_volume.mount(spec, name)
+    if token_volume.find_token_volume(spec) is None:
+        volume_name = token_volume.removable_volume_name(old)
+        if volume_name:
+            token_volume.mount(spec, volume_name)
 
 
 class PodPriority(InformedPlugin["core.Pod"]):
@@ -102,7 +114,7 @@ class PodPriority(InformedPlugin["core.Pod"]):
 
 
 class PriorityClassRules(InformedPlugin["scheduling.PriorityClass"]):
-    """Refuses a second PriorityClass with globalDefault, and keeps the system's classes."""
+    """Refuses a second PriorityClass with globalDefault, and the deletion of a system PriorityClass."""
 
     kinds = (PRIORITY_CLASS,)
     operations = (CREATE, UPDATE, DELETE)
@@ -129,5 +141,7 @@ class PodRuntimeClass(InformedPlugin["core.Pod"]):
             name = pod.spec.runtimeClassName
             found = await self._facts.one(request, RUNTIME_CLASS, name) if name else None
             runtime_classes.admit(pod, found)
-            if found is not None and (warning := runtime_classes.handler_warning(found.handler)):
-                request.how.warn(f"spec.runtimeClassName: {warning}")
+            if found is not None:
+                warning = runtime_classes.handler_warning(found.handler)
+                if warning:
+                    request.how.warn(f"spec.runtimeClassName: {warning}")

@@ -1,8 +1,11 @@
-"""Enforces the LimitRanges and ResourceQuotas of a namespace on the writes in it.
+"""Enforces the LimitRanges and ResourceQuotas of a namespace.
 
-A write adds its use to each quota's status in its own transaction, which fails if a quota has changed since
-it was read. A write first assumes that there are none, and its transaction checks that: so a namespace
-without them costs no read.
+`LimitRanger` is an ordinary admission plugin. `Quotas` is called by `writes/commit.py`: a write adds its
+usage to each quota's status in its own transaction (as a "reservation"), which fails if a quota has changed
+since it was read.
+
+A write first assumes that its namespace has no quota, and its transaction checks that. Only after that check
+has failed are the namespace's quotas read. So writes in a namespace without quotas need no extra read.
 """
 
 import asyncio
@@ -23,18 +26,20 @@ from orchestra.store.objects.admission.lookups import InformedPlugin
 from orchestra.store.objects.lists.lister import Filter, Lister
 from orchestra.store.objects.reservations import Claim, Claims, rewriting
 
+# How many namespaces are remembered as having a quota.
 GOVERNED_NAMESPACES: Final = 4096
-# Through these an update can change what an object uses.
+# The subresources through which an update can change an object's resource usage; "" is the object itself.
 _RESIZING: Final = ("", "resize")
-# The pairs of a container and an amount of a LimitRange: the most of one write, and the most that need no
-# thread. Each default makes the pod larger. Ordinary pods and ranges have less than a hundred.
+# The work of applying LimitRanges is the number of a pod's containers times the number of quantities in the
+# ranges. Above the first limit a new pod is refused, because each default makes it larger. Above the second,
+# the work is done in a thread. Ordinary pods and ranges have fewer than a hundred combinations.
 COMBINATIONS_MAX: Final = 20_000
 _FEW_COMBINATIONS: Final = 500
 _VIOLATIONS_SHOWN: Final = 100
 
 
 class LimitRanger(InformedPlugin[ObjectWithSpec]):
-    """Gives a new pod the defaults of the namespace's LimitRanges, and holds pods and claims to them."""
+    """Applies a LimitRange's defaults to new pods, and enforces its limits on pods and volume claims."""
 
     kinds = limit_ranges.LIMITED
     operations = (CREATE, UPDATE)
@@ -58,7 +63,7 @@ class LimitRanger(InformedPlugin[ObjectWithSpec]):
 
 
 def _is_long(request: Request[ObjectWithSpec], ranges: Sequence[core.LimitRange]) -> bool:
-    """Whether applying the ranges needs a thread. Raises: Forbidden if it is too much for a new object."""
+    """Returns whether applying the ranges needs a thread. Raises: Forbidden above COMBINATIONS_MAX."""
     count = limit_ranges.combinations(request.obj, ranges)
     if count > COMBINATIONS_MAX and request.old is None:
         _forbid(
@@ -72,26 +77,23 @@ def _is_long(request: Request[ObjectWithSpec], ranges: Sequence[core.LimitRange]
 def _new_violations(
     new: ObjectWithSpec, old: ObjectWithSpec | None, ranges: Sequence[core.LimitRange]
 ) -> str:
-    # An object that is older than a range may stay as it is.
+    # Violations that the old object already had are tolerated, because it may predate the LimitRange.
     known = set() if old is None else set(limit_ranges.violations(old, ranges))
     found = [each for each in limit_ranges.violations(new, ranges) if each not in known]
     return "; ".join(found[:_VIOLATIONS_SHOWN])
 
 
 class Quotas:
-    """The last step of admission. It alone runs under a lock, together with the commit.
-
-    Bound: remembers GOVERNED_NAMESPACES namespaces that have a quota.
-    """
+    """Charges writes to ResourceQuotas. This is the last admission step, and the only one under a lock."""
 
     def __init__(self, lister: Lister, clock: Clock) -> None:
         self._lister = lister
         self._clock = clock
-        # The namespaces that may have a quota.
+        # A lock for each namespace that may have a quota. The oldest entries are evicted first.
         self._governed: dict[str, asyncio.Lock] = {}
 
     def wants(self, request: Request[Any]) -> bool:
-        """Whether the write can use more of a quota."""
+        """Returns whether the write can increase the usage of a quota."""
         kind = request.kind
         if request.operation is CREATE:
             return kind.namespaced and kind is not EVENT
@@ -103,23 +105,23 @@ class Quotas:
         )
 
     def suspect(self, namespace: str) -> None:
-        """Makes the next write in the namespace read its quotas."""
+        """Notes that the namespace may have a quota, so that the next write in it reads its quotas."""
         if namespace not in self._governed:
             if len(self._governed) >= GOVERNED_NAMESPACES:
                 del self._governed[next(iter(self._governed))]
             self._governed[namespace] = asyncio.Lock()
 
     def turn(self, namespace: str) -> AbstractAsyncContextManager[None]:
-        """Returns the lock that makes writes under a quota take turns.
+        """Returns the lock to hold while charging and committing a write in a namespace with a quota.
 
         Without it, all but one of several simultaneous transactions would fail.
         """
         return self._governed.get(namespace) or nullcontext()
 
     async def charge(self, request: Request) -> Claims:
-        """Returns what the write adds to the quotas. Raises: Forbidden if it does not fit."""
+        """Returns the reservations that add the write's usage to the quotas. Raises: Forbidden."""
         namespace = request.namespace
-        # A dry run has no transaction that would check the assumption of none.
+        # A dry run has no transaction that would check the assumption that there is no quota.
         if namespace not in self._governed and not request.dry_run:
             return _without_quota(namespace)
         found, same = await self._lister.current(Filter(RESOURCE_QUOTA, namespace))
@@ -140,10 +142,12 @@ class Quotas:
             return None
         used = parsed(quota.status.used)
         if not more.keys() <= used.keys() or quotas.excess(quota, used, more):
-            # The controller may not have counted yet, or not since the last deletion.
+            # Count the objects before refusing. The quota controller may not have computed the usage yet, or
+            # not since the last deletion.
             existing, _ = await self._lister.current(Filter(kind, request.namespace))
             if old is None:
-                # A create of an existing name is to fail with AlreadyExists.
+                # Do not count an object of the same name, so that this create fails with AlreadyExists
+                # instead.
                 existing = [each for each in existing if each.metadata.name != new.metadata.name]
             used |= quotas.total(quota, kind, existing, now_ns)
             _forbid(request, quotas.excess(quota, used, more))
@@ -156,6 +160,7 @@ def _without_quota(namespace: str) -> Claims:
 
 
 def _forbid(request: Request, why: str) -> None:
+    """Raises Forbidden, unless `why` is empty."""
     if why:
-        # Without the random suffix, so that a controller's retries report one and the same failure.
+        # The name omits the random suffix, so that all retries of a controller report the same message.
         raise forbidden(request.kind.resource, request.obj.metadata.generateName or request.name, why)

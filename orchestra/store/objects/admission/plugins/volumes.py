@@ -1,4 +1,8 @@
-"""Admission of claims and volumes."""
+"""Admission plugins for PersistentVolumeClaims, PersistentVolumes and VolumeAttributesClasses.
+
+They correspond to Kubernetes' DefaultStorageClass, StorageObjectInUseProtection and
+PersistentVolumeClaimResize.
+"""
 
 from typing import TYPE_CHECKING
 
@@ -31,18 +35,20 @@ _PROTECTIONS: dict[Kind, str] = {
 
 
 class DefaultStorageClass(InformedPlugin["storage.PersistentVolumeClaim"]):
-    """Gives a new claim that names no class the default one."""
+    """Gives the default StorageClass to a new claim that names no class."""
 
     kinds = (PERSISTENT_VOLUME_CLAIM,)
 
     async def mutate(self, request: "Request[storage.PersistentVolumeClaim]") -> None:
         claim = request.obj
-        if lacks_class(claim) and (name := default_class(await self._facts.all(request, STORAGE_CLASS))):
-            claim.spec.storageClassName = name
+        if lacks_class(claim):
+            name = default_class(await self._facts.all(request, STORAGE_CLASS))
+            if name:
+                claim.spec.storageClassName = name
 
 
 class StorageProtection(Plugin):
-    """Gives a new claim, volume or class of attributes the finalizer that keeps it while it is in use."""
+    """Adds the finalizer that prevents the deletion of an object while it is in use."""
 
     kinds = tuple(_PROTECTIONS)
     needs_caller = True
@@ -54,7 +60,7 @@ class StorageProtection(Plugin):
 
 
 class ClaimGrowth(InformedPlugin["storage.PersistentVolumeClaim"]):
-    """Lets a claim grow only if its class allows that."""
+    """Allows a claim to be expanded only if its StorageClass has allowVolumeExpansion."""
 
     kinds = (PERSISTENT_VOLUME_CLAIM,)
     operations = (UPDATE,)

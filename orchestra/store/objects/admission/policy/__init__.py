@@ -1,5 +1,6 @@
-"""ValidatingAdmissionPolicies.
+"""Enforces ValidatingAdmissionPolicies.
 
-`reviewer.py` is their step of a write, and `bindings.py` finds the policies and bindings that match a
-request. `evaluation.py` evaluates them. It needs CEL, so it loads when a policy first matches.
+Start with `reviewer.py`, which is the step that each write calls. `bindings.py` finds the policies and
+bindings that match a request, and `evaluation.py` evaluates them. That needs the CEL interpreter, so it is
+imported only when a policy first matches.
 """

@@ -1,8 +1,12 @@
-"""The policies that are in force, and the requests that they and their bindings match."""
+"""Pairs each ValidatingAdmissionPolicy with its bindings, and matches both against requests.
+
+`reviewer.py` calls `bound_policies` once for each snapshot of the admission configurations. A "form" (a
+`Resource`) is one API group and version in which a kind is served.
+"""
 
 from collections import defaultdict
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from orchestra.objects.kinds import (
     VALIDATING_ADMISSION_POLICY,
@@ -18,22 +22,23 @@ from orchestra.store.objects.admission.matching import Rule, Selectors, matching
 from orchestra.store.objects.lists.lister import Page
 
 if TYPE_CHECKING:
+    from orchestra.objects.expressions.compiling import Compiled
     from orchestra.pb import admissionregistration
 
 
 class Definitions(Protocol):
-    """What policies need of `DefinedKinds`, which follows the CustomResourceDefinitions."""
+    """The part of `DefinedKinds`, the tracker of CustomResourceDefinitions, that policies use."""
 
     async def catch_up(self) -> None:
         """Returns once this master knows every kind that has been defined so far."""
 
 
 class Parameters(Protocol):
-    """What policies need of an ObjectStore."""
+    """The part of ObjectStore that policies use to read their parameter objects."""
 
     @property
     def defined(self) -> Definitions:
-        """The definitions of custom kinds, whose objects may be parameters."""
+        """The tracker of custom kinds, whose objects may be parameters."""
 
     async def get(self, kind: Kind, namespace: str, name: str) -> ApiObject:
         """Reads one object. Raises: NotFound."""
@@ -48,7 +53,7 @@ class Parameters(Protocol):
 class _Match:
     """A policy's matchConstraints, or a binding's matchResources."""
 
-    def __init__(self, match: Any) -> None:
+    def __init__(self, match: "admissionregistration.MatchResources") -> None:
         self._rules, self._excluded = (
             [Rule(each.ruleWithOperations, each.resourceNames) for each in rules]
             for rules in (match.resourceRules, match.excludeResourceRules)
@@ -57,7 +62,7 @@ class _Match:
         self.selectors = Selectors(match)
 
     def form(self, attributes: Attributes) -> Resource | None:
-        """Returns the form in which the rules match a request, or None. Without rules all match."""
+        """Returns the form in which the rules match a request, or None. No rules at all match any request."""
         if self._excluded and matching_form(self._excluded, self._is_equivalent, attributes):
             return None
         return matching_form(self._rules, self._is_equivalent, attributes) if self._rules else attributes.form
@@ -67,7 +72,7 @@ class Binding(NamedTuple):
     """A stored binding, ready to match."""
 
     name: str
-    spec: Any
+    spec: "admissionregistration.ValidatingAdmissionPolicyBindingSpec"
     match: _Match
 
 
@@ -83,15 +88,15 @@ class Policy:
         self.spec = stored.spec
         self.match = _Match(stored.spec.matchConstraints)
         self.bindings = [
-            Binding(it.metadata.name, it.spec, _Match(it.spec.matchResources)) for it in bindings
+            Binding(each.metadata.name, each.spec, _Match(each.spec.matchResources)) for each in bindings
         ]
         self.ignores_errors = stored.spec.failurePolicy == "Ignore"
-        # Its compiled expressions, from the first request that it matches.
-        self.programs: Any = None
+        # The compiled expressions. None until the policy first matches a request.
+        self.programs: Compiled | None = None
 
 
 def in_force(configured: Configured) -> list[Policy]:
-    """Returns the policies that have bindings."""
+    """Returns the policies that have at least one binding. The others have no effect."""
     bindings = defaultdict(list)
     for binding in configured.of(VALIDATING_ADMISSION_POLICY_BINDING):
         bindings[binding.spec.policyName].append(binding)

@@ -1,4 +1,10 @@
-"""Enforces ValidatingAdmissionPolicies. Source: k8s.io/apiserver/pkg/admission/plugin/policy."""
+"""Evaluates the ValidatingAdmissionPolicies that match a request, and applies their bindings' actions.
+
+`reviewer.py` creates a `PolicyReview` for each request. A "form" (a `Resource`) is one API group and version
+in which a kind is served.
+
+Source: k8s.io/apiserver/pkg/admission/plugin/policy.
+"""
 
 import json
 from collections import defaultdict
@@ -27,7 +33,8 @@ _ERRORS: Final[Mapping[str, type[ApiError]]] = {"Forbidden": Forbidden, "Request
 _FAILURES_KEY: Final = "validation.policy.admission.k8s.io/validation_failure"
 # A write reports no more failures than this as warnings, and as many to the audit log.
 _REPORTED_MAX: Final = 64
-# A write's transaction has room to compare about so many parameters. Further ones are read each time.
+# Each cached parameter object adds a comparison to the write's transaction, whose size is limited. Once a
+# write has this many preconditions, further parameters are read from the store instead.
 _PREMISES_MAX: Final = 32
 
 
@@ -36,13 +43,18 @@ class _Misconfigured(Exception):
 
 
 class Review:
-    """One request before all policies. The first denial refuses it, after the others have had their say."""
+    """The evaluation of all policies for one request.
+
+    The first denial refuses the request, but only in `finish`, so that later policies can still warn and
+    audit.
+    """
 
     def __init__(self, attributes: Attributes, objects: Parameters) -> None:
         self._attributes = attributes
         self._objects = objects
         self._expressions = Expressions(attributes)
         self._denial: Failure | None = None
+        # An ordered set.
         self._warnings: dict[str, None] = {}
         self._audited: list[Json] = []
 
@@ -59,6 +71,7 @@ class Review:
             why = f"failed to configure policy: failed to find resource referenced by paramKind: '{kind}'"
             self._fail(policy, None, why)
             return
+        # For each key of the policy's auditAnnotations, the ordered set of its values.
         annotations: defaultdict[str, dict[str, None]] = defaultdict(dict)
         judge = partial(Evaluation.verdict, spec=policy.spec)
         for binding in policy.bindings:
@@ -83,7 +96,10 @@ class Review:
     async def _parameters(
         self, form: Resource | None, binding: "admissionregistration.ValidatingAdmissionPolicyBindingSpec"
     ) -> Sequence[ApiObject | None]:
-        """Returns the objects that a binding refers to, or else one None. Raises: _Misconfigured."""
+        """Returns the parameter objects of a binding, or [None] if it uses no parameters.
+
+        Raises: _Misconfigured.
+        """
         if form is None or not binding.HasField("paramRef"):
             return [None]
         reference = binding.paramRef
@@ -96,7 +112,7 @@ class Review:
             raise _Misconfigured("paramRef.namespace must not be provided for a cluster-scoped `paramKind`")
         found: Sequence[ApiObject]
         if reference.name:
-            found = await self._named(form.stored, namespace, reference.name)
+            found = await self._parameter_by_name(form.stored, namespace, reference.name)
         else:
             labels = selector_from(reference.selector)
             found = (await self._objects.list(form.stored, namespace, labels=labels)).items
@@ -104,7 +120,7 @@ class Review:
             raise _Misconfigured("no params found for policy binding with `Deny` parameterNotFoundAction")
         return found if form.stored.is_built_in else await self._objects.converted(found, form)
 
-    async def _named(self, kind: Kind, namespace: str, name: str) -> list[ApiObject]:
+    async def _parameter_by_name(self, kind: Kind, namespace: str, name: str) -> list[ApiObject]:
         if len(self._attributes.reliant.premises) < _PREMISES_MAX:
             found = await self._attributes.lookup(kind, name, namespace)
             return [] if found is None else [found]
@@ -114,6 +130,7 @@ class Review:
             return []
 
     def _note(self, policy: Policy, binding: Binding, verdict: Verdict) -> None:
+        """Records the failed validations of one evaluation, according to the binding's validationActions."""
         actions = binding.spec.validationActions
         for failure in verdict.failures:
             if failure.is_error and policy.ignores_errors:
@@ -136,7 +153,7 @@ class Review:
             self._fail(policy, binding, error)
 
     def _fail(self, policy: Policy, binding: Binding | None, why: str) -> None:
-        """Applies the failure policy to an error that denies whatever the binding's actions are."""
+        """Applies the failurePolicy to an error. It can deny the request regardless of validationActions."""
         if not policy.ignores_errors:
             self._deny(policy, binding, Failure(why))
 

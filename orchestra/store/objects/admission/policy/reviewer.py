@@ -1,4 +1,8 @@
-"""The places of CEL in the chain. Its modules load when a cluster first has an expression."""
+"""The two steps of a write that involve CEL: enforcing admission policies, and compiling new expressions.
+
+`ObjectStore` runs both. They import the CEL modules in a thread when they are first needed, so that a cluster
+without expressions never loads them.
+"""
 
 from contextlib import suppress
 from functools import partial
@@ -27,9 +31,8 @@ class PolicyReviewer(Reviewer):
         return any(each.match.form(attributes) for each in attributes.configured.derived(in_force))
 
     async def validate(self, attributes: Attributes) -> None:
-        review = (await import_in_thread("orchestra.store.objects.admission.policy.evaluation")).Review(
-            attributes, self._objects
-        )
+        evaluation = await import_in_thread("orchestra.store.objects.admission.policy.evaluation")
+        review = evaluation.PolicyReview(attributes, self._objects)
         for policy in attributes.configured.derived(in_force):
             form = policy.match.form(attributes)
             if form and await policy.match.selectors.select(attributes):
@@ -38,7 +41,10 @@ class PolicyReviewer(Reviewer):
 
 
 class CompiledExpressions(Plugin[Any]):
-    """Compiles an object's expressions in a thread, so that its validation finds them compiled."""
+    """Compiles the expressions of a policy or a webhook configuration that is being written, in a thread.
+
+    The validation that follows then finds them in the compiler's cache, and does not block the event loop.
+    """
 
     kinds = (VALIDATING_ADMISSION_POLICY, MUTATING_WEBHOOK_CONFIGURATION, VALIDATING_WEBHOOK_CONFIGURATION)
     operations = (CREATE, UPDATE)
@@ -47,6 +53,6 @@ class CompiledExpressions(Plugin[Any]):
         obj = request.obj
         if request.kind is VALIDATING_ADMISSION_POLICY or any(each.matchConditions for each in obj.webhooks):
             compiling = await import_in_thread("orchestra.objects.expressions.compiling")
-            # The validation reports that.
+            # If the expressions exceed the compiler's limits, the validation reports that to the user.
             with suppress(compiling.TooMuch):
                 await compute_in_thread(partial(compiling.compile_all, obj), "compiling")

@@ -1,4 +1,8 @@
-"""Calls one webhook, applies its failure policy, and counts the outcomes."""
+"""Calls one admission webhook, applies its failurePolicy, and keeps statistics for metrics and diagnosis.
+
+`dispatching.py` decides which webhooks to call. A "form" (a `Resource`) is the API group and version in which
+a webhook gets the request's objects.
+"""
 
 import asyncio
 import random
@@ -22,9 +26,10 @@ from orchestra.store.objects.extension_client import Remote, RemoteError, Why
 
 log = get_logger("admission")
 
-# Further calls of one webhook wait. The transport allows a server more, so its other webhooks have room.
+# The limit of concurrent calls of one webhook; further calls wait. The transport's limit for a server is
+# higher, so that other webhooks on the same server can still be called.
 CALLS_AT_ONCE: Final = 96
-# Longer reviews take turns, because many webhooks may get theirs at once.
+# Larger requests are spread over several event loop iterations, because many webhooks may be called at once.
 _LARGE_REVIEW_BYTES: Final = 256 << 10
 # A call ends this long before its caller's deadline, so that the caller learns which webhook was slow.
 _MARGIN_SECONDS: Final = 0.25
@@ -33,27 +38,29 @@ _PATCH_VALUES: Final = 50_000
 
 
 class Failure(NamedTuple):
-    """A failed call. `at` is a time of the event loop."""
+    """A failed call of a webhook."""
 
     why: Why
     message: str
+    # When the call failed, by the event loop's clock.
     at: float
 
 
 @dataclass(slots=True)
 class Record:
-    """What this master has seen of one webhook."""
+    """One master's concurrency limit and statistics for one webhook."""
 
     turns: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(CALLS_AT_ONCE))
-    # By operation and outcome: allowed, denied, failed or ignored.
+    # The number of calls by (operation, outcome). An outcome is "allowed", "denied", "failed" or "ignored".
     outcomes: Counter[tuple[str, str]] = field(default_factory=Counter)
+    # The total duration of all calls.
     seconds: float = 0
-    # None if the last call was answered.
+    # The latest failure, or None if a call has succeeded since.
     failure: Failure | None = None
 
 
 class Calls:
-    """Makes the calls of one master. Bound: a Record for each configured webhook."""
+    """Makes the webhook calls of one master, and keeps a `WebhookState` for each configured webhook."""
 
     def __init__(self, remote: Remote, rng: random.Random) -> None:
         self.records: dict[Key, Record] = {}
@@ -66,9 +73,10 @@ class Calls:
         self.records = {key: record for key, record in self.records.items() if key in keys}
 
     async def call(self, hook: Hook, attributes: Attributes, form: Resource, round_: int = 0) -> list[Json]:
-        """Asks a webhook about a request, and returns the operations of its patch.
+        """Sends a request to a webhook, and returns the operations of its JSON patch.
 
-        Raises: the webhook's denial; InternalError if the call fails and that is not to be ignored.
+        round_: 0 for the first call of a mutating webhook, and 1 for its reinvocation.
+        Raises: the webhook's denial; InternalError if the call fails and the failure is not ignored.
         """
         record = self.records.get(hook.key) or self.records.setdefault(hook.key, Record())
         now = _now()
@@ -83,14 +91,18 @@ class Calls:
             outcome = "denied" if verdict.refusal else "allowed"
             record.failure = None
         except (RemoteError, reviews.BadAnswer) as error:
-            is_remote = isinstance(error, RemoteError)
-            why = error.why if isinstance(error, RemoteError) else Why.BAD_ANSWER
-            failure = Failure(why, f"{'failed to call webhook: ' * is_remote}{error}", _now())
+            if isinstance(error, RemoteError):
+                failure = Failure(error.why, f"failed to call webhook: {error}", _now())
+            else:
+                failure = Failure(Why.BAD_ANSWER, str(error), _now())
+            why = failure.why
+            # A timeout is the webhook's fault only if the webhook had its full timeoutSeconds.
             if why is not Why.TIMEOUT or seconds == hook.spec.timeoutSeconds:
                 if record.failure is None:
                     log.warning("a webhook fails", webhook=hook.name, of=hook.configuration, why=error)
                 record.failure = failure
-            # Otherwise a caller could get past a webhook with a short deadline.
+            # A timeout caused by the caller's deadline is never ignored, or a caller could bypass the webhook
+            # by setting a short deadline.
             may_pass = hook.fails_open and not (is_cut_short and why is Why.TIMEOUT)
             is_needed = attributes.configured.derived(Hooks).is_needed_by_one(attributes)
             if not (may_pass or is_needed) and attributes.author.patience is None:
@@ -116,6 +128,7 @@ class Calls:
         ends = _now() + seconds
         uid = uuid4_of(self._rng.getrandbits(128))
         version = reviews.review_version(hook.spec.admissionReviewVersions)
+        # Give up this request's seat in API Priority and Fairness while it waits for the webhook.
         CURRENT_FLOW_ACCOUNT.get().release_seat()
         try:
             async with asyncio.timeout(seconds):
@@ -145,17 +158,20 @@ class Calls:
 
 
 def values_max(form: Resource) -> int:
-    """How many fields and items an object may have after a patch."""
+    """Returns how many fields and list items an object may have after a patch."""
     return strategy_of(form.stored).values_max
 
 
 def annotation(sort: str, hook: Hook, round_: int) -> str:
-    """Kubernetes' key in the audit log for one call."""
+    """Returns Kubernetes' audit annotation key for one call.
+
+    `prefix` is for example "mutation" or "patch".
+    """
     return f"{sort}.webhook.admission.k8s.io/round_{round_}_index_{hook.index}"
 
 
 def internal(why: str) -> ApiError:
-    """Kubernetes' error for what a webhook has caused without a denial."""
+    """Returns Kubernetes' error for a webhook that has failed, as opposed to having denied the request."""
     error = InternalError(f"Internal error occurred: {why}")
     details = {"causes": [{"message": why}]}
     error.given_status = {"message": error.message, "reason": error.reason, "code": 500, "details": details}

@@ -1,4 +1,9 @@
-"""Calls the webhooks that match a request: the mutating ones in turn, the validating ones all at once."""
+"""Calls the admission webhooks that match a request: mutating ones in sequence, validating ones concurrently.
+
+`WebhookReviewer` is the last dynamic admission step of a write (see `../reviewing.py`). It also applies the
+webhooks' patches and implements `reinvocationPolicy`. A "form" (a `Resource`) is the API group and version in
+which a webhook gets the request's objects.
+"""
 
 import asyncio
 import json
@@ -29,10 +34,11 @@ _COPIES_BYTES_MAX = 128 << 10
 
 
 class Webhooks(Reviewer):
-    """The webhooks of one master. All its ObjectStores share it."""
+    """Dispatches requests to the admission webhooks. All ObjectStores of a master share one instance."""
 
     def __init__(self, remote: Remote, rng: random.Random) -> None:
         self.calls = Calls(remote, rng)
+        # The index that the last request used. A different one means that the configurations have changed.
         self._known: Hooks | None = None
 
     def wants(self, attributes: Attributes) -> bool:
@@ -48,13 +54,17 @@ class Webhooks(Reviewer):
         hooks = [
             each for each in attributes.configured.derived(Hooks).covering(attributes) if each.is_mutating
         ]
-        # The webhooks that may be called twice: before and after the object has changed behind them.
+        # The webhooks with `reinvocationPolicy: IfNeeded` that have been called.
         content: set[Hook] = set()
+        # The subset after whose call the object has changed. They are called again in the second round.
         due: set[Hook] = set()
         has_changed = False
         for round_ in (0, 1):
             for hook in hooks:
-                if (round_ and hook not in due) or (form := await _matching(hook, attributes)) is None:
+                if round_ and hook not in due:
+                    continue
+                form = await _matching(hook, attributes)
+                if form is None:
                     continue
                 if await self._mutate_by(hook, attributes, form, round_):
                     has_changed = True
@@ -89,6 +99,7 @@ class Webhooks(Reviewer):
     async def _patch(
         self, hook: Hook, attributes: Attributes, form: Resource, operations: list[Json]
     ) -> bool:
+        """Applies a webhook's JSON patch to the request's object. Returns whether the object has changed."""
         before, _ = await attributes.objects(form)
         if before is None:
             why = "attempted to modify the object, which is not supported for this operation"
@@ -116,11 +127,12 @@ class Webhooks(Reviewer):
         return (await attributes.objects(form))[0] != before
 
     async def validate(self, attributes: Attributes) -> None:
-        matching = [
-            (hook, form)
-            for hook in attributes.configured.derived(Hooks).covering(attributes)
-            if not hook.is_mutating and (form := await _matching(hook, attributes)) is not None
-        ]
+        matching: list[tuple[Hook, Resource]] = []
+        for hook in attributes.configured.derived(Hooks).covering(attributes):
+            if not hook.is_mutating:
+                form = await _matching(hook, attributes)
+                if form is not None:
+                    matching.append((hook, form))
         if not matching:
             return
         await attributes.confirm()
@@ -134,7 +146,7 @@ class Webhooks(Reviewer):
 
         with attributes.author.waiting():
             for _, form in matching:
-                # Each form is converted once, and not by all calls together.
+                # Fill the cache first, so that concurrent calls do not each convert the same objects.
                 await attributes.encoded(form)
             async with asyncio.TaskGroup() as calls:
                 for hook, form in matching:
@@ -144,7 +156,7 @@ class Webhooks(Reviewer):
 
 
 async def _matching(hook: Hook, attributes: Attributes) -> Resource | None:
-    """The form in which a webhook is to see the request; None if it does not match."""
+    """Returns the form in which a webhook gets the request, or None if the webhook does not match."""
     form = matching_form(hook.rules, hook.is_equivalent, attributes)
     if form is None or not await hook.selectors.select(attributes):
         return None
@@ -153,6 +165,7 @@ async def _matching(hook: Hook, attributes: Attributes) -> Resource | None:
     expressions = await import_in_thread("orchestra.store.objects.admission.expressions")
     with attributes.author.waiting():
         held = await expressions.conditions_hold(hook.spec.matchConditions, attributes, form)
+    # A string is an evaluation error. Authors with a time budget for webhooks ignore all webhook failures.
     if isinstance(held, str) and not hook.fails_open and attributes.author.patience is None:
         raise attributes.forbidden(held)
     return form if held is True else None

@@ -1,4 +1,7 @@
-"""The configured webhooks, in the order in which they are called, and with their rules made ready."""
+"""The configured admission webhooks, in the order in which they are called, with their rules parsed.
+
+`dispatching.py` builds one `WebhookIndex` for each snapshot of the admission configurations.
+"""
 
 from collections.abc import Sequence
 from functools import lru_cache, partial
@@ -17,8 +20,9 @@ from orchestra.store.objects.authors import NODES
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import WebhookConfigurationLike, WebhookLike
 
-# For this many combinations of operation, resource and subresource, Hooks keeps which webhooks have a rule.
+# The size of the cache from (operation, resource, subresource) to the webhooks that have a rule for it.
 _CHOICES_KEPT: Final = 512
+# The (resource, subresource) pairs that a node must write for a pod to start and to become ready.
 _FOR_PODS: Final = (("pods", "status"), ("serviceaccounts", "token"))
 
 # The kind and the name of a configuration, and the name of one of its webhooks.
@@ -26,7 +30,11 @@ Key = tuple[Kind, str, str]
 
 
 class Hook:
-    """One webhook of a configuration. `index` counts the webhooks of all configurations of its kind."""
+    """One webhook of a configuration.
+
+    `index` is its position among the webhooks of all configurations of its kind. Audit annotations include
+    it.
+    """
 
     def __init__(self, kind: Kind, configuration: str, spec: "WebhookLike", index: int) -> None:
         self.kind = kind
@@ -34,7 +42,7 @@ class Hook:
         self.spec = spec
         self.index = index
         self.name: str = spec.name
-        # It stays the same while the configuration changes.
+        # Identifies the webhook across updates of its configuration.
         self.key: Key = kind, configuration, self.name
         self.is_mutating = kind is MUTATING_WEBHOOK_CONFIGURATION
         self.fails_open: bool = spec.failurePolicy == "Ignore"
@@ -44,7 +52,7 @@ class Hook:
 
 
 class Hooks:
-    """All webhooks of a `Configured`. Get it with `configured.derived(Hooks)`."""
+    """All webhooks of a snapshot of the configurations. Get it with `snapshot.memoized(WebhookIndex)`."""
 
     def __init__(self, configured: Configured) -> None:
         self.all: list[Hook] = []
@@ -57,13 +65,13 @@ class Hooks:
         self._covering = lru_cache(_CHOICES_KEPT)(partial(_find, self.all))
 
     def covering(self, attributes: Attributes) -> Sequence[Hook]:
-        """The webhooks that have a rule for the request's operation and resource, in whatever group."""
+        """Returns the webhooks with a rule for the request's operation and resource, in any API group."""
         return self._covering(attributes.operation, attributes.form.plural, attributes.subresource)
 
     def is_needed_by_one(self, attributes: Attributes) -> bool:
-        """Whether a webhook's own pod may need this write of its node to start or to become ready.
+        """Returns whether this is a node's write that a webhook's own pod may need to start or become ready.
 
-        A failure must not block such a write, or the webhook could never come back after a restart.
+        A failed webhook call must not block such a write, or the webhook could never recover from a restart.
         """
         return (
             (attributes.form.plural, attributes.subresource) in _FOR_PODS

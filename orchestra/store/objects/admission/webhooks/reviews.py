@@ -1,4 +1,8 @@
-"""Writes an AdmissionReview, and reads a webhook's answer within limits. Pure."""
+"""Encodes the AdmissionReview for an admission webhook, and decodes and checks the webhook's response.
+
+A response is untrusted input, so the sizes of all its parts are limited. `calling.py` sends the requests;
+this module does no I/O.
+"""
 
 import base64
 import json
@@ -12,13 +16,13 @@ from orchestra.objects.syntax.json_values import load_json
 Json = dict[str, Any]
 
 GROUP: Final = "admission.k8s.io"
-# An answer may be this much longer than twice the review, which some webhooks send back.
+# A response may have twice the size of the request, which some webhooks echo, plus this many bytes.
 ANSWER_BYTES: Final = 3 << 20
 # JSON with more commas and opening brackets than this is not parsed: that would take too long.
 MARKS_MAX: Final = 300_000
 ANNOTATIONS_MAX: Final = 64
 WARNINGS_MAX: Final = 32
-# Warnings that are longer together are each cut, as in Kubernetes.
+# As in Kubernetes, if the warnings together exceed the first limit, each is truncated to the second.
 _WARNINGS_CHARS_MAX: Final = 4096
 _CUT_WARNING_CHARS: Final = 256
 _TEXT_CHARS_MAX: Final = 16 << 10
@@ -27,35 +31,37 @@ _JSON_PATCH: Final = "JSONPatch"
 
 
 class BadAnswer(Exception):
-    """An answer is no valid review. It counts as a failed call, so the failure policy decides."""
+    """A response is not a valid AdmissionReview. It counts as a failed call, so the failurePolicy applies."""
 
 
 class Verdict(NamedTuple):
-    """What a webhook has answered."""
+    """The checked content of a webhook's response."""
 
     # None if the request is allowed.
     refusal: ApiError | None
     # A JSON patch as text, b"" for none.
     patch: bytes = b""
     warnings: Sequence[str] = ()
+    # Audit annotations as (key, value).
     annotations: Sequence[tuple[str, str]] = ()
 
 
 def review_version(accepted: Sequence[str]) -> str:
-    """The first of a webhook's admissionReviewVersions that Orchestra speaks."""
+    """Returns the first of a webhook's admissionReviewVersions that Orchestra supports."""
     return next((each for each in accepted if each in ("v1", "v1beta1")), "v1")
 
 
 def review_of(version: str, uid: str, request: Json, obj: bytes, old: bytes) -> bytes:
-    """Encodes the review of a request, whose objects are JSON text."""
+    """Encodes an AdmissionReview. `obj` and `old` are the new and the old object, already encoded as JSON."""
     request = {"uid": uid, **request}
     review = {"kind": "AdmissionReview", "apiVersion": f"{GROUP}/{version}", "request": request}
+    # Remove the two closing braces, to append the objects to `request` without encoding them again.
     head = json.dumps(review, separators=(",", ":")).encode()[:-2]
     return b'%b,"object":%b,"oldObject":%b}}' % (head, obj, old)
 
 
 def verdict_of(answer: bytes, name: str, version: str, uid: str, *, is_mutating: bool) -> Verdict:
-    """Reads the answer of the webhook `name` to the review `uid`. Raises: BadAnswer."""
+    """Decodes the response of the webhook `name` to the review `uid`. Raises: InvalidResponse."""
     try:
         review = large_json.loads(_bounded(answer, "the answer").decode(errors="replace"))
     except (BadRequest, ValueError, RecursionError) as error:
@@ -82,7 +88,7 @@ def verdict_of(answer: bytes, name: str, version: str, uid: str, *, is_mutating:
 
 
 def operations_of(patch: bytes, values_max: int) -> list[Any]:
-    """Parses a verdict's patch. Raises: BadAnswer."""
+    """Parses a response's JSON patch of at most `values_max` JSON values. Raises: InvalidResponse."""
     try:
         operations, _ = load_json(_bounded(patch, "the patch"), "the patch", values_max)
         if operations is not None and not (
@@ -101,6 +107,10 @@ def _bounded(data: bytes, subject: str) -> bytes:
 
 
 def _check_v1(review: Json, response: Json, uid: str, has_patch: bool, is_mutating: bool) -> None:
+    """Runs the checks that Kubernetes applies to a v1 response, but not to v1beta1.
+
+    Raises: InvalidResponse.
+    """
     if (answered := _field(response, "uid", str)) != uid:
         raise _invalid(f'expected response.uid="{uid}", got "{_text(answered, 64)}"')
     api_version, kind = (_text(_field(review, each, str), 64) for each in ("apiVersion", "kind"))
@@ -119,7 +129,7 @@ def _check_v1(review: Json, response: Json, uid: str, has_patch: bool, is_mutati
 
 
 def _refusal(name: str, given: Json) -> ApiError:
-    """The error of a denial. REST sends its Status, with whatever code and reason the webhook has chosen."""
+    """Returns the error for a denial. The REST API sends the webhook's own code and reason to the client."""
     reason = _text(_field(given, "reason", str), 1024)
     code = _field(given, "code", int)
     why = _text(_field(given, "message", str)) or reason
@@ -137,22 +147,23 @@ def _refusal(name: str, given: Json) -> ApiError:
             ],
             "retryAfterSeconds": min(max(_field(details, "retryAfterSeconds", int), 0), 3600) or None,
         }
-    # A drain tries again after 429. No other code may pass for a missing object or a conflict.
+    # Inside Orchestra, every denial is Forbidden, so that no controller mistakes a webhook's 404 or 409 for a
+    # missing object or a conflict. The exception is 429, after which a drain retries.
     error = (TooManyRequests if code == 429 else Forbidden)(message)
     error.given_status = status
     return error
 
 
 def _warnings(given: list[Any]) -> list[str]:
-    """The warnings that fit into headers and onto a terminal."""
-    texts = [text for each in given[:WARNINGS_MAX] if (text := _text(each)) and text.isprintable()]
+    """Returns the printable warnings, truncated so that they fit into HTTP headers."""
+    texts = [text for text in map(_text, given[:WARNINGS_MAX]) if text and text.isprintable()]
     if sum(map(len, texts)) > _WARNINGS_CHARS_MAX:
         return [each[:_CUT_WARNING_CHARS] for each in texts[: _WARNINGS_CHARS_MAX // _CUT_WARNING_CHARS]]
     return texts
 
 
 def _field(holder: Mapping[str, Any], name: str, expected: type) -> Any:
-    """The value of a field, or its type's zero if it is absent or null."""
+    """Returns a field's value, or the zero value of its type if it is absent or null."""
     value = holder.get(name)
     if value is not None and type(value) is not expected:
         raise _invalid(f'the field "{name}" has the wrong type')
@@ -164,7 +175,7 @@ def _texts(holder: Json, *names: str) -> dict[str, str]:
 
 
 def _text(value: Any, chars_max: int = _TEXT_CHARS_MAX) -> str:
-    """Bounds a text, and replaces half of a surrogate pair, which has no UTF-8 form."""
+    """Truncates a string, and replaces lone surrogates, which cannot be encoded as UTF-8."""
     if not isinstance(value, str | None):
         raise _invalid("a warning or an annotation is no string")
     return (value or "")[:chars_max].encode(errors="replace").decode()
