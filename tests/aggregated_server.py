@@ -6,7 +6,7 @@ from collections.abc import AsyncGenerator
 
 from orchestra.pb import apiregistration, core, meta
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.extension_client import Answer, RemoteError, Why
+from orchestra.store.objects.extension_client import ExtensionResponse, FailureCause, RemoteError
 
 NAME, ROOT = "v1.shop.example", "/apis/shop.example/v1"
 ALL_VERBS = ["delete", "deletecollection", "get", "list", "patch", "watch"]
@@ -44,14 +44,14 @@ class Things:
         self._events.append({"type": type_, "object": {"metadata": dict(thing)}})
         self._changed.set()
 
-    async def send(self, server, method, target, headers, body, *, seconds, limit) -> Answer:
+    async def send(self, server, method, target, headers, body, *, seconds, limit) -> ExtensionResponse:
         if self.hangs:
             await asyncio.sleep(seconds)
-            raise RemoteError(Why.TIMEOUT, "context deadline exceeded")
+            raise RemoteError(FailureCause.TIMEOUT, "context deadline exceeded")
         if self.failure is not None:
             raise self.failure
         status, value = self._answer(method, target.partition("?")[0], body)
-        return Answer(status, json.dumps(value).encode())
+        return ExtensionResponse(status, json.dumps(value).encode())
 
     def _answer(self, method: str, path: str, body: bytes) -> tuple[int, object]:
         if path.startswith("/openapi"):

@@ -6,7 +6,7 @@ import inspect
 import json
 
 from orchestra.objects.codec import from_manifest
-from orchestra.store.objects.extension_client import Answer, RemoteError, Why
+from orchestra.store.objects.extension_client import ExtensionResponse, FailureCause, RemoteError
 
 EVERYTHING = {"operations": ["*"], "apiGroups": ["*"], "apiVersions": ["*"], "resources": ["*/*"]}
 
@@ -52,7 +52,7 @@ async def hang(request):
 
 
 def dead(request):
-    raise RemoteError(Why.NO_ENDPOINTS, 'no endpoints available for service "hooks"')
+    raise RemoteError(FailureCause.NO_ENDPOINTS, 'no endpoints available for service "hooks"')
 
 
 class Servers:
@@ -74,8 +74,8 @@ class Servers:
                 response = self.handlers.get(name, lambda request: {})(request)
                 response = await response if inspect.isawaitable(response) else response
         except TimeoutError:
-            raise RemoteError(Why.TIMEOUT, "context deadline exceeded") from None
-        if isinstance(response, Answer):
+            raise RemoteError(FailureCause.TIMEOUT, "context deadline exceeded") from None
+        if isinstance(response, ExtensionResponse):
             return response
         response = {"uid": request.get("uid"), "allowed": True} | response
-        return Answer(200, json.dumps(review | {"request": None, "response": response}).encode())
+        return ExtensionResponse(200, json.dumps(review | {"request": None, "response": response}).encode())

@@ -200,7 +200,7 @@ class ControlPlane:
 
     def _report_unreadable(self, error: UnreadableObject) -> None:
         log.warning("an object cannot be read", why=error)
-        self.recorder.record(error.stand_in, "Warning", "Unreadable", error.message)
+        self.recorder.record(error.placeholder, "Warning", "Unreadable", error.message)
 
     async def _retrying(self, ask: Callable[[], Awaitable[T]], what: str) -> T:
         backoff = Backoff(50, 2000, rng=self.objects.rng)

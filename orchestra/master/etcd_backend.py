@@ -21,7 +21,7 @@ from orchestra.store.kv.etcd import EtcdCompactor, EtcdElection, EtcdStore
 from orchestra.store.kv.etcd.presence import Presence
 from orchestra.store.mvcc.model import Range
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.guarded_store import mapped
+from orchestra.store.objects.guarded_store import as_api_errors
 from orchestra.store.replication.health import GroupContact
 
 if TYPE_CHECKING:
@@ -74,7 +74,7 @@ class EtcdBackend:
 
     async def live_addresses(self) -> list[str]:
         """Reads the addresses of `addresses` from etcd itself."""
-        with mapped():
+        with as_api_errors():
             return await self._presence.addresses()
 
     def names(self) -> tuple[str, ...]:

@@ -30,7 +30,7 @@ from orchestra.security.access.keyring.key_file import load_keys
 from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.security.pki.keys import derived_key, key_id
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.admission import for_the_api
+from orchestra.store.objects.admission import controller_plugins
 from orchestra.store.replication.storage.datadir import WAL
 
 log = get_logger("master")
@@ -102,7 +102,7 @@ async def start_access(
     keys = backend.gate.keys
     sealed = SealedStore(backend.store, keys)
     changes = Changes(clock, lambda kind: kind is SECRET or sealed.encrypts(kind))
-    plugins = (*for_the_api(), *caller_plugins(gate, sealed), changes)
+    plugins = (*controller_plugins(), *caller_plugins(gate, sealed), changes)
     objects = ObjectStore(
         sealed,
         clock=clock,

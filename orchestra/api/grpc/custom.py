@@ -24,7 +24,7 @@ from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import custom
 from orchestra.security.access.calls import CALLER
 from orchestra.store.objects import ObjectEvent, ObjectStore, WriteOptions
-from orchestra.store.objects.admission.contract import run
+from orchestra.store.objects.admission.contract import run_pure
 from orchestra.store.objects.verbs.patching import parse_patch
 
 # Protobuf's parsers refuse more than 100 levels of messages, and a level of a Struct takes three.
@@ -76,7 +76,7 @@ class CustomForm(Form):
 
     async def _run(self, size: int, step: Callable[[], T]) -> T:
         """Runs a step that applies the schema to so many bytes."""
-        return await run(size > LONG_BYTES or self.version.is_slow_to_load, step)
+        return await run_pure(size > LONG_BYTES or self.version.is_slow_to_load, step)
 
     def _stored(self, given: api.CustomObject) -> ApiObject:
         if given.HasField("fields"):
@@ -112,7 +112,7 @@ class CustomForm(Form):
             return [self._message(custom.CustomObject.FromString(item)).SerializeToString() for item in items]
 
         is_long = self._as_struct and sum(map(weight, items)) > LONG_BYTES
-        return await run(is_long, show)
+        return await run_pure(is_long, show)
 
     async def entries(self, events: Sequence[ObjectEvent]) -> Sequence[bytes]:
         key = f"grpc {self.version.serial} {self._as_struct}"

@@ -121,7 +121,7 @@ class ObjectsService:
         form = await form_for(self._objects, "Create", request)
         obj = await form.taken(request.object)
         return await form.written(
-            await self._objects.create(obj, dry_run=request.dry_run, how=form.how(request))
+            await self._objects.create(obj, dry_run=request.dry_run, write_options=form.how(request))
         )
 
     async def Update(self, request: api.UpdateRequest, context: Context) -> Any:
@@ -136,7 +136,7 @@ class ObjectsService:
             await form.taken(request.object),
             subresource=subresource,
             dry_run=request.dry_run,
-            how=form.how(request),
+            write_options=form.how(request),
         )
         return await form.written(updated)
 
@@ -158,7 +158,7 @@ class ObjectsService:
             request.patch,
             subresource=request.subresource,
             dry_run=request.dry_run,
-            how=form.how(request),
+            write_options=form.how(request),
         )
         return await form.written(patched)
 
@@ -176,21 +176,25 @@ class ObjectsService:
             force=request.force,
             subresource=request.subresource,
             dry_run=request.dry_run,
-            how=form.how(request),
+            write_options=form.how(request),
         )
         return applied
 
     async def Apply(self, request: api.ApplyRequest, context: Context) -> Any:
         form = await form_for(self._objects, "Apply", request)
         applied, outcome = await self._objects.apply(
-            await form.taken(request.object), dry_run=request.dry_run, how=form.how(request)
+            await form.taken(request.object), dry_run=request.dry_run, write_options=form.how(request)
         )
         return wire.with_object(await form.written(applied), api.ApplyResponse(outcome=_OUTCOMES[outcome]))
 
     async def Delete(self, request: api.DeleteRequest, context: Context) -> Any:
         form = await form_for(self._objects, "Delete", request)
         deleted, removed = await self._objects.delete(
-            form.kind, form.scope(request.namespace), request.name, _options(request), how=form.how(request)
+            form.kind,
+            form.scope(request.namespace),
+            request.name,
+            _options(request),
+            write_options=form.how(request),
         )
         deleted = await shown_after_delete(form.kind, deleted)
         return wire.with_object(await form.written(deleted), api.DeleteResponse(removed=removed))
@@ -199,7 +203,7 @@ class ObjectsService:
         namespace = request.metadata.namespace
         name = request.metadata.name
         pod, removed = await self._objects.evict(
-            namespace, name, request.deleteOptions, how=Form(POD).how(request)
+            namespace, name, request.deleteOptions, write_options=Form(POD).how(request)
         )
         pod = await shown_if_readable(POD, pod)
         return api.DeleteResponse(object=wrap(public(pod)), removed=removed)
@@ -208,7 +212,12 @@ class ObjectsService:
         form = await form_for(self._objects, "DeleteCollection", request)
         labels, fields = selectors(form.kind, request.label_selector, request.field_selector)
         count = await self._objects.delete_collection(
-            form.kind, form.scope(request.namespace), labels, fields, _options(request), how=form.how(request)
+            form.kind,
+            form.scope(request.namespace),
+            labels,
+            fields,
+            _options(request),
+            write_options=form.how(request),
         )
         return api.DeleteCollectionResponse(count=count)
 
@@ -220,7 +229,11 @@ class ObjectsService:
         form = await form_for(self._objects, "UpdateScale", request)
         current = request.current_replicas if request.HasField("current_replicas") else None
         return await self._objects.update_scale(
-            form.kind, request.scale, current_replicas=current, dry_run=request.dry_run, how=form.how(request)
+            form.kind,
+            request.scale,
+            current_replicas=current,
+            dry_run=request.dry_run,
+            write_options=form.how(request),
         )
 
 

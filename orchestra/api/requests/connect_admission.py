@@ -7,7 +7,7 @@ from orchestra.objects.kinds import BY_PLURAL, POD
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.security.access.calls import CALLER
 from orchestra.store.objects import ObjectStore, WriteOptions
-from orchestra.store.objects.admission.attributes import Part
+from orchestra.store.objects.admission.attributes import ObjectType
 
 _OPTIONS: Final = {"exec": "Exec", "attach": "Attach", "portforward": "PortForward", "proxy": "Proxy"}
 
@@ -20,10 +20,12 @@ async def review_connect(
     As in Kubernetes, a webhook's patch of the options has no effect on the stream.
     """
     kind = BY_PLURAL[plural]
-    part = Part("v1", f"{kind.kind}{_OPTIONS[subresource]}Options")
+    part = ObjectType("v1", f"{kind.kind}{_OPTIONS[subresource]}Options")
     options = {"kind": part.kind, "apiVersion": "v1", **{key: each for key, each in fields.items() if each}}
     how = WriteOptions(warn=CALLER.get().warn)
-    await objects.reviewing.review_part(kind, subresource, namespace, name, part, options, how=how)
+    await objects.review_dispatcher.review_subresource(
+        kind, subresource, namespace, name, part, options, write_options=how
+    )
 
 
 async def review_stream(objects: ObjectStore, request: streams.StreamRequest) -> None:

@@ -15,8 +15,13 @@ from orchestra.objects.kinds.resources import Resource
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.admission.webhooks import advice, reviews
-from orchestra.store.objects.admission.webhooks.hooks import Hook, Hooks
-from orchestra.store.objects.extension_client import RemoteError, Why, failure_of, webhook_server
+from orchestra.store.objects.admission.webhooks.hooks import Hook, WebhookIndex
+from orchestra.store.objects.extension_client import (
+    FailureCause,
+    RemoteError,
+    failure_message,
+    webhook_server,
+)
 
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import WebhookClientConfig
@@ -46,7 +51,7 @@ class ExtensionChecks:
     async def faults(self) -> list[Fault]:
         """Returns the faults of admission webhooks, conversion webhooks and APIServices."""
         objects = self._objects
-        hooks = (await objects.reviewing.configurations.refresh()).derived(Hooks).all
+        hooks = (await objects.review_dispatcher.configurations.refresh()).memoized(WebhookIndex).all
         definitions: list[Any] = [objects.kinds.definition(kind) for kind in objects.kinds.stored()]
         found = await asyncio.gather(
             *(self._admission(each) for each in hooks if each.rules),
@@ -77,7 +82,7 @@ class ExtensionChecks:
         problem = f"{title} {_broken(client, error)}. It {effect}: {_writes(hook)}"
         if own_pods:
             problem += f". No new pod of it can start, because it {own_pods}"
-        remedy = advice.way_out(hook, error.why) if own_pods else advice.remedy(hook, error.why)
+        remedy = advice.bypass_advice(hook, error.why) if own_pods else advice.remedy(hook, error.why)
         return Fault(problem=problem, remedy=remedy, fatal=not hook.fails_open)
 
     async def _conversion(self, definition: Any) -> Fault | None:
@@ -107,20 +112,24 @@ class ExtensionChecks:
                 try:
                     answer = await send(server, "POST", path, headers, review, **bounds)
                 except RemoteError as error:
-                    if error.why is not Why.REFUSED:
+                    if error.why is not FailureCause.REFUSED:
                         raise
                     # A handler that the made-up review has upset may have closed the connection.
                     await send(server, "GET", path, **bounds)
                     return None
             except RemoteError as error:
                 return error
-        return RemoteError(Why.BAD_ANSWER, failure_of(answer)) if answer.status in _ABSENT else None
+        return (
+            RemoteError(FailureCause.BAD_ANSWER, failure_message(answer))
+            if answer.status in _ABSENT
+            else None
+        )
 
     def _remembered(self, hook: Hook) -> RemoteError | None:
         """Returns the recent failure that only a real review brings about."""
         record = self._objects.webhooks.calls.records.get(hook.key)
         failure = record.failure if record else None
-        if failure is None or failure.why not in (Why.BAD_ANSWER, Why.TIMEOUT):
+        if failure is None or failure.why not in (FailureCause.BAD_ANSWER, FailureCause.TIMEOUT):
             return None
         age = asyncio.get_running_loop().time() - failure.at
         return (
@@ -134,7 +143,10 @@ class ExtensionChecks:
         forms = (
             form
             for form in self._objects.kinds.resources()
-            if any(rule.serves(form) and rule.covers("CREATE", form.plural, "") for rule in hook.rules)
+            if any(
+                rule.matches_form(form) and rule.matches_operation("CREATE", form.plural, "")
+                for rule in hook.rules
+            )
         )
         form = next(forms, Resource(POD))
         place = {"name": _NAME, **({"namespace": "default"} if form.namespaced else {})}
@@ -151,7 +163,7 @@ class ExtensionChecks:
             **place,
         }
         obj = {"apiVersion": form.api_version, "kind": form.kind, "metadata": place}
-        return reviews.review_of(
+        return reviews.encode_review(
             reviews.review_version(hook.spec.admissionReviewVersions),
             _UID,
             request,
@@ -161,7 +173,7 @@ class ExtensionChecks:
 
 
 def _broken(client: "WebhookClientConfig", error: RemoteError) -> str:
-    return f"does not work: {advice.cause(client, error.why)} ({error})"
+    return f"does not work: {advice.describe_cause(client, error.why)} ({error})"
 
 
 def _writes(hook: Hook) -> str:

@@ -14,7 +14,7 @@ from orchestra.security.access.filters.gate import Gate
 from orchestra.security.pki.service_account_tokens import DEFAULT_AUDIENCES, Claims, sign
 from orchestra.store.informer import Informers
 from orchestra.store.objects import ObjectStore, authors
-from orchestra.store.objects.admission.attributes import Part
+from orchestra.store.objects.admission.attributes import ObjectType
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
 
 TOKEN_SECONDS_MAX: Final = 1 << 32
@@ -24,7 +24,7 @@ MOUNTED_SECONDS: Final = 365 * 86400
 # A token can end with an object of these kinds.
 BOUND_KINDS: Final = (POD, SECRET, NODE)
 _AUDIENCES_CHARS_MAX: Final = 4096
-_TOKEN_REQUEST: Final = Part("authentication.k8s.io/v1", "TokenRequest")
+_TOKEN_REQUEST: Final = ObjectType("authentication.k8s.io/v1", "TokenRequest")
 
 
 def check_terms(audiences: Sequence[str], seconds: int) -> None:
@@ -57,7 +57,7 @@ async def reviewed_request(
     request: authentication.TokenRequest,
     *,
     dry_run: bool = False,
-    how: WriteOptions = DEFAULT_OPTIONS,
+    write_options: WriteOptions = DEFAULT_OPTIONS,
 ) -> authentication.TokenRequest:
     """Returns a request for an account's token as webhooks have left it. Raises: ApiError."""
     metadata = request.metadata
@@ -65,9 +65,9 @@ async def reviewed_request(
     metadata.name = metadata.name or account
     # A node asks its leader, whose copy is as new as the binding of the pod.
     is_node = bool(CALLER.get().user.node)
-    reviewed: authentication.TokenRequest = await objects.reviewing.review_part(
+    reviewed: authentication.TokenRequest = await objects.review_dispatcher.review_subresource(
         SERVICE_ACCOUNT, "token", namespace, account, _TOKEN_REQUEST, request,
-        dry_run=dry_run, how=how, trusts_copy=is_node,
+        dry_run=dry_run, write_options=write_options, trusts_cache=is_node,
     )  # fmt: skip
     return reviewed
 
@@ -85,7 +85,7 @@ def signed_token(
     """Returns a new token of an account, and what it says. The master's keys have to be ready.
 
     The token ends with the object `bound`, and with the credential `holder` of the node that asks for it.
-    `node` is the Node of a bound pod, if that exists.
+    `node_author` is the Node of a bound pod, if that exists.
     """
     keys = gate.keys
     now = gate.records.now_seconds()
@@ -117,7 +117,7 @@ def first_token_signer(gate: Gate, objects: ObjectStore, informers: Informers) -
     """
     caller = CALLER.get()
     node = caller.user.node
-    author = authors.node(caller.user.node)
+    author = authors.node_author(caller.user.node)
     # A session that another master relays does not show the node's credential.
     holders = (caller.credential,) if caller.credential else gate.records.by_node.get(node, ())
     if not node or len(holders) != 1:
@@ -134,7 +134,7 @@ def first_token_signer(gate: Gate, objects: ObjectStore, informers: Informers) -
         account, host = accounts.get(namespace, name := account_of(pod)), nodes.get("", node)
         if account is None or host is None:
             return b""
-        if objects.reviewing.wants_part(SERVICE_ACCOUNT, "token", namespace, name, author):
+        if objects.review_dispatcher.wants_subresource(SERVICE_ACCOUNT, "token", namespace, name, author):
             return b""
         token, _ = signed_token(gate, account, (), MOUNTED_SECONDS, bound=pod, node=host, holder=holders[0])
         return token.encode()

@@ -20,7 +20,7 @@ from orchestra.api.rest.status import no_such_path
 from orchestra.base.errors import ApiError
 from orchestra.objects.kinds import NAMESPACE
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.admission.plugins.namespaces import PERMANENT
+from orchestra.store.objects.admission.plugins.namespaces import PERMANENT_NAMESPACES
 
 PROBES: Final = ("healthz", "livez", "readyz")
 
@@ -82,7 +82,7 @@ class Probes:
         # The steps of the start-up that have not succeeded yet.
         self._pending: dict[_Subject, Callable[[], Awaitable[object]]] = {
             "leader": self._read_permanent_namespaces,
-            "admission": objects.reviewing.configurations.refresh,
+            "admission": objects.review_dispatcher.configurations.refresh,
             "definitions": routes.defined.catch_up,
             "api services": routes.aggregator.services,
         }
@@ -168,7 +168,7 @@ class Probes:
 
     async def _read_permanent_namespaces(self) -> None:
         """Succeeds once the cluster is set up and has a leader, which runs the controllers."""
-        for name in PERMANENT:
+        for name in PERMANENT_NAMESPACES:
             await self._objects.get(NAMESPACE, "", name)
 
 

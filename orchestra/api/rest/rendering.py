@@ -23,7 +23,7 @@ from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ApiObject
 from orchestra.objects.kinds.resources import Resource
 from orchestra.pb import meta
 from orchestra.store.objects.encoding import public
-from orchestra.store.objects.lists.lister import longest
+from orchestra.store.objects.lists.lister import max_encoded_length
 
 _INCLUDED: Final = ("Metadata", "Object", "None")
 # A list or a watch shows a longer object in a thread.
@@ -126,7 +126,7 @@ class Showing:
             pieces = formats.with_items(self.form, head, "rows", self._rows(items))
         else:
             pieces = formats.many(self.form, self.type, metadata, lambda: map(self.converted, items))
-        is_long = self.has_long_items or longest(items) > LONG_ITEM_BYTES
+        is_long = self.has_long_items or max_encoded_length(items) > LONG_ITEM_BYTES
         return await self._call.send(self.form.media, pieces, is_long=is_long)
 
     def table(self, encoded: bytes, *, has_columns: bool = True, has_row: bool = True) -> bytes:

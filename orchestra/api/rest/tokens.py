@@ -66,7 +66,7 @@ class _Tokens:
             request.spec.expirationSeconds = TOKEN_SECONDS
         how = write_options(call, "CreateOptions")
         request = await reviewed_request(
-            self._objects, target.namespace, target.name, request, dry_run=dry_run, how=how
+            self._objects, target.namespace, target.name, request, dry_run=dry_run, write_options=how
         )
         metadata = request.metadata
         spec = request.spec

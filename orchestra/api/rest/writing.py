@@ -68,7 +68,7 @@ class Writing:
         obj = await call.read_object()
         call.place(obj)
         CALLER.get().name_object(obj.metadata.name)
-        created = await self._objects.create(call.resource.to_stored(obj), dry_run=dry_run, how=how)
+        created = await self._objects.create(call.resource.to_stored(obj), dry_run=dry_run, write_options=how)
         if not obj.metadata.name:
             CALLER.get().name_object(created.metadata.name)
         return await showing.written(created, 201)
@@ -81,7 +81,10 @@ class Writing:
         obj = await call.read_object("UpdateOptions")
         call.place(obj)
         updated, is_new = await self._objects.put(
-            call.resource.to_stored(obj), subresource=call.target.subresource, dry_run=dry_run, how=how
+            call.resource.to_stored(obj),
+            subresource=call.target.subresource,
+            dry_run=dry_run,
+            write_options=how,
         )
         return await showing.written(updated, 201 if is_new else 200)
 
@@ -114,7 +117,7 @@ class Writing:
                 await call.body(),
                 subresource=target.subresource,
                 dry_run=dry_run,
-                how=how,
+                write_options=how,
             )
             return patched, False
         if not query.text("fieldManager"):
@@ -128,7 +131,12 @@ class Writing:
         for remark in remarks if how.unknown_fields == "Warn" else ():
             call.warn(remark)
         return await self._objects.server_apply(
-            *named, tree, force=query.flag("force"), subresource=target.subresource, dry_run=dry_run, how=how
+            *named,
+            tree,
+            force=query.flag("force"),
+            subresource=target.subresource,
+            dry_run=dry_run,
+            write_options=how,
         )
 
     async def delete(self, call: Call) -> HttpResponse:
@@ -139,7 +147,7 @@ class Writing:
         how = write_options(call, "DeleteOptions")
         options = await delete_options(call)
         obj, is_gone = await self._objects.delete(
-            resource.stored, target.namespace, target.name, options, how=how
+            resource.stored, target.namespace, target.name, options, write_options=how
         )
         if is_gone and not (resource.stored.is_built_in and resource.kind in RETURNED_BY_DELETE):
             status = success()
@@ -175,7 +183,7 @@ class Writing:
             kind,
             call.target.namespace,
             options=options,
-            how=how,
+            write_options=how,
             deleted=lambda obj: items.append(obj.SerializeToString()),
             **selection(call),
         )
@@ -210,7 +218,9 @@ class Writing:
         dry_run = is_dry_run(call.query.all("dryRun"), "UpdateOptions")
         scale: autoscaling.Scale = await call.read_object("UpdateOptions")
         call.place(scale)
-        scale = await self._objects.update_scale(call.resource.stored, scale, dry_run=dry_run, how=how)
+        scale = await self._objects.update_scale(
+            call.resource.stored, scale, dry_run=dry_run, write_options=how
+        )
         return call.reply(scale, form=form)
 
     async def patch_scale(self, call: Call) -> HttpResponse:
@@ -228,7 +238,7 @@ class Writing:
         options = eviction.deleteOptions
         options.dryRun.extend(() if options.dryRun else call.query.all("dryRun"))
         check_delete_options(options)
-        await self._objects.evict(target.namespace, target.name, options, how=how)
+        await self._objects.evict(target.namespace, target.name, options, write_options=how)
         return call.reply(success(201), 201, STATUS, form)
 
     async def bind(self, call: Call) -> HttpResponse:
@@ -255,7 +265,7 @@ class Writing:
             annotations=metadata.annotations,
             resource_version=metadata.resourceVersion,
             dry_run=dry_run,
-            how=how,
+            write_options=how,
             is_subresource=bool(call.target.subresource),
         )
         return call.reply(success(201), 201, STATUS, form)

@@ -11,10 +11,13 @@ from orchestra.objects.kinds import NAMESPACE, PRIORITY_CLASS, ApiObject, Kind, 
 from orchestra.objects.pods.admission import priorities
 from orchestra.pb import core, meta
 from orchestra.store.informer import Informer
-from orchestra.store.objects.admission.plugins.namespaces import PUBLIC
+from orchestra.store.objects.admission.plugins.namespaces import PUBLIC_NAMESPACE
 
 _OBJECTS: Final[dict[str, ApiObject]] = {
-    **{name: core.Namespace(metadata=meta.ObjectMeta(name=name)) for name in ("kube-node-lease", PUBLIC)},
+    **{
+        name: core.Namespace(metadata=meta.ObjectMeta(name=name))
+        for name in ("kube-node-lease", PUBLIC_NAMESPACE)
+    },
     **priorities.SYSTEM_CLASSES,
 }
 

@@ -27,7 +27,7 @@ from orchestra.objects.kinds import CONFIG_MAP, NODE, POD, ApiObject, name_of
 from orchestra.pb import core, meta
 from orchestra.store.events import EventType
 from orchestra.store.informer import BY_NODE
-from orchestra.store.objects.authors import controller, writing_as
+from orchestra.store.objects.authors import controller_author, writing_as
 from orchestra.store.objects.verbs.evicting import BY_API
 from orchestra.store.storage_capacity import Space
 from orchestra.store.volume_caches import VolumeCaches
@@ -121,7 +121,7 @@ class NodeKeeper:
                 has_changed = self._changed.is_set()
                 self._changed.clear()
                 try:
-                    with writing_as(controller("node-demand")):
+                    with writing_as(controller_author("node-demand")):
                         is_busy = await self._round(has_changed=has_changed)
                 except ApiError as error:
                     write = log.debug if isinstance(error, Conflict | NotFound) else log.warning

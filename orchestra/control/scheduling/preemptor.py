@@ -28,7 +28,7 @@ from orchestra.store.change_detection import NO_PART
 from orchestra.store.events import Recorder
 from orchestra.store.informer import BY_NODE, Informers
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.verbs.evicting import Cause
+from orchestra.store.objects.verbs.evicting import EvictionCause
 
 # The nodes where no preemption can help are remembered for this many priorities and sizes of pods.
 _SIZES_KEPT: Final = 64
@@ -145,7 +145,7 @@ class Preemptor:
         victims = [each.pod for each in preemption.victims if not each.is_harmless]
         for pod in sorted(victims, key=lambda pod: pod.metadata.uid in preemption.beyond_budget):
             metadata = pod.metadata
-            cause = Cause(
+            cause = EvictionCause(
                 "PreemptionByScheduler", message, metadata.uid in preemption.beyond_budget, is_delete=True
             )
             options = meta.DeleteOptions(preconditions=meta.Preconditions(uid=metadata.uid))

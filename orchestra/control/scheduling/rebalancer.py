@@ -24,7 +24,7 @@ from orchestra.pb import core, meta
 from orchestra.store.events import Recorder
 from orchestra.store.informer import BY_CONTROLLER, Informers
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.authors import controller, writing_as
+from orchestra.store.objects.authors import controller_author, writing_as
 from orchestra.store.objects.verbs.evicting import BY_API
 
 log = get_logger("rebalancer")
@@ -78,7 +78,7 @@ class Rebalancer:
                     self._steady.add(name_of(node))
             await asyncio.sleep(self._interval_seconds() or _OFF_SECONDS)
             if self._interval_seconds() and self._finish_last() and (move := await self._plan()):
-                with writing_as(controller("rebalancer")):
+                with writing_as(controller_author("rebalancer")):
                     await self._evict(move)
 
     def _workload(self, move: Move) -> Workload | None:

@@ -12,7 +12,7 @@ from orchestra.store.image_records import PIECE_ITEMS, TAGS
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.machine import Machine
 from orchestra.store.mvcc.model import Range, RangeResult
-from orchestra.store.objects.encoding import encoded
+from orchestra.store.objects.encoding import encode_for_client
 from orchestra.store.persistence.backup_archive import Annex, Item
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.replication.backups.backup import store_of
@@ -78,7 +78,7 @@ def _custom_objects(store: Machine) -> dict[str, int]:
 def _volume_items(store: Machine) -> set[str]:
     prefix = PERSISTENT_VOLUME.prefix.encode()
     stored = store.range(Range(prefix, prefix_end(prefix))).kvs
-    found = (storage.PersistentVolume.FromString(encoded(PERSISTENT_VOLUME, kv)) for kv in stored)
+    found = (storage.PersistentVolume.FromString(encode_for_client(PERSISTENT_VOLUME, kv)) for kv in stored)
     return {saved.item for saved in map(saved_as, found) if saved}
 
 

@@ -15,7 +15,7 @@ from orchestra.store.cache import DECODED_MAX, Key, ObjectCache
 from orchestra.store.change_detection import ALL_PARTS
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.encoding import UnreadableObject, name_only, with_revision
-from orchestra.store.objects.watches.coalescing import Gathering
+from orchestra.store.objects.watches.coalescing import Coalescer
 from orchestra.store.objects.watches.object_watch import ObjectBatch, ObjectEvent, ObjectWatch
 
 log = get_logger("store.informer")
@@ -118,7 +118,7 @@ class Informer(ObjectCache[ObjectT_co]):
         self._handler_errors = 0
         self._waiters: dict[asyncio.Future[None], int] = {}
         self._watch: ObjectWatch[ObjectT_co] | None = None
-        self._gathering: Gathering | None = None
+        self._gathering: Coalescer | None = None
         self.add_index(BY_OWNER, owners, of_metadata=True)
         self.add_index(BY_CONTROLLER, controller, of_metadata=True)
         self._parts = [name for name in ("metadata", "spec", "status") if name in fields]
@@ -175,8 +175,8 @@ class Informer(ObjectCache[ObjectT_co]):
     def gather(self, *, is_on: bool) -> None:
         """While it is on, the cache takes a burst of changes seconds late, and skips the states between."""
         if self._gathering is not None:
-            self._gathering.hurry()
-        self._gathering = Gathering(self._objects.clock) if is_on else None
+            self._gathering.flush()
+        self._gathering = Coalescer(self._objects.clock) if is_on else None
 
     def has_seen(self, revision: int) -> bool:
         """Whether the cache is known to have every change of its kind up to a revision, without waiting."""
@@ -195,7 +195,7 @@ class Informer(ObjectCache[ObjectT_co]):
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiters[waiter] = revision
         if self._gathering is not None:
-            self._gathering.hurry()
+            self._gathering.flush()
         if self._watch is not None:
             self._watch.request_progress()
         try:
@@ -259,7 +259,7 @@ class Informer(ObjectCache[ObjectT_co]):
                         await self._apply(batch)
                     else:
                         self._is_reading_ahead = True
-                        await self._apply(await self._gathering.merged(batch, watch))
+                        await self._apply(await self._gathering.coalesce(batch, watch))
                         self._is_reading_ahead = False
             finally:
                 self._watch = None
@@ -320,7 +320,7 @@ class Informer(ObjectCache[ObjectT_co]):
             return self._outline((event if cut is event.value else event.with_object(event.type, cut)).obj)
         except UnreadableObject as error:
             if event.type == "DELETED":
-                stand_in: ObjectT_co = error.stand_in
+                stand_in: ObjectT_co = error.placeholder
                 return stand_in
             self._unreadable(error)
             return None

@@ -13,7 +13,7 @@ package is layered: each row below imports only the rows under it.
     the other modules      write options, user identities, the stored encoding, and access to the store
 """
 
-from orchestra.store.objects.lists.lister import EncodedPage, Page
+from orchestra.store.objects.lists.lister import EncodedPage, ObjectPage
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
 from orchestra.store.objects.store import ObjectStore
 from orchestra.store.objects.watches.object_watch import ObjectBatch, ObjectEvent, ObjectWatch
@@ -23,8 +23,8 @@ __all__ = [
     "EncodedPage",
     "ObjectBatch",
     "ObjectEvent",
+    "ObjectPage",
     "ObjectStore",
     "ObjectWatch",
-    "Page",
     "WriteOptions",
 ]

@@ -14,11 +14,11 @@ from typing import Final
 from orchestra.base.records import dataclass
 from orchestra.objects.kinds import Kind
 
-NODES: Final = "system:nodes"
+NODES_GROUP: Final = "system:nodes"
 _AUTHENTICATED: Final = "system:authenticated"
 
 
-def _drop(key: str, value: str, quoted: Kind | None) -> None:
+def _discard_annotation(key: str, value: str, quoted: Kind | None) -> None:
     """Orchestra's own writes have no record in the audit log."""
 
 
@@ -32,7 +32,7 @@ class Author:
     extra: Mapping[str, Sequence[str]] | None = None
     # Adds an annotation to the request's audit event. The arguments are the key, the value, and the kind of
     # the object whose content the value contains (None if it contains no object's content).
-    annotate: Callable[[str, str, Kind | None], None] = _drop
+    annotate: Callable[[str, str, Kind | None], None] = _discard_annotation
     # Returns the time until the caller's deadline, or None if the caller has no deadline.
     seconds_left: Callable[[], float | None] = lambda: None
     # Whether the writes bypass all webhooks and policies. docs/webhooks.md lists the exempt writes.
@@ -42,7 +42,7 @@ class Author:
     subresource: str = ""
     # If set, the total time for all webhooks of one write. A webhook that fails is then ignored, regardless
     # of its failurePolicy.
-    patience: float | None = None
+    webhook_budget_seconds: float | None = None
     # Returns a context manager that a write enters while it waits for a webhook. `worker_pool.py` uses it to
     # start another worker in the meantime.
     waiting: Callable[[], AbstractContextManager[object]] = nullcontext
@@ -57,15 +57,15 @@ CONTROLLER_MANAGER: Final = Author("system:kube-controller-manager")
 AUTHOR: Final[ContextVar[Author]] = ContextVar("author", default=API_SERVER)
 
 
-def controller(account: str) -> Author:
+def controller_author(account: str) -> Author:
     """Returns a controller's identity, given its ServiceAccount in Kubernetes (`replicaset-controller`)."""
     groups = ("system:serviceaccounts", "system:serviceaccounts:kube-system", _AUTHENTICATED)
     return Author(f"system:serviceaccount:kube-system:{account}", groups)
 
 
-def node(name: str) -> Author:
+def node_author(name: str) -> Author:
     """Returns the identity of a node's agent, which is the identity of a kubelet in Kubernetes."""
-    return Author(f"system:node:{name}", (NODES, _AUTHENTICATED))
+    return Author(f"system:node:{name}", (NODES_GROUP, _AUTHENTICATED))
 
 
 @contextmanager

@@ -29,9 +29,9 @@ from orchestra.objects.kinds.registry import Registry
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, EventType, KeyValue, Range, Result, Target
 from orchestra.store.objects.admission.contract import CREATE, DELETE, Request
-from orchestra.store.objects.admission.reviewing import Outdated
-from orchestra.store.objects.encoding import Decoder, UnreadableObject
-from orchestra.store.objects.guarded_store import GuardedStore, mapped
+from orchestra.store.objects.admission.reviewing import PreconditionsOutdated
+from orchestra.store.objects.encoding import ObjectDecoder, UnreadableObject
+from orchestra.store.objects.guarded_store import GuardedStore, as_api_errors
 from orchestra.store.objects.lists.lister import newest_revision
 
 if TYPE_CHECKING:
@@ -46,7 +46,7 @@ _END: Final = prefix_end(_PREFIX)
 _LARGE_BYTES: Final = 256 << 10
 
 
-class Known(NamedTuple):
+class DefinitionState(NamedTuple):
     """The last seen state of one stored CRD."""
 
     # The mod revision of the CRD's key. 0 stands for a CRD that has not been seen.
@@ -57,7 +57,7 @@ class Known(NamedTuple):
     is_deleted: bool = False
 
 
-def key_of(kind: Kind) -> bytes:
+def definition_key(kind: Kind) -> bytes:
     """Returns the store key of the CRD that defines a custom kind."""
     return _PREFIX + kind.resource.encode()
 
@@ -70,18 +70,18 @@ class DefinedKinds:
         self._kinds = kinds
         self._rng = rng
         # By the store key of the CRD.
-        self._known: dict[bytes, Known] = {}
+        self._states: dict[bytes, DefinitionState] = {}
         # Established definitions that the registry refused, because another kind already has their names.
         # This only happens if a user has forged a CRD's status. They are retried whenever a definition is
         # removed.
         self._refused: dict[bytes, Definition] = {}
         # All changes up to this revision have been applied.
         self._revision = 0
-        self._changing = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
     def is_deleted(self, kind: Kind) -> bool:
         """Returns whether the CRD of a kind is being deleted."""
-        return self._known.get(key_of(kind), Known(0)).is_deleted
+        return self._states.get(definition_key(kind), DefinitionState(0)).is_deleted
 
     async def admit(self, request: Request) -> None:
         """Makes the cached revision of the CRD a precondition of the write of a custom object.
@@ -97,23 +97,23 @@ class DefinedKinds:
             await self.catch_up()
         if request.kind not in self._kinds:
             raise NotFound("the server could not find the requested resource", kind=request.kind.resource)
-        view = request.how.view
+        view = request.write_options.view
         definition = self._kinds.definition(request.kind)
         if (
             view is not None
             and definition is not None
             and definition.versions.get(view.api_version) is not view
         ):
-            raise Outdated
-        key = key_of(request.kind)
-        if (known := self._known.get(key)) is not None:
-            request.premises[key] = (Compare(key, Target.MOD, Result.EQUAL, known.revision),)
-            if known.is_deleted and request.operation is CREATE:
+            raise PreconditionsOutdated
+        key = definition_key(request.kind)
+        if (state := self._states.get(key)) is not None:
+            request.preconditions[key] = (Compare(key, Target.MOD, Result.EQUAL, state.revision),)
+            if state.is_deleted and request.operation is CREATE:
                 raise request.forbidden("create not allowed while custom resource definition is terminating")
 
     def kind_of(self, definition: "apiextensions.CustomResourceDefinition") -> Kind | None:
         """Returns the kind that a CRD defines, or None if the CRD is not established."""
-        found = self._known.get(_PREFIX + definition.metadata.name.encode(), Known(0)).definition
+        found = self._states.get(_PREFIX + definition.metadata.name.encode(), DefinitionState(0)).definition
         return found.kind if found is not None and found.uid == definition.metadata.uid else None
 
     async def catch_up(self) -> None:
@@ -123,11 +123,11 @@ class DefinedKinds:
         """
         newest = await newest_revision(self._store)
         while self._revision < newest:
-            async with self._changing:
+            async with self._lock:
                 # The history may be compacted between two reads.
                 with suppress(Expired):
                     if self._revision < newest:
-                        await self._list()
+                        await self._relist()
 
     async def run(self) -> None:
         """Watches the CRDs and updates the registry, until cancelled."""
@@ -141,58 +141,61 @@ class DefinedKinds:
                 log.debug("cannot follow the definitions", why=error)
             await asyncio.sleep(backoff.next_ms() / 1000)
 
-    async def _list(self) -> None:
+    async def _relist(self) -> None:
         """Lists the keys of all CRDs, and reads only the CRDs whose revision has changed."""
         found = await self._store.range(Range(_PREFIX, _END, keys_only=True))
         present = {kv.key: kv.mod_revision for kv in found.kvs}
-        for key in [key for key in self._known if key not in present]:
+        for key in [key for key in self._states if key not in present]:
             self._forget(key)
         for key, revision in present.items():
             if revision > self._revision_of(key):
                 for kv in (await self._store.range(Range(key, revision=found.revision))).kvs:
-                    await self._take(kv)
+                    await self._apply(kv)
         self._revision = found.revision
 
     async def _watch(self) -> None:
-        with mapped(), self._store.unguarded.watch(_PREFIX, _END, start_revision=self._revision + 1) as watch:
+        with (
+            as_api_errors(),
+            self._store.unguarded.watch(_PREFIX, _END, start_revision=self._revision + 1) as watch,
+        ):
             async for batch in watch:
-                async with self._changing:
+                async with self._lock:
                     for event in batch.events:
                         if event.kv.mod_revision <= max(self._revision, self._revision_of(event.kv.key)):
                             continue
                         if event.type == EventType.DELETE:
                             self._forget(event.kv.key)
                         else:
-                            await self._take(event.kv)
+                            await self._apply(event.kv)
                     self._revision = max(self._revision, batch.revision)
 
     def _revision_of(self, key: bytes) -> int:
-        return self._known[key].revision if key in self._known else 0
+        return self._states[key].revision if key in self._states else 0
 
-    async def _take(self, kv: KeyValue) -> None:
+    async def _apply(self, kv: KeyValue) -> None:
         """Applies a created or changed CRD to the registry."""
         # Decoding a large CRD takes some milliseconds, so yield to the event loop first.
         await asyncio.sleep(0)
-        before = self._known.get(kv.key, Known(0))
+        before = self._states.get(kv.key, DefinitionState(0))
         try:
-            read = partial(_read, kv, before.definition)
-            known = await compute_in_thread_if(len(kv.value) > _LARGE_BYTES, read, "definitions")
+            read = partial(_decode_definition, kv, before.definition)
+            state = await compute_in_thread_if(len(kv.value) > _LARGE_BYTES, read, "definitions")
         except (UnreadableObject, BadRequest) as error:
             log.warning("a CustomResourceDefinition cannot be used", why=error)
-            known = before._replace(revision=kv.mod_revision)
+            state = before._replace(revision=kv.mod_revision)
         old = before.definition
-        new = known.definition
+        new = state.definition
         if old is not None and (new is None or new.kind is not old.kind or new.uid != old.uid):
             self._forget(kv.key)
-        self._known[kv.key] = known
+        self._states[kv.key] = state
         if new is not None and new is not old:
-            self._serve(kv.key, new)
+            self._register(kv.key, new)
             if old is not None:
                 # Breaks the old definition's reference cycles, so that it is freed at once.
                 old.retire()
         release_memory_soon()
 
-    def _serve(self, key: bytes, definition: "Definition") -> None:
+    def _register(self, key: bytes, definition: "Definition") -> None:
         try:
             self._kinds.add(definition)
         except AlreadyExists as error:
@@ -203,14 +206,14 @@ class DefinedKinds:
 
     def _forget(self, key: bytes) -> None:
         self._refused.pop(key, None)
-        if (definition := self._known.pop(key, Known(0)).definition) is not None:
+        if (definition := self._states.pop(key, DefinitionState(0)).definition) is not None:
             self._kinds.remove(definition.kind)
             definition.retire()
             for other, refused in list(self._refused.items()):
-                self._serve(other, refused)
+                self._register(other, refused)
 
 
-def _read(kv: KeyValue, before: "Definition | None") -> Known:
+def _decode_definition(kv: KeyValue, before: "Definition | None") -> DefinitionState:
     """Decodes a stored CRD. The previous definition, `before`, is reused if the spec and names are unchanged.
 
     Raises: UnreadableObject, BadRequest.
@@ -218,10 +221,10 @@ def _read(kv: KeyValue, before: "Definition | None") -> Known:
     from orchestra.objects.custom import Definition
     from orchestra.objects.definition_status import ESTABLISHED, holds
 
-    stored = Decoder().decode(CUSTOM_RESOURCE_DEFINITION, kv)
+    stored = ObjectDecoder().decode(CUSTOM_RESOURCE_DEFINITION, kv)
     if not holds(stored, ESTABLISHED):
-        return Known(kv.mod_revision)
+        return DefinitionState(kv.mod_revision)
     definition = before if before is not None and before.describes(stored) else Definition(stored)
-    if key_of(definition.kind) != kv.key:
+    if definition_key(definition.kind) != kv.key:
         raise BadRequest(f'"{stored.metadata.name}" has the accepted plural "{definition.kind.plural}"')
-    return Known(kv.mod_revision, definition, stored.metadata.HasField("deletionTimestamp"))
+    return DefinitionState(kv.mod_revision, definition, stored.metadata.HasField("deletionTimestamp"))

@@ -27,7 +27,15 @@ from orchestra.objects.kinds import (
 from orchestra.objects.ownership.packing import MARK, expanded, public
 from orchestra.store.mvcc.model import KeyValue
 
-__all__ = ["Decoder", "UnreadableObject", "encoded", "name_only", "public", "stored", "with_revision"]
+__all__ = [
+    "ObjectDecoder",
+    "UnreadableObject",
+    "encode_for_client",
+    "encode_for_storage",
+    "name_only",
+    "public",
+    "with_revision",
+]
 
 # The size of the cache, counted in encoded objects; decoded ones take about seven times as much memory.
 CACHE_BYTES = 2 << 20
@@ -35,7 +43,7 @@ CACHE_BYTES = 2 << 20
 _ENTRY_BYTES = 400
 # CustomResourceDefinitions are not cached. They are large and seldom read twice, and every revision of a
 # deleted one would stay in memory.
-_UNCACHED = CUSTOM_RESOURCE_DEFINITION.prefix.encode()
+_UNCACHED_PREFIX = CUSTOM_RESOURCE_DEFINITION.prefix.encode()
 
 # `metadata` is field 1 of every kind and `resourceVersion` field 6 of it, both length-delimited.
 _METADATA_TAG = 0x0A
@@ -68,10 +76,10 @@ def with_revision(kind: Kind, key: bytes, value: bytes, revision: int, *, packed
             else:
                 size, start = read_varint(value, 1)
     except IndexError as error:
-        raise _foreign(kind, key) from error
+        raise _unreadable_error(kind, key) from error
     end = start + size
     if value[0] != _METADATA_TAG or end > len(value):
-        raise _foreign(kind, key)
+        raise _unreadable_error(kind, key)
     metadata = value[start:end]
     if value[end - 1] == MARK and not packed:
         metadata = expanded(metadata)
@@ -84,7 +92,7 @@ class UnreadableObject(InternalError):
     """The value of a store key cannot be decoded as an object of its kind."""
 
     # An object of the kind with only the name and the namespace, which come from the key.
-    stand_in: ApiObject
+    placeholder: Any
 
 
 def name_only(kind: Kind[ObjectT], key: bytes) -> ObjectT:
@@ -96,7 +104,7 @@ def name_only(kind: Kind[ObjectT], key: bytes) -> ObjectT:
     return obj
 
 
-def _foreign(kind: Kind, key: bytes) -> UnreadableObject:
+def _unreadable_error(kind: Kind, key: bytes) -> UnreadableObject:
     obj = name_only(kind, key)
     metadata = obj.metadata
     cause = "does not decrypt" if kind is SECRET else "is damaged"
@@ -107,16 +115,16 @@ def _foreign(kind: Kind, key: bytes) -> UnreadableObject:
         kind=kind.plural,
         name=metadata.name,
     )
-    error.stand_in = obj
+    error.placeholder = obj
     return error
 
 
-def encoded(kind: Kind, kv: KeyValue) -> bytes:
+def encode_for_client(kind: Kind, kv: KeyValue) -> bytes:
     """Returns a stored object's bytes as a client gets them. Raises: UnreadableObject."""
     return with_revision(kind, kv.key, kv.value, kv.mod_revision)
 
 
-def stored(obj: ApiObject) -> bytes:
+def encode_for_storage(obj: ApiObject) -> bytes:
     """Encodes an object for the store. This clears the resourceVersion of `obj`.
 
     Equal objects have equal bytes (maps are sorted), so that a write without changes can be skipped.
@@ -125,7 +133,7 @@ def stored(obj: ApiObject) -> bytes:
     return obj.SerializeToString(deterministic=True)
 
 
-class Decoder:
+class ObjectDecoder:
     """Decodes stored objects, with a cache by key and revision.
 
     Returned objects are shared, so copy an object before changing it. The cache is limited to CACHE_BYTES of
@@ -137,11 +145,11 @@ class Decoder:
         self._objects: OrderedDict[tuple[bytes, int], tuple[Any, int]] = OrderedDict()
         self._bytes = 0
         # The number of cache misses so far.
-        self.decoded = 0
+        self.decode_count = 0
 
     def decode(self, kind: Kind[ObjectT], kv: KeyValue) -> ObjectT:
         """Decodes a stored object, and sets its resourceVersion. Raises: UnreadableObject."""
-        return self.at(kind, kv.key, kv.value, kv.mod_revision)
+        return self.decode_value(kind, kv.key, kv.value, kv.mod_revision)
 
     def metadata_only(self, kind: Kind[ObjectT], kv: KeyValue) -> ObjectT:
         """Decodes only the metadata of a stored object, without caching it. Raises: UnreadableObject."""
@@ -150,9 +158,9 @@ class Decoder:
         try:
             return kind.message.FromString(whole[: start + size])
         except DecodeError as error:
-            raise _foreign(kind, kv.key) from error
+            raise _unreadable_error(kind, kv.key) from error
 
-    def at(self, kind: Kind[ObjectT], key: bytes, value: bytes, revision: int) -> ObjectT:
+    def decode_value(self, kind: Kind[ObjectT], key: bytes, value: bytes, revision: int) -> ObjectT:
         """Decodes `value`, and sets `revision` as the object's resourceVersion.
 
         Raises: UnreadableObject if the bytes are not an object of the kind.
@@ -164,21 +172,21 @@ class Decoder:
         try:
             obj = kind.message.FromString(with_revision(kind, key, value, revision, packed=True))
         except DecodeError as error:
-            raise _foreign(kind, key) from error
-        self.decoded += 1
-        self._keep((key, revision), obj, len(value))
+            raise _unreadable_error(kind, key) from error
+        self.decode_count += 1
+        self._add_to_cache((key, revision), obj, len(value))
         return obj
 
     def remember(self, obj: ObjectT, key: bytes, size: int, revision: int) -> ObjectT:
         """Caches an object that was just written, so that watches need not decode it."""
         obj.metadata.resourceVersion = str(revision)
-        self._keep((key, revision), obj, size)
+        self._add_to_cache((key, revision), obj, size)
         return obj
 
-    def _keep(self, at: tuple[bytes, int], obj: ApiObject, size: int) -> None:
-        if at in self._objects or at[0].startswith(_UNCACHED):
+    def _add_to_cache(self, cache_key: tuple[bytes, int], obj: ApiObject, size: int) -> None:
+        if cache_key in self._objects or cache_key[0].startswith(_UNCACHED_PREFIX):
             return
-        self._objects[at] = (obj, size)
+        self._objects[cache_key] = (obj, size)
         self._bytes += size + _ENTRY_BYTES
         while self._bytes > CACHE_BYTES and len(self._objects) > 1:
             _, (_, dropped) = self._objects.popitem(last=False)

@@ -31,19 +31,19 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 Headers = Sequence[tuple[str, str]]
 
-ANSWER_BYTES_MAX: Final = 16 << 20
+RESPONSE_BYTES_MAX: Final = 16 << 20
 DISCOVERY_BYTES_MAX: Final = 8 << 20
 # The identity headers of a master's own requests to aggregated servers, as in Kubernetes.
 AS_AGGREGATOR: Final = ((USER_HEADER, "system:kube-aggregator"), (GROUP_HEADER, "system:masters"))
-_JSON: Final = (("content-type", "application/json"), ("accept", "application/json, */*"))
+_JSON_HEADERS: Final = (("content-type", "application/json"), ("accept", "application/json, */*"))
 # A larger response is parsed in a thread.
 _SMALL_BYTES: Final = 128 << 10
 # An error message includes at most this much of a response's body.
 _QUOTED_BYTES: Final = 2048
 # The characters that are not percent-encoded in a URL's path.
-_IN_PATHS: Final = "/%:@!$&'()*+,;="
+_SAFE_PATH_CHARACTERS: Final = "/%:@!$&'()*+,;="
 # client-go's messages for error responses whose body is not a Status object.
-_BY_STATUS: Final = {
+_MESSAGES_BY_STATUS: Final = {
     400: "the server rejected our request for an unknown reason",
     401: "the server has asked for the client to provide credentials",
     404: "the server could not find the requested resource",
@@ -58,7 +58,7 @@ IS_ROUTINE: Final = ContextVar("is_routine", default=False)
 
 
 @contextmanager
-def routine(is_routine: bool = True) -> Iterator[None]:
+def routine_calls(is_routine: bool = True) -> Iterator[None]:
     """Marks the calls in this context as routine: they neither wake a sleeping server nor keep it awake."""
     token = IS_ROUTINE.set(is_routine)
     try:
@@ -67,7 +67,7 @@ def routine(is_routine: bool = True) -> Iterator[None]:
         IS_ROUTINE.reset(token)
 
 
-class Why(Enum):
+class FailureCause(Enum):
     """The causes of a failed call. The advice to the user differs for each."""
 
     # The Service, or its port, does not exist.
@@ -90,12 +90,12 @@ class Why(Enum):
 class RemoteError(OrchestraError):
     """A call has failed. The message begins with Kubernetes' wording, and may add details."""
 
-    def __init__(self, why: Why, message: str) -> None:
+    def __init__(self, why: FailureCause, message: str) -> None:
         super().__init__(message)
         self.why = why
 
 
-class Server(NamedTuple):
+class ExtensionServer(NamedTuple):
     """An HTTPS server. Calls to equal servers share connections."""
 
     # The name that the server's certificate must have. Without a Service, this is also the host to connect
@@ -116,7 +116,7 @@ class Server(NamedTuple):
         return host_port(self.host, self.port)
 
 
-class Answer(NamedTuple):
+class ExtensionResponse(NamedTuple):
     """A complete HTTP response, with an uncompressed body."""
 
     status: int
@@ -124,12 +124,12 @@ class Answer(NamedTuple):
     headers: Headers = ()
 
 
-class Transport(Protocol):
+class ExtensionTransport(Protocol):
     """Sends HTTP requests to extension servers. `target` is a request's path and query."""
 
     async def send(
         self,
-        server: Server,
+        server: ExtensionServer,
         method: str,
         target: str,
         headers: Headers,
@@ -137,7 +137,7 @@ class Transport(Protocol):
         *,
         seconds: float,
         limit: int,
-    ) -> Answer:
+    ) -> ExtensionResponse:
         """Returns the response, whatever its status. It may send the request again if a connection breaks.
 
         Raises: RemoteError, also after `seconds` and for a body of more than `limit` bytes.
@@ -145,21 +145,21 @@ class Transport(Protocol):
         ...
 
     def lines(
-        self, server: Server, target: str, headers: Headers, *, seconds: float
+        self, server: ExtensionServer, target: str, headers: Headers, *, seconds: float
     ) -> AsyncGenerator[bytes, None]:
         """Makes a GET, and yields the body's lines as they arrive, for `seconds`. Raises: RemoteError."""
         ...
 
 
-class Remote:
+class ExtensionClient:
     """Calls extension servers. All ObjectStores of a master share one client."""
 
     def __init__(self) -> None:
         # None until the master attaches a transport, which it does before it serves requests.
-        self.transport: Transport | None = None
+        self.transport: ExtensionTransport | None = None
 
     async def post(
-        self, config: "WebhookClientConfig", body: bytes, *, seconds: float, limit: int = ANSWER_BYTES_MAX
+        self, config: "WebhookClientConfig", body: bytes, *, seconds: float, limit: int = RESPONSE_BYTES_MAX
     ) -> bytes:
         """Sends JSON to a webhook, and returns the body of a successful response.
 
@@ -168,28 +168,28 @@ class Remote:
         """
         server, path = webhook_server(config)
         target = f"{path}?timeout={math.ceil(seconds)}s"
-        answer = await self.send(server, "POST", target, _JSON, body, seconds=seconds, limit=limit)
-        if not 200 <= answer.status <= 206:
-            raise RemoteError(Why.BAD_ANSWER, failure_of(answer))
-        return answer.body
+        response = await self.send(server, "POST", target, _JSON_HEADERS, body, seconds=seconds, limit=limit)
+        if not 200 <= response.status <= 206:
+            raise RemoteError(FailureCause.BAD_ANSWER, failure_message(response))
+        return response.body
 
     async def send(
         self,
-        server: Server,
+        server: ExtensionServer,
         method: str,
         target: str,
         headers: Headers = (),
         body: bytes = b"",
         *,
         seconds: float,
-        limit: int = ANSWER_BYTES_MAX,
-    ) -> Answer:
+        limit: int = RESPONSE_BYTES_MAX,
+    ) -> ExtensionResponse:
         """Calls `ExtensionTransport.send`, and adds the method and the URL to its errors."""
         # Give up this request's seat in API Priority and Fairness, because the other server may hang, or may
         # call the API itself.
         CURRENT_FLOW_ACCOUNT.get().release_seat()
         try:
-            return await self._attached().send(
+            return await self._require_transport().send(
                 server, method, target, headers, body, seconds=seconds, limit=limit
             )
         except RemoteError as error:
@@ -197,18 +197,18 @@ class Remote:
             raise RemoteError(error.why, f"{request}: {error}") from None
 
     def lines(
-        self, server: Server, target: str, headers: Headers, *, seconds: float
+        self, server: ExtensionServer, target: str, headers: Headers, *, seconds: float
     ) -> AsyncGenerator[bytes, None]:
         """Yields the lines of a streamed response; see `ExtensionTransport.lines`."""
-        return self._attached().lines(server, target, headers, seconds=seconds)
+        return self._require_transport().lines(server, target, headers, seconds=seconds)
 
-    def _attached(self) -> Transport:
+    def _require_transport(self) -> ExtensionTransport:
         if self.transport is None:
-            raise RemoteError(Why.NO_AGENT, "this master does not serve yet")
+            raise RemoteError(FailureCause.NO_AGENT, "this master does not serve yet")
         return self.transport
 
 
-def aggregated_server(service: "apiregistration.APIService") -> Server:
+def aggregated_server(service: "apiregistration.APIService") -> ExtensionServer:
     """Returns the server that an APIService names."""
     server = service_server(service.spec.service, service.spec.caBundle)
     return server._replace(skips_verification=service.spec.insecureSkipTLSVerify, is_aggregated=True)
@@ -217,42 +217,46 @@ def aggregated_server(service: "apiregistration.APIService") -> Server:
 def service_server(
     reference: "ServiceReference",
     ca_bundle: bytes,
-) -> Server:
+) -> ExtensionServer:
     """Returns the server behind a ServiceReference."""
     namespace = reference.namespace
     name = reference.name
-    return Server(f"{name}.{namespace}.svc", reference.port or 443, (namespace, name), ca_bundle)
+    return ExtensionServer(f"{name}.{namespace}.svc", reference.port or 443, (namespace, name), ca_bundle)
 
 
-def webhook_server(config: "WebhookClientConfig") -> tuple[Server, str]:
+def webhook_server(config: "WebhookClientConfig") -> tuple[ExtensionServer, str]:
     """Returns the server and the path that a WebhookClientConfig names. Raises: RemoteError."""
     if config.HasField("service"):
-        return service_server(config.service, config.caBundle), quote(config.service.path or "/", _IN_PATHS)
+        return service_server(config.service, config.caBundle), quote(
+            config.service.path or "/", _SAFE_PATH_CHARACTERS
+        )
     try:
         url = urlsplit(config.url)
         host = (url.hostname or "").encode("idna").decode()
-        return Server(host, url.port or 443, None, config.caBundle), quote(url.path or "/", _IN_PATHS)
+        return ExtensionServer(host, url.port or 443, None, config.caBundle), quote(
+            url.path or "/", _SAFE_PATH_CHARACTERS
+        )
     except ValueError as error:
-        raise RemoteError(Why.REFUSED, f"unparsable URL: {error}") from None
+        raise RemoteError(FailureCause.REFUSED, f"unparsable URL: {error}") from None
 
 
-async def parsed(answer: Answer, parse: Callable[[bytes], T]) -> T:
+async def parse_response(response: ExtensionResponse, parse: Callable[[bytes], T]) -> T:
     """Parses a response's body, in a thread if the body is large."""
-    body = answer.body
+    body = response.body
     return parse(body) if len(body) <= _SMALL_BYTES else await asyncio.to_thread(parse, body)
 
 
-def failure_of(answer: Answer) -> str:
+def failure_message(response: ExtensionResponse) -> str:
     """Returns the error message for an unsuccessful response, in client-go's wording."""
-    start = answer.body[:_QUOTED_BYTES]
+    start = response.body[:_QUOTED_BYTES]
     with suppress(ValueError, RecursionError):
         match json.loads(start):
             case {"kind": "Status", "message": str(message)} if message:
                 return message
-    if known := _BY_STATUS.get(answer.status):
+    if known := _MESSAGES_BY_STATUS.get(response.status):
         return known
     text = json.dumps(start.decode(errors="replace").strip() or "unknown")
-    if answer.status >= 500:
+    if response.status >= 500:
         return f"an error on the server ({text}) has prevented the request from succeeding"
-    more = "redirects are not followed" if 300 <= answer.status < 400 else text
-    return f"the server responded with the status code {answer.status}: {more}"
+    detail = "redirects are not followed" if 300 <= response.status < 400 else text
+    return f"the server responded with the status code {response.status}: {detail}"

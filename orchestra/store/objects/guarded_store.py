@@ -49,7 +49,7 @@ def _expired(error: Compacted) -> ApiError:
 
 # How each error of the key-value store becomes an API error. The first matching class applies. An error with
 # `not_done` guarantees that nothing was written, so that the request is safe to retry.
-_TABLE: Mapping[type[Exception], Callable[[Any], ApiError]] = {
+_CONVERSIONS: Mapping[type[Exception], Callable[[Any], ApiError]] = {
     Compacted: _expired,
     FutureRevision: lambda error: BadRequest(f"resource version is in the future: {error}"),
     LeaseNotFound: lambda error: Unavailable(
@@ -69,41 +69,41 @@ _TABLE: Mapping[type[Exception], Callable[[Any], ApiError]] = {
     ),
 }
 
-_KNOWN = tuple(_TABLE)
+_STORE_ERRORS = tuple(_CONVERSIONS)
 
 
 def api_error(error: Exception) -> ApiError:
     """Converts an error of the key-value store to the API error that the client gets."""
-    for error_type, convert in _TABLE.items():
+    for error_type, convert in _CONVERSIONS.items():
         if isinstance(error, error_type):
             return convert(error)
     return InternalError(f"the store has failed: {error}")
 
 
-class _Mapping:
+class _ErrorConverter:
     """The context manager of `as_api_errors`. With `@contextmanager` it would cost several times as much."""
 
     def __enter__(self) -> None:
         pass
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
-        if isinstance(error, _KNOWN):
+        if isinstance(error, _STORE_ERRORS):
             raise api_error(error) from error
 
 
-def mapped() -> _Mapping:
+def as_api_errors() -> _ErrorConverter:
     """Returns a context manager that converts the store's errors to API errors, with the cause chained."""
-    return _Mapping()
+    return _ErrorConverter()
 
 
 @record
-class Commit:
+class CommitResult:
     """The result of a guarded transaction."""
 
     revision: int
     succeeded: bool
     # If a comparison failed: the current state of each key of `read_on_failure`, or None for a missing key.
-    seen: Sequence[KeyValue | None] = ()
+    current_kvs: Sequence[KeyValue | None] = ()
 
 
 class GuardedStore:
@@ -125,7 +125,7 @@ class GuardedStore:
         Raises: Expired, BadRequest (a revision in the future), Unavailable, DeadlineExceeded.
         """
         try:
-            with mapped(), self._deadlines.start():
+            with as_api_errors(), self._deadlines.start():
                 return await self.unguarded.range(request)
         except Unavailable as error:
             # Every API request writes in one transaction, after its reads: nothing has been written yet.
@@ -145,14 +145,14 @@ class GuardedStore:
         found: list[KeyValue] = []
         for first in range(0, len(keys), MAX_OPERATIONS):
             reads = [Range(key, revision=revision) for key in keys[first : first + MAX_OPERATIONS]]
-            with mapped(), self._deadlines.start():
+            with as_api_errors(), self._deadlines.start():
                 result = await self.unguarded.txn(Txn(success=reads))
             found += (kv for each in result.responses if isinstance(each, RangeResult) for kv in each.kvs)
         return found
 
     async def commit(
-        self, compare: Sequence[Compare], ops: Sequence[Op], look: Sequence[bytes] = ()
-    ) -> Commit:
+        self, compare: Sequence[Compare], ops: Sequence[Op], read_on_failure: Sequence[bytes] = ()
+    ) -> CommitResult:
         """Applies `ops` if the comparisons in `compare` and the guards hold.
 
         Otherwise the same transaction reads the keys in `read_on_failure`, so that the caller can find the
@@ -160,25 +160,25 @@ class GuardedStore:
 
         Raises: Unavailable (also when a guard does not hold), DeadlineExceeded.
         """
-        failure: list[Op] = [*map(Range, look)]
+        failure: list[Op] = [*map(Range, read_on_failure)]
         if self.guards:
             # A nested transaction that only evaluates the guards shows whether they caused the failure.
             failure.append(Txn(self.guards))
         request = Txn((*compare, *self.guards), ops, failure)
-        with mapped(), self._deadlines.start():
+        with as_api_errors(), self._deadlines.start():
             result = await self.unguarded.txn(request)
         if result.succeeded:
-            return Commit(result.revision, True)
+            return CommitResult(result.revision, True)
         if self.guards:
             guarded = result.responses[-1]
             if not (isinstance(guarded, TxnResult) and guarded.succeeded):
                 raise Unavailable(NOT_THE_LEADER, retry_after_ms=RETRY_AFTER_MS, not_done=True)
-        seen = [
+        current_kvs = [
             (response.kvs[0] if response.kvs else None)
             for response in result.responses
             if isinstance(response, RangeResult)
         ]
-        return Commit(result.revision, False, seen)
+        return CommitResult(result.revision, False, current_kvs)
 
     async def holds(self, compare: Sequence[Compare]) -> bool:
         """Returns whether the comparisons hold now, without writing.
@@ -193,5 +193,5 @@ class GuardedStore:
 
     async def lease_grant(self, ttl_seconds: int) -> int:
         """Creates a lease within the deadline, and returns its id. Raises: Unavailable, DeadlineExceeded."""
-        with mapped(), self._deadlines.start():
+        with as_api_errors(), self._deadlines.start():
             return await self.unguarded.lease_grant(ttl_seconds)

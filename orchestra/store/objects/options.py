@@ -12,7 +12,7 @@ from orchestra.objects.kinds import Kind, ObjectT, kind_of
 from orchestra.objects.kinds.resources import Resource
 
 
-def _drop(warning: str) -> None:
+def _discard_warning(warning: str) -> None:
     """Discards a warning, for a write that has no client to receive it."""
 
 
@@ -28,7 +28,7 @@ class WriteOptions:
     # How unknown and duplicate fields in a patch are treated: Kubernetes' `fieldValidation`.
     unknown_fields: Literal["Strict", "Warn", "Ignore"] = "Strict"
     # Called with each warning for the client.
-    warn: Callable[[str], None] = _drop
+    warn: Callable[[str], None] = _discard_warning
     # The API group and version in which a patch or an apply is written, such as autoscaling/v1. The write
     # still returns the message type of the stored kind. None stands for the stored version.
     view: Resource | None = None

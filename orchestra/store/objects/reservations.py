@@ -10,11 +10,11 @@ from orchestra.base.errors import Invalid
 from orchestra.base.records import record
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.store.mvcc.model import Compare, KeyValue, Op, Put, Result, Target
-from orchestra.store.objects.encoding import stored
+from orchestra.store.objects.encoding import encode_for_storage
 
 
 @record
-class Claim:
+class Reservation:
     """A key that a write sets together with its object.
 
     The write fails if another write set the key first.
@@ -24,70 +24,73 @@ class Claim:
     value: bytes
     # Builds the user's error from the key as the other write has set it. If this is None, the value was
     # chosen automatically, and the write is retried with a new choice.
-    refused: Callable[[KeyValue], Invalid] | None = None
+    conflict_error: Callable[[KeyValue], Invalid] | None = None
     # The mod revision that the key must have, or 0 if it must not exist.
     revision: int = 0
 
 
 @record
-class Claims:
+class ReservationSet:
     """Everything that one write acquires, releases and depends on. Combine two with `+`."""
 
-    taken: Sequence[Claim] = ()
+    acquired: Sequence[Reservation] = ()
     # Operations that need no comparison. Most of them delete the keys of earlier reservations.
     released: Sequence[Op] = ()
     # Further comparisons that must hold for the write.
-    unchanged: Sequence[Compare] = ()
+    preconditions: Sequence[Compare] = ()
 
-    def __add__(self, other: "Claims") -> "Claims":
-        if self is NO_CLAIMS:
+    def __add__(self, other: "ReservationSet") -> "ReservationSet":
+        if self is NO_RESERVATIONS:
             return other
-        return Claims(
-            (*self.taken, *other.taken),
+        return ReservationSet(
+            (*self.acquired, *other.acquired),
             (*self.released, *other.released),
-            (*self.unchanged, *other.unchanged),
+            (*self.preconditions, *other.preconditions),
         )
 
     @property
     def keys(self) -> list[bytes]:
         """The keys to read if the write fails."""
-        return [claim.key for claim in self.taken]
+        return [reservation.key for reservation in self.acquired]
 
     @property
     def compare(self) -> list[Compare]:
         """The comparisons that must hold for the write."""
-        free = (Compare(claim.key, Target.MOD, Result.EQUAL, claim.revision) for claim in self.taken)
-        return [*free, *self.unchanged]
+        free = (
+            Compare(reservation.key, Target.MOD, Result.EQUAL, reservation.revision)
+            for reservation in self.acquired
+        )
+        return [*free, *self.preconditions]
 
     @property
     def ops(self) -> list[Op]:
         """The operations that the write performs besides storing the object."""
-        return [*(Put(claim.key, claim.value) for claim in self.taken), *self.released]
+        return [*(Put(reservation.key, reservation.value) for reservation in self.acquired), *self.released]
 
-    def check(self, seen: Sequence[KeyValue | None]) -> None:
+    def raise_if_taken(self, current_kvs: Sequence[KeyValue | None]) -> None:
         """Checks why a write failed. `current_kvs` is what its transaction has read for `keys`.
 
         Raises: Invalid if the user asked for a specific port or address that is taken, because a retry cannot
         help then.
         """
-        for claim, kv in zip(self.taken, seen, strict=True):
-            if kv is not None and claim.refused is not None:
-                raise claim.refused(kv)
+        for reservation, kv in zip(self.acquired, current_kvs, strict=True):
+            if kv is not None and reservation.conflict_error is not None:
+                raise reservation.conflict_error(kv)
 
 
-NO_CLAIMS = Claims()
+NO_RESERVATIONS = ReservationSet()
 
 
-def rewriting(obj: ApiObject) -> Claim:
+def rewrite_reservation(obj: ApiObject) -> Reservation:
     """Returns a reservation that stores another object, such as a ResourceQuota, in the same transaction.
 
     `obj` is a modified private copy. The write fails if the object has changed since it was read.
     """
     revision = int(obj.metadata.resourceVersion)
-    return Claim(_key(obj), stored(obj), revision=revision)
+    return Reservation(_key(obj), encode_for_storage(obj), revision=revision)
 
 
-def unchanged(obj: ApiObject) -> Compare:
+def unchanged_since_read(obj: ApiObject) -> Compare:
     """Returns a comparison that holds as long as the object has not changed since it was read."""
     return Compare(_key(obj), Target.MOD, Result.EQUAL, int(obj.metadata.resourceVersion))
 

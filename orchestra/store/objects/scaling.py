@@ -18,7 +18,7 @@ from orchestra.objects.workloads.scale_to_zero import ASLEEP, STAYS_DOWN, waking
 from orchestra.pb import autoscaling
 
 # Marks the Scale of a custom object that lacks its replicas field. A write must replace this value.
-_UNSET: Final = -(2**31)
+_UNSET_REPLICAS: Final = -(2**31)
 
 
 def check_scalable(kind: Kind | Resource, name: str) -> None:
@@ -27,13 +27,13 @@ def check_scalable(kind: Kind | Resource, name: str) -> None:
         raise NotFound(f'{kind.resource} have no subresource "scale"', kind=kind.resource, name=name)
 
 
-def shown_scale(obj: ApiObject, form: Any) -> autoscaling.Scale:
+def scale_for_get(obj: ApiObject, form: Any) -> autoscaling.Scale:
     """Returns the response to a GET of the scale.
 
     Raises: InternalError if a custom object has no replicas.
     """
     scale = scale_of(obj, form)
-    if scale.spec.replicas == _UNSET:
+    if scale.spec.replicas == _UNSET_REPLICAS:
         raise InternalError(f'Internal error occurred: the spec replicas field "{form.scale}" does not exist')
     return scale
 
@@ -48,7 +48,7 @@ def scale_of(obj: Any, form: Any = None) -> autoscaling.Scale:
     if not kind_of(obj).is_built_in:
         content = content_of(obj)
         replicas = form.scale.replicas(content)
-        scale.spec.replicas = _UNSET if replicas is None else replicas
+        scale.spec.replicas = _UNSET_REPLICAS if replicas is None else replicas
         scale.status.replicas, scale.status.selector = form.scale.status(content)
         return scale
     scale.spec.replicas = obj.spec.replicas
@@ -57,7 +57,7 @@ def scale_of(obj: Any, form: Any = None) -> autoscaling.Scale:
     return scale
 
 
-def scaled(old: Any, scale: autoscaling.Scale, current_replicas: int | None, form: Any = None) -> Any:
+def with_scale(old: Any, scale: autoscaling.Scale, current_replicas: int | None, form: Any = None) -> Any:
     """Returns a copy of `old` with the replicas of `scale`.
 
     The copy also gets the resourceVersion and the uid of `scale`, if set, which the update then checks.
@@ -92,7 +92,7 @@ def scaled(old: Any, scale: autoscaling.Scale, current_replicas: int | None, for
             # Record that, so that the next request does not start the workload again.
             obj.metadata.annotations[ASLEEP] = STAYS_DOWN
         return obj
-    if scale.spec.replicas == _UNSET:
+    if scale.spec.replicas == _UNSET_REPLICAS:
         raise BadRequest(f'the spec replicas field "{form.scale}" cannot be empty')
     content = content_of(obj)
     form.scale.set_replicas(content, scale.spec.replicas)

@@ -23,23 +23,29 @@ from orchestra.pb import autoscaling, core, meta
 from orchestra.store.kv.contract import Store
 from orchestra.store.mvcc.model import Compare
 from orchestra.store.objects import scaling
-from orchestra.store.objects.admission.configurations import Authorize, Configurations
+from orchestra.store.objects.admission.configurations import Authorize, ConfigurationCache
 from orchestra.store.objects.admission.contract import Plugin
-from orchestra.store.objects.admission.plugins.namespaces import PERMANENT
+from orchestra.store.objects.admission.plugins.namespaces import PERMANENT_NAMESPACES
 from orchestra.store.objects.admission.policy.reviewer import PolicyReviewer
-from orchestra.store.objects.admission.reviewing import Reviewer, Reviewing
-from orchestra.store.objects.admission.webhooks.dispatching import Webhooks
+from orchestra.store.objects.admission.reviewing import ReviewDispatcher, Reviewer
+from orchestra.store.objects.admission.webhooks.dispatching import WebhookReviewer
 from orchestra.store.objects.authors import AUTHOR, Author
 from orchestra.store.objects.defined_kinds import DefinedKinds
-from orchestra.store.objects.encoding import Decoder
-from orchestra.store.objects.encoding import encoded as encoded_bytes
-from orchestra.store.objects.extension_client import Remote
+from orchestra.store.objects.encoding import ObjectDecoder
+from orchestra.store.objects.encoding import encode_for_client as encoded_bytes
+from orchestra.store.objects.extension_client import ExtensionClient
 from orchestra.store.objects.guarded_store import GuardedStore
-from orchestra.store.objects.lists.lister import Encoded, EncodedPage, Filter, Page, newest_revision
+from orchestra.store.objects.lists.lister import (
+    EncodedPage,
+    Filter,
+    LazilyEncoded,
+    ObjectPage,
+    newest_revision,
+)
 from orchestra.store.objects.options import WriteOptions
 from orchestra.store.objects.verbs.pods import PodWriter
 from orchestra.store.objects.watches.object_watch import ObjectWatch
-from orchestra.store.objects.watches.watch_cache import Feeds
+from orchestra.store.objects.watches.watch_cache import WatchCache
 
 if TYPE_CHECKING:
     from orchestra.pb import custom
@@ -74,29 +80,29 @@ class ObjectStore(PodWriter):
         clock: Clock,
         rng: random.Random | None = None,
         guards: Sequence[Compare] = (),
-        decoder: Decoder | None = None,
+        decoder: ObjectDecoder | None = None,
         plugins: Sequence[Plugin[Any]] = (),
         kinds: Registry | None = None,
-        remote: Remote | None = None,
+        remote: ExtensionClient | None = None,
         reviewers: Sequence[Reviewer] = (),
         authorize: Authorize | None = None,
         author: Callable[[], Author] = AUTHOR.get,
-        configurations: Configurations | None = None,
+        configurations: ConfigurationCache | None = None,
         defined: DefinedKinds | None = None,
         encrypts: Callable[[Kind], bool] = lambda kind: False,
-        webhooks: Webhooks | None = None,
+        webhooks: WebhookReviewer | None = None,
     ) -> None:
         self.store = store
         self.encrypts = encrypts
         self.kinds = kinds or Registry()
-        self.remote = remote or Remote()
+        self.remote = remote or ExtensionClient()
         self._plugins = plugins
         self._reviewers = reviewers
-        decoder = decoder or Decoder()
+        decoder = decoder or ObjectDecoder()
         rng = rng or random.Random()
         self.defined = defined or DefinedKinds(GuardedStore(store), self.kinds, rng)
-        self.webhooks = webhooks or Webhooks(self.remote, rng)
-        configurations = configurations or Configurations(GuardedStore(store), decoder, authorize)
+        self.webhooks = webhooks or WebhookReviewer(self.remote, rng)
+        configurations = configurations or ConfigurationCache(GuardedStore(store), decoder, authorize)
         reviewers = (PolicyReviewer(self), *reviewers)
         super().__init__(
             GuardedStore(store, guards),
@@ -106,11 +112,16 @@ class ObjectStore(PodWriter):
             plugins,
             self.kinds,
             partial(
-                Reviewing, (*reviewers, self.webhooks), configurations, author, self.kinds, self.converted
+                ReviewDispatcher,
+                (*reviewers, self.webhooks),
+                configurations,
+                author,
+                self.kinds,
+                self.converted,
             ),
             self.defined,
         )
-        self._feeds = Feeds(store, self.decoder)
+        self._watch_cache = WatchCache(store, self.decoder)
 
     def guarded(self, guards: Sequence[Compare]) -> "ObjectStore":
         """Returns a store for Orchestra's own writes, which adds `guards` to each of them.
@@ -130,7 +141,7 @@ class ObjectStore(PodWriter):
             encrypts=self.encrypts,
             remote=self.remote,
             reviewers=self._reviewers,
-            configurations=self.reviewing.configurations,
+            configurations=self.review_dispatcher.configurations,
             webhooks=self.webhooks,
         )
 
@@ -149,7 +160,7 @@ class ObjectStore(PodWriter):
 
     async def ensure_namespaces(self) -> None:
         """Creates the namespaces `default` and `kube-system` if they are missing."""
-        for name in PERMANENT:
+        for name in PERMANENT_NAMESPACES:
             if await self._guarded_store.get(NAMESPACE.key("", name).encode()) is None:
                 try:
                     await self.create(core.Namespace(metadata=meta.ObjectMeta(name=name)))
@@ -203,15 +214,15 @@ class ObjectStore(PodWriter):
         fields: FieldSelector | None = None,
         limit: int = 0,
         continue_: str = "",
-    ) -> Page[ObjectT]:
+    ) -> ObjectPage[ObjectT]:
         """Lists the objects of a namespace, or of all for "", at one revision and in the order of their keys.
 
         Raises: BadRequest for an invalid continue token; Expired when its revision is compacted.
         """
-        wanted = Filter(kind, namespace, labels, fields)
-        found = await self._lister.page(wanted, limit, continue_)
+        object_filter = Filter(kind, namespace, labels, fields)
+        found = await self._lister.page(object_filter, limit, continue_)
         items = await self._lister.decoded(kind, found.kvs)
-        return Page(items, found.revision, found.continue_, found.remaining)
+        return ObjectPage(items, found.revision, found.continue_, found.remaining)
 
     async def list_encoded(
         self,
@@ -234,11 +245,17 @@ class ObjectStore(PodWriter):
         form: the version in which custom objects are selected and returned. None returns them as stored.
         Raises: the errors of `list`, and DeadlineExceeded if the store does not reach `revision` soon.
         """
-        wanted = self._filter(kind, namespace, labels, fields, form)
+        object_filter = self._filter(kind, namespace, labels, fields, form)
         now = self.clock.wall_ns() // NS_PER_SECOND if expiring else 0
-        found = await self._lister.page(wanted, limit, continue_, revision=revision, exact=exact, now=now)
+        found = await self._lister.page(
+            object_filter, limit, continue_, revision=revision, exact=exact, now=now
+        )
         is_stored = form is None or kind.is_built_in
-        items = Encoded(kind, found.kvs) if is_stored else await self._custom.reader.encoded(form, found.kvs)
+        items = (
+            LazilyEncoded(kind, found.kvs)
+            if is_stored
+            else await self._custom.reader.encoded(form, found.kvs)
+        )
         return EncodedPage(items, found.revision, found.continue_, found.remaining)
 
     def watch(
@@ -264,13 +281,13 @@ class ObjectStore(PodWriter):
         """
         store = self._guarded_store
         revision = revision or 0
-        cache = self._feeds if shared else None
+        cache = self._watch_cache if shared else None
         if form is None or kind.is_built_in:
-            wanted = Filter(kind, namespace, labels, fields)
-            return ObjectWatch(store, self.decoder, wanted, revision, initial, cache)
-        from orchestra.store.objects.custom.reading import ServedWatch
+            object_filter = Filter(kind, namespace, labels, fields)
+            return ObjectWatch(store, self.decoder, object_filter, revision, initial, cache)
+        from orchestra.store.objects.custom.reading import ConvertingWatch
 
-        return ServedWatch(
+        return ConvertingWatch(
             self._custom.converter,
             form,
             store,
@@ -287,7 +304,7 @@ class ObjectStore(PodWriter):
         self, kind: Kind, namespace: str, name: str, form: Resource | None = None
     ) -> autoscaling.Scale:
         """Reads an object's Scale. `form` is the version of a custom object. Raises: NotFound."""
-        form = self._in_version(kind, WriteOptions(view=form)).view
+        form = self._with_custom_version(kind, WriteOptions(view=form)).view
         scaling.check_scalable(form or kind, name)
         obj = await self.get(kind, namespace, name)
-        return scaling.shown_scale(obj if form is None else (await self.converted([obj], form))[0], form)
+        return scaling.scale_for_get(obj if form is None else (await self.converted([obj], form))[0], form)

@@ -15,9 +15,9 @@ from orchestra.base.records import dataclass
 from orchestra.store.objects.authors import AUTHOR, Author
 
 # A worker is replaced once it has waited this long. A healthy webhook usually responds sooner.
-RELIEF_SECONDS: Final = 0.02
+REPLACE_AFTER_SECONDS: Final = 0.02
 # No further worker is replaced while this many replaced workers of one pool are still finishing their steps.
-RELIEVED_MAX: Final = 4096
+REPLACED_MAX: Final = 4096
 
 
 async def run_workers(step: Callable[[], Awaitable[object]], count: int, author: Author) -> None:
@@ -26,59 +26,63 @@ async def run_workers(step: Callable[[], Awaitable[object]], count: int, author:
     A replaced worker still finishes its step, so steps may overlap even if `count` is 1.
     """
     async with asyncio.TaskGroup() as tasks:
-        crew = _Crew(step, author, tasks)
+        pool = _Pool(step, author, tasks)
         for _ in range(count):
-            tasks.create_task(_Worker(crew).run())
+            tasks.create_task(_Worker(pool).run())
 
 
 @dataclass(slots=True)
-class _Crew:
+class _Pool:
     step: Callable[[], Awaitable[object]]
     author: Author
     tasks: asyncio.TaskGroup
     # The number of replaced workers that have not yet finished their step.
-    relieved: int = 0
+    replaced: int = 0
 
 
 class _Worker:
     """One task of a pool. It leaves no reference cycle behind, because a master rarely collects cycles."""
 
-    __slots__ = ("_crew", "_on_duty")
+    __slots__ = ("_active_task", "_pool")
 
-    def __init__(self, crew: _Crew) -> None:
-        self._crew = crew
+    def __init__(self, pool: _Pool) -> None:
+        self._pool = pool
         # The worker's task. It becomes None when the worker is replaced or exits.
-        self._on_duty: asyncio.Task[object] | None = None
+        self._active_task: asyncio.Task[object] | None = None
 
     async def run(self) -> None:
-        self._on_duty = asyncio.current_task()
-        AUTHOR.set(replace(self._crew.author, waiting=self._waiting))
+        self._active_task = asyncio.current_task()
+        AUTHOR.set(replace(self._pool.author, waiting=self._waiting))
         try:
-            while self._on_duty is not None:
-                await self._crew.step()
+            while self._active_task is not None:
+                await self._pool.step()
         finally:
-            self._on_duty = None
+            self._active_task = None
         # The loop above ends normally only if this worker was replaced.
-        self._crew.relieved -= 1
+        self._pool.replaced -= 1
 
     @contextmanager
     def _waiting(self) -> Iterator[None]:
-        timer = asyncio.get_running_loop().call_later(RELIEF_SECONDS, self._relieve)
+        timer = asyncio.get_running_loop().call_later(REPLACE_AFTER_SECONDS, self._start_replacement)
         try:
-            with self._crew.author.waiting():
+            with self._pool.author.waiting():
                 yield
         finally:
             timer.cancel()
 
-    def _relieve(self) -> None:
-        crew = self._crew
-        if self._on_duty is not None and not self._on_duty.cancelling() and crew.relieved < RELIEVED_MAX:
-            self._on_duty = None
-            crew.relieved += 1
-            crew.tasks.create_task(_Worker(crew).run())
+    def _start_replacement(self) -> None:
+        pool = self._pool
+        if (
+            self._active_task is not None
+            and not self._active_task.cancelling()
+            and pool.replaced < REPLACED_MAX
+        ):
+            self._active_task = None
+            pool.replaced += 1
+            pool.tasks.create_task(_Worker(pool).run())
 
 
-async def sleep_relieved(seconds: float) -> None:
+async def sleep_with_replacement(seconds: float) -> None:
     """Sleeps within a worker's step, and lets a replacement worker take over in the meantime."""
     with AUTHOR.get().waiting():
         await asyncio.sleep(seconds)

@@ -11,7 +11,7 @@ from orchestra.objects.kinds import CONFIG_MAP
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import etcd_rpc_pb2 as etcd
 from orchestra.pb import insight_v1_pb2 as insight
-from orchestra.store.objects.lists.continue_tokens import Position
+from orchestra.store.objects.lists.continue_tokens import ListPosition
 from tests.integration.access.test_rest import Rest, administrator
 from tests.waiting import until
 
@@ -56,7 +56,7 @@ async def test_a_new_tenant_reads_nothing_of_the_last_one(master):
     for revision, status in ((old, 410), (new, 200)):
         for query in (
             f"resourceVersion={revision}&resourceVersionMatch=Exact",
-            f"continue={Position(prefix, prefix + b'a', revision).token()}",
+            f"continue={ListPosition(prefix, prefix + b'a', revision).token()}",
         ):
             assert [await each.status("GET", f"{PATH}?{query}") for each in (tenant, admin)] == [status, 200]
     assert await tenant.status("GET", f"{PATH}?resourceVersion={old}") == 200
@@ -65,7 +65,7 @@ async def test_a_new_tenant_reads_nothing_of_the_last_one(master):
     for caller, revision, value in ((tenant, new, "own"), (admin, old, "private")):
         assert (await first_event(caller, revision - 1))["object"]["data"] == {"url": value}
 
-    token = Position(prefix, prefix + b"a", old).token()
+    token = ListPosition(prefix, prefix + b"a", old).token()
     objects, named = master.stub(api, "Objects", newcomer), {"resource": "configmaps", "namespace": "preview"}
     with pytest.raises((CallError, Expired), match="too old"):
         await objects.List(api.ListRequest(**named, **{"continue": token}))

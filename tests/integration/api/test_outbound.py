@@ -12,7 +12,7 @@ from cryptography import x509
 from orchestra.api.requests.outbound import pools
 from orchestra.api.requests.outbound.pools import IDLE_MAX
 from orchestra.pb import admissionregistration, core, discovery, meta
-from orchestra.store.objects.extension_client import RemoteError, Server, Why
+from orchestra.store.objects.extension_client import ExtensionServer, FailureCause, RemoteError
 from tests.integration.api_master import serving
 from tests.serving_certificates import AUTHORITY, made
 from tests.waiting import DEADLINE_SECONDS
@@ -93,7 +93,7 @@ async def post(objects, port=0, body=b"{}", bundle=ROOT.pem, service_port=443, *
     return await objects.guarded(()).remote.post(config, body, **{"seconds": DEADLINE_SECONDS} | limits)
 
 
-async def failure(objects, *arguments, **options) -> tuple[Why, str]:
+async def failure(objects, *arguments, **options) -> tuple[FailureCause, str]:
     with pytest.raises(RemoteError) as raised:
         await post(objects, *arguments, **options)
     return raised.value.why, str(raised.value)
@@ -106,7 +106,7 @@ async def test_calls_share_a_connection_and_survive_its_end(objects, hook):
     assert hook.heads[0].startswith(f"POST /a%20b?timeout={DEADLINE_SECONDS}s HTTP/1.1".encode())
     assert await post(objects, hook.port) == b"3"
     hook.answers = [None]
-    assert (await failure(objects, hook.port))[0] is Why.REFUSED
+    assert (await failure(objects, hook.port))[0] is FailureCause.REFUSED
     assert len(hook.writers) == 3
 
 
@@ -136,7 +136,7 @@ async def test_each_bundle_is_checked_anew(objects, hook):
         (b"text", "unable to load root certificates"),
     ):
         cause, text = await failure(objects, hook.port, bundle=bundle)
-        assert cause is Why.CERTIFICATE
+        assert cause is FailureCause.CERTIFICATE
         assert text.startswith(
             f'Post "https://127.0.0.1:{hook.port}/a%20b?timeout={DEADLINE_SECONDS}s": {why}'
         )
@@ -161,7 +161,7 @@ async def test_each_bundle_is_checked_anew(objects, hook):
 async def test_bad_answers(objects, hook, answer, why):
     hook.answers = [answer]
     cause, text = await failure(objects, hook.port, limit=1000)
-    assert (cause, len(hook.heads)) == (Why.BAD_ANSWER, 1)
+    assert (cause, len(hook.heads)) == (FailureCause.BAD_ANSWER, 1)
     assert why in text
 
 
@@ -174,15 +174,15 @@ async def test_more_large_answers_than_are_read_at_once_all_arrive(objects, hook
 async def test_silence_and_refusal(objects, hook, closed_port):
     hook.answers = [b""]
     cause, text = await failure(objects, hook.port, seconds=0.05)
-    assert (cause, text.partition("?")[2]) == (Why.TIMEOUT, 'timeout=1s": context deadline exceeded')
+    assert (cause, text.partition("?")[2]) == (FailureCause.TIMEOUT, 'timeout=1s": context deadline exceeded')
     cause, text = await failure(objects, closed_port)
-    assert cause is Why.REFUSED
+    assert cause is FailureCause.REFUSED
     assert text.endswith(f"dial tcp 127.0.0.1:{closed_port}: connect: connection refused")
 
 
 async def test_a_watch_is_read_by_lines_of_bounded_length(objects, hook):
     async def lines() -> list[bytes]:
-        server = Server("127.0.0.1", hook.port, ca_bundle=ROOT.pem)
+        server = ExtensionServer("127.0.0.1", hook.port, ca_bundle=ROOT.pem)
         return [each async for each in objects.remote.lines(server, "/", (), seconds=DEADLINE_SECONDS)]
 
     long = b"x" * 1_000_000
@@ -214,11 +214,11 @@ async def test_ready_endpoints_take_turns(objects, hook, closed_port, tmp_path):
     assert (await failure(objects))[1].endswith('service "hook" not found')
     spec = core.ServiceSpec(clusterIP="None", ports=[core.ServicePort(name="tls", port=443)])
     await objects.create(core.Service(metadata=meta.ObjectMeta(namespace="default", name="hook"), spec=spec))
-    assert (await failure(objects, service_port=1))[0] is Why.NO_SERVICE
+    assert (await failure(objects, service_port=1))[0] is FailureCause.NO_SERVICE
     await add_slice(hook.port, False)
     cause, text = await failure(objects)
     assert (cause, text.partition('": ')[2]) == (
-        Why.NO_ENDPOINTS,
+        FailureCause.NO_ENDPOINTS,
         'no endpoints available for service "hook"',
     )
     async with hook_in(tmp_path) as second:
@@ -245,8 +245,8 @@ async def test_a_pod_is_dialled_while_its_agent_is_away_if_its_certificate_is_ch
     )
     assert await post(objects) == b"{}"
     cause, text = await failure(objects, bundle=made("other", None, AUTHORITY).pem)
-    assert (cause, text.endswith("whose agent is not connected")) == (Why.NO_AGENT, True)
-    unchecked = Server("hook.default.svc", 443, ("default", "hook"), skips_verification=True)
+    assert (cause, text.endswith("whose agent is not connected")) == (FailureCause.NO_AGENT, True)
+    unchecked = ExtensionServer("hook.default.svc", 443, ("default", "hook"), skips_verification=True)
     with pytest.raises(RemoteError, match="whose agent is not connected"):
         await objects.remote.send(unchecked, "GET", "/", seconds=DEADLINE_SECONDS)
     assert len(hook.heads) == 1

@@ -10,7 +10,7 @@ import pytest
 from orchestra.base.errors import ApiError
 from orchestra.objects.kinds import NODE, POD, POD_DISRUPTION_BUDGET, RESOURCE_QUOTA, Kind
 from orchestra.store.objects.admission.plugins import quotas
-from orchestra.store.objects.reservations import NO_CLAIMS
+from orchestra.store.objects.reservations import NO_RESERVATIONS
 from orchestra.store.objects.verbs import evicting
 from tests.conformance.place import message
 from tests.conformance.policies import budget, quota
@@ -150,7 +150,7 @@ def test_budgets_and_quotas_hold(seed: int) -> None:
 @pytest.mark.parametrize(
     ("owner", "method", "found"),
     [
-        (evicting.Evictor, "_claims", "a drain broke the budget"),
+        (evicting.Evictor, "_charge_budgets", "a drain broke the budget"),
         (quotas.Quotas, "charge", "quota is exceeded"),
     ],
 )
@@ -159,7 +159,7 @@ def test_a_check_outside_of_the_transaction_is_found(monkeypatch, owner, method,
 
     async def only_checks(*arguments: Any) -> Any:
         await real(*arguments)
-        return NO_CLAIMS
+        return NO_RESERVATIONS
 
     monkeypatch.setattr(owner, method, only_checks)
     with pytest.raises(Failed, match=found):

@@ -8,7 +8,7 @@ from orchestra.base.errors import InternalError
 from orchestra.pb import apiregistration
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.extension_client import Answer
+from orchestra.store.objects.extension_client import ExtensionResponse
 from tests.simulation.cluster import builders
 from tests.unit.objects.custom import samples as custom
 from tests.webhook_servers import Servers, configuration, dead, deny, hang, hook, rule
@@ -18,7 +18,9 @@ from tests.webhook_servers import Servers, configuration, dead, deny, hang, hook
 async def objects():
     clock = ManualClock()
     made = ObjectStore(MemoryStore(clock=clock), clock=clock)
-    made.remote.transport = Servers(dead=dead, hangs=hang, denies=deny, odd=lambda request: Answer(500))
+    made.remote.transport = Servers(
+        dead=dead, hangs=hang, denies=deny, odd=lambda request: ExtensionResponse(500)
+    )
     await made.ensure_namespaces()
     await made.create(builders.service("hooks"))
     return made

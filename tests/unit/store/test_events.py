@@ -13,7 +13,7 @@ from orchestra.store.events import BURST, QUEUE_BOUND, EventRecorder
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.model import Range
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.writes.commit import EVENT_TTL_SECONDS, SLICE_SECONDS
+from orchestra.store.objects.writes.commit import EVENT_TTL_SECONDS, LEASE_SHARING_SECONDS
 from tests.unit.store.samples import namespace, node, pod, sample
 
 
@@ -165,13 +165,13 @@ async def test_events_expire_with_shared_leases(
     for number in range(3):
         recorder.record(web, "Normal", "Tested", f"first {number}")
         await _flushed(recorder)
-    clock.advance(SLICE_SECONDS)
+    clock.advance(LEASE_SHARING_SECONDS)
     recorder.record(web, "Normal", "Tested", "second")
     await _flushed(recorder)
     clock.advance(EVENT_TTL_SECONDS)
     assert await store.expire_due() == 1, "one lease for a slice of time"
     assert [event.message for event in await _events(objects)] == ["second"]
-    clock.advance(SLICE_SECONDS)
+    clock.advance(LEASE_SHARING_SECONDS)
     assert await store.expire_due() == 1
     assert await _events(objects) == []
 
@@ -194,7 +194,7 @@ async def test_events_created_through_the_api_expire_too(
 ) -> None:
     await objects.create(sample(EVENT, "own"))
     await objects.mutate(EVENT, "default", "own", lambda obj: obj.metadata.labels.update(a="b"))
-    clock.advance(EVENT_TTL_SECONDS + SLICE_SECONDS)
+    clock.advance(EVENT_TTL_SECONDS + LEASE_SHARING_SECONDS)
     await store.expire_due()
     assert await _events(objects) == []
 

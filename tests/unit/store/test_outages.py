@@ -15,7 +15,7 @@ from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.model import Put, Range, RangeResult, Txn, TxnResult
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.encoding import Decoder
+from orchestra.store.objects.encoding import ObjectDecoder
 from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.lists.lister import Filter
 from orchestra.store.objects.watches.object_watch import BOOKMARK_EVENTS, ObjectWatch
@@ -152,7 +152,7 @@ async def test_a_watch_without_matches_sends_bookmarks(store: InterruptedStore, 
     wanted = Filter(POD, labels=parse_label_selector("none=such"))
     await objects.create(pod("web"))
     start = store.revision
-    watch = ObjectWatch(GuardedStore(store), Decoder(), wanted, start)
+    watch = ObjectWatch(GuardedStore(store), ObjectDecoder(), wanted, start)
     for number in range(BOOKMARK_EVENTS):
         await objects.mutate(
             POD, "default", "web", lambda obj, n=number: obj.metadata.labels.update(n=str(n))

@@ -12,7 +12,7 @@ from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.contract import Tls
 from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.extension_client import Answer, Headers, Server
+from orchestra.store.objects.extension_client import ExtensionResponse, ExtensionServer, Headers
 
 if TYPE_CHECKING:
     from orchestra.api.requests.outbound.pools import Pools
@@ -41,7 +41,7 @@ class Outbound:
 
     async def send(
         self,
-        server: Server,
+        server: ExtensionServer,
         method: str,
         target: str,
         headers: Headers,
@@ -49,12 +49,12 @@ class Outbound:
         *,
         seconds: float,
         limit: int,
-    ) -> Answer:
+    ) -> ExtensionResponse:
         """Sends a request and returns its whole answer, as Transport.send says."""
         return await (await self.pools()).send(server, method, target, headers, body, seconds, limit)
 
     async def lines(
-        self, server: Server, target: str, headers: Headers, *, seconds: float
+        self, server: ExtensionServer, target: str, headers: Headers, *, seconds: float
     ) -> AsyncGenerator[bytes, None]:
         """Yields the lines of a streamed answer, as Transport.lines says."""
         async with aclosing((await self.pools()).lines(server, target, headers, seconds)) as lines:

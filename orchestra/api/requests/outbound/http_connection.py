@@ -13,7 +13,7 @@ from orchestra.api.requests.http_responses import PACKED, headers_of, next_event
 from orchestra.api.requests.outbound.dialer import Line
 from orchestra.api.requests.tunnel import TlsTunnel
 from orchestra.objects.network.proxy_targets import Place
-from orchestra.store.objects.extension_client import Headers, RemoteError, Why
+from orchestra.store.objects.extension_client import FailureCause, Headers, RemoteError
 
 _HEAD_BYTES_MAX: Final = 256 << 10
 _LARGE_BYTES: Final = 256 << 10
@@ -127,7 +127,7 @@ class Link:
 
         def check(size: int) -> None:
             if size > limit:
-                raise RemoteError(Why.BAD_ANSWER, f"the response has more than {limit} bytes")
+                raise RemoteError(FailureCause.BAD_ANSWER, f"the response has more than {limit} bytes")
 
         check(int(found.get("content-length", 0)))
         while data := await self.read():

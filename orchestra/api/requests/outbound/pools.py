@@ -30,12 +30,12 @@ from orchestra.objects.network.proxy_targets import Place
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.extension_client import (
     IS_ROUTINE,
-    Answer,
+    ExtensionResponse,
+    ExtensionServer,
+    FailureCause,
     Headers,
     RemoteError,
-    Server,
-    Why,
-    failure_of,
+    failure_message,
 )
 
 # For each server at each master. Further calls wait for their turn, and further streams are refused.
@@ -64,7 +64,7 @@ _LINE_BYTES_MAX: Final = 4 << 20
 class _Key(NamedTuple):
     """Connections are shared by the calls that have all this in common."""
 
-    server: Server
+    server: ExtensionServer
     # The certificate that the master shows.
     own: Tls | None
     # Users' requests to an aggregated server count apart, so that they cannot hold up its checks.
@@ -91,29 +91,31 @@ class Pools:
         self._leader_changed = leader_changed
         self._pools: dict[_Key, _Pool] = {}
         self._lines: set[Line] = set()
-        self._rooms: WeakValueDictionary[Server, asyncio.Semaphore] = WeakValueDictionary()
+        self._rooms: WeakValueDictionary[ExtensionServer, asyncio.Semaphore] = WeakValueDictionary()
 
     async def send(
         self,
-        server: Server,
+        server: ExtensionServer,
         method: str,
         target: str,
         headers: Headers,
         body: bytes,
         seconds: float,
         limit: int,
-    ) -> Answer:
+    ) -> ExtensionResponse:
         """Sends a request and returns its whole answer, as Transport.send says."""
         agent = "kube-aggregator" if server.is_aggregated else "kube-apiserver-admission"
         sending = Sending(method, target, (("user-agent", agent), *headers), body)
         async with self.exchange(server, sending, seconds, is_stream=False) as link:
             try:
-                return Answer(link.status, await link.read_all(limit, self._room(server)), link.headers)
+                return ExtensionResponse(
+                    link.status, await link.read_all(limit, self._room(server)), link.headers
+                )
             except BROKEN as error:
                 raise _failure(error, link.place) from None
 
     async def lines(
-        self, server: Server, target: str, headers: Headers, seconds: float
+        self, server: ExtensionServer, target: str, headers: Headers, seconds: float
     ) -> AsyncGenerator[bytes, None]:
         """Yields the lines of a streamed answer, as Transport.lines says."""
         until = asyncio.get_running_loop().time() + seconds
@@ -122,8 +124,10 @@ class Pools:
             try:
                 if link.status != 200:
                     async with asyncio.timeout_at(until):
-                        answer = Answer(link.status, await link.read_all(_LINE_BYTES_MAX, self._room(server)))
-                    raise RemoteError(Why.BAD_ANSWER, failure_of(answer))
+                        answer = ExtensionResponse(
+                            link.status, await link.read_all(_LINE_BYTES_MAX, self._room(server))
+                        )
+                    raise RemoteError(FailureCause.BAD_ANSWER, failure_message(answer))
                 while len(held) <= _LINE_BYTES_MAX:
                     async with asyncio.timeout_at(until):
                         if not (data := await link.read()):
@@ -139,11 +143,19 @@ class Pools:
                 return
             except BROKEN as error:
                 raise _failure(error, link.place) from None
-        raise RemoteError(Why.BAD_ANSWER, f"a line of the response has more than {_LINE_BYTES_MAX} bytes")
+        raise RemoteError(
+            FailureCause.BAD_ANSWER, f"a line of the response has more than {_LINE_BYTES_MAX} bytes"
+        )
 
     @asynccontextmanager
     async def exchange(
-        self, server: Server, sending: Sending, seconds: float, *, is_stream: bool, for_user: bool = False
+        self,
+        server: ExtensionServer,
+        sending: Sending,
+        seconds: float,
+        *,
+        is_stream: bool,
+        for_user: bool = False,
     ) -> AsyncIterator[Link]:
         """Sends a request. The block gets the connection, on which the head of the response has arrived.
 
@@ -169,7 +181,7 @@ class Pools:
                 raise
             more = f": {delays[0]}" if delays else ""
             raise RemoteError(
-                delays[0].why if delays else Why.TIMEOUT, f"context deadline exceeded{more}"
+                delays[0].why if delays else FailureCause.TIMEOUT, f"context deadline exceeded{more}"
             ) from None
         finally:
             if link is not None:
@@ -184,7 +196,7 @@ class Pools:
             line.close()
         await asyncio.gather(*(line.task for line in lines), return_exceptions=True)
 
-    def _room(self, server: Server) -> asyncio.Semaphore:
+    def _room(self, server: ExtensionServer) -> asyncio.Semaphore:
         return self._rooms.setdefault(server, asyncio.Semaphore(LARGE_MAX))
 
     def _forget(self, pool: "_Pool") -> None:
@@ -269,7 +281,7 @@ class Pools:
             pool.set_places([])
             raise
         except ApiError as error:
-            raise _NotYet(Why.NO_AGENT, f"the service cannot be read: {error}") from None
+            raise _NotYet(FailureCause.NO_AGENT, f"the service cannot be read: {error}") from None
 
     async def _connect(self, pool: "_Pool", place: Place) -> Link:
         try:
@@ -380,11 +392,11 @@ class _Pool:
             self._emptied(self)
 
 
-def _not_awake(server: Server) -> RemoteError:
+def _not_awake(server: ExtensionServer) -> RemoteError:
     none = f'no endpoints available for service "{server.host.partition(".")[0]}"'
     if IS_ROUTINE.get():
-        return RemoteError(Why.ASLEEP, f"{none}: its pods sleep")
-    return _NotYet(Why.NO_ENDPOINTS, f"{none}: its pods were woken, and none is ready yet")
+        return RemoteError(FailureCause.ASLEEP, f"{none}: its pods sleep")
+    return _NotYet(FailureCause.NO_ENDPOINTS, f"{none}: its pods were woken, and none is ready yet")
 
 
 def _failure(error: Exception, place: Place, doing: str = "read tcp") -> RemoteError:
@@ -394,20 +406,22 @@ def _failure(error: Exception, place: Place, doing: str = "read tcp") -> RemoteE
         case BadRequest():
             # The agent's text names the pod, and ends with the system's.
             cause, _, reason = error.message.rpartition(": ")
-            return RemoteError(Why.REFUSED, f"{where}: connect: {reason}" + f" ({cause})" * bool(cause))
+            return RemoteError(
+                FailureCause.REFUSED, f"{where}: connect: {reason}" + f" ({cause})" * bool(cause)
+            )
         case NotFound():
-            return RemoteError(Why.NO_ENDPOINTS, f"{where}: {error}")
+            return RemoteError(FailureCause.NO_ENDPOINTS, f"{where}: {error}")
         case ApiError():
-            return (_NotYet if error.not_done else RemoteError)(Why.NO_AGENT, f"{where}: {error}")
+            return (_NotYet if error.not_done else RemoteError)(FailureCause.NO_AGENT, f"{where}: {error}")
         case ssl.SSLError():
             return tls_failure(error)
         case socket.gaierror():
-            return RemoteError(Why.REFUSED, f"dial tcp: lookup {place.address}: no such host")
+            return RemoteError(FailureCause.REFUSED, f"dial tcp: lookup {place.address}: no such host")
         case OSError(errno=int(number)) if number in errno.errorcode:
             step = "connect" if doing == "dial tcp" else "read"
-            return RemoteError(Why.REFUSED, f"{where}: {step}: {os.strerror(number).lower()}")
+            return RemoteError(FailureCause.REFUSED, f"{where}: {step}: {os.strerror(number).lower()}")
         case OSError():
-            return RemoteError(Why.REFUSED, f"EOF: {host_port(place.address, place.port)}: {error}")
+            return RemoteError(FailureCause.REFUSED, f"EOF: {host_port(place.address, place.port)}: {error}")
         case h11.LocalProtocolError():
-            return RemoteError(Why.REFUSED, f"net/http: invalid request: {str(error)[:200]}")
-    return RemoteError(Why.BAD_ANSWER, f"malformed HTTP response: {str(error)[:200]}")
+            return RemoteError(FailureCause.REFUSED, f"net/http: invalid request: {str(error)[:200]}")
+    return RemoteError(FailureCause.BAD_ANSWER, f"malformed HTTP response: {str(error)[:200]}")

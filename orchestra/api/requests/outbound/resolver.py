@@ -12,10 +12,10 @@ from orchestra.objects.workloads.scale_to_zero import is_waiting, wakes
 from orchestra.pb import core
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.extension_client import RemoteError, Server, Why
+from orchestra.store.objects.extension_client import ExtensionServer, FailureCause, RemoteError
 
 
-async def places_of(objects: ObjectStore, server: Server) -> tuple[list[Place], bool]:
+async def places_of(objects: ObjectStore, server: ExtensionServer) -> tuple[list[Place], bool]:
     """Returns the ready places of a server, and whether its pods may sleep. Only then may it have none.
 
     Raises: RemoteError, ApiError.
@@ -26,12 +26,14 @@ async def places_of(objects: ObjectStore, server: Server) -> tuple[list[Place], 
     try:
         service = await objects.get(SERVICE, namespace, name)
     except NotFound:
-        raise RemoteError(Why.NO_SERVICE, f'service "{name}" not found') from None
+        raise RemoteError(FailureCause.NO_SERVICE, f'service "{name}" not found') from None
     if service.spec.type == "ExternalName":
         return [Place(service.spec.externalName, server.port)], False
     ports = [each for each in service.spec.ports if each.port == server.port and each.protocol == "TCP"]
     if not ports:
-        raise RemoteError(Why.NO_SERVICE, f'no service port {server.port} found for service "{name}"')
+        raise RemoteError(
+            FailureCause.NO_SERVICE, f'no service port {server.port} found for service "{name}"'
+        )
     slices = await objects.list(ENDPOINT_SLICE, namespace, labels=selector_from_map({SERVICE_NAME: name}))
     listed = slices.items
     found = ready_endpoints(service, listed, ports[0].name)
@@ -39,11 +41,11 @@ async def places_of(objects: ObjectStore, server: Server) -> tuple[list[Place], 
         # kube-apiserver calls the cluster IP, which falls back on terminating pods.
         found = ready_endpoints(service, listed, ports[0].name, is_last_resort)
     if not found and not is_waiting(slices.items):
-        raise RemoteError(Why.NO_ENDPOINTS, f'no endpoints available for service "{name}"')
+        raise RemoteError(FailureCause.NO_ENDPOINTS, f'no endpoints available for service "{name}"')
     return found, wakes(slices.items)
 
 
-async def way_to(objects: ObjectStore, server: Server, place: Place) -> streams.StreamRequest | None:
+async def way_to(objects: ObjectStore, server: ExtensionServer, place: Place) -> streams.StreamRequest | None:
     """Returns the stream that leads to a place, or None if the master dials it. Raises: ApiError."""
     if server.service is None:
         return None

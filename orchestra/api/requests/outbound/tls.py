@@ -12,13 +12,13 @@ from orchestra.api.requests.tunnel import Connection, TlsTunnel
 from orchestra.base.go_x509.certificate import Certificate
 from orchestra.base.go_x509.pem import bundle_problem
 from orchestra.security.pki.server_verification import Untrusted, read_bundle, verify_server
-from orchestra.store.objects.extension_client import RemoteError, Server, Why
+from orchestra.store.objects.extension_client import ExtensionServer, FailureCause, RemoteError
 
 
 class Securing:
     """Secures the connections to one server. `own` is the certificate that the master shows."""
 
-    def __init__(self, server: Server, own: Tls | None) -> None:
+    def __init__(self, server: ExtensionServer, own: Tls | None) -> None:
         self._own = own
         self._server = server
         self._trusted: Sequence[Certificate] = ()
@@ -31,7 +31,7 @@ class Securing:
             self._trusted = await asyncio.to_thread(read_bundle, server.ca_bundle)
             if not self._trusted:
                 why = bundle_problem(server.ca_bundle) or "no valid certificate authority data seen"
-                raise RemoteError(Why.CERTIFICATE, f"unable to load root certificates: {why}")
+                raise RemoteError(FailureCause.CERTIFICATE, f"unable to load root certificates: {why}")
         context = await asyncio.to_thread(
             _context, not server.ca_bundle and not server.skips_verification, self._own
         )
@@ -42,22 +42,26 @@ class Securing:
                 shown, now = secured.certificates(), datetime.now(UTC)
                 await asyncio.to_thread(verify_server, shown, self._trusted, server.host, now)
         except Untrusted as error:
-            raise RemoteError(Why.CERTIFICATE, f"tls: failed to verify certificate: {error}") from None
+            raise RemoteError(
+                FailureCause.CERTIFICATE, f"tls: failed to verify certificate: {error}"
+            ) from None
         except ssl.SSLCertVerificationError as error:
             why = f"x509: {_said_by_go(error)} (there is no caBundle, so the system's authorities count)"
-            raise RemoteError(Why.CERTIFICATE, f"tls: failed to verify certificate: {why}") from None
+            raise RemoteError(FailureCause.CERTIFICATE, f"tls: failed to verify certificate: {why}") from None
         except ssl.SSLError as error:
             raise tls_failure(error) from None
         except ValueError as error:
-            raise RemoteError(Why.CERTIFICATE, f"tls: invalid server name: {error}") from None
+            raise RemoteError(FailureCause.CERTIFICATE, f"tls: invalid server name: {error}") from None
         return secured
 
 
 def tls_failure(error: ssl.SSLError) -> RemoteError:
     """Returns the error for a failure of TLS itself."""
     if error.reason in ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_LONG"):
-        return RemoteError(Why.CERTIFICATE, "http: server gave HTTP response to HTTPS client")
-    return RemoteError(Why.CERTIFICATE, f"tls: {(error.reason or str(error)).lower().replace('_', ' ')}")
+        return RemoteError(FailureCause.CERTIFICATE, "http: server gave HTTP response to HTTPS client")
+    return RemoteError(
+        FailureCause.CERTIFICATE, f"tls: {(error.reason or str(error)).lower().replace('_', ' ')}"
+    )
 
 
 def _said_by_go(error: ssl.SSLCertVerificationError) -> str:

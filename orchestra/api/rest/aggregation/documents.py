@@ -17,13 +17,13 @@ from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.extension_client import (
     AS_AGGREGATOR,
     DISCOVERY_BYTES_MAX,
-    Answer,
+    ExtensionResponse,
+    FailureCause,
     RemoteError,
-    Why,
     aggregated_server,
-    failure_of,
-    parsed,
-    routine,
+    failure_message,
+    parse_response,
+    routine_calls,
 )
 
 if TYPE_CHECKING:
@@ -71,16 +71,16 @@ class Documents:
     async def _follow(self) -> None:
         while await self._is_wanted():
             # A server that sleeps is woken only for its first documents, which stay valid while it sleeps.
-            with routine(self.discovered is not None):
+            with routine_calls(self.discovered is not None):
                 await self._fetch()
             await asyncio.sleep(_RETRY_SECONDS if self.discovered is None else _REFRESH_SECONDS)
 
     async def _fetch(self) -> None:
         try:
             answer = await self._get(f"/{self.root}", DISCOVERY_BYTES_MAX)
-            self.discovered = await parsed(answer, self._discovered)
+            self.discovered = await parse_response(answer, self._discovered)
         except (RemoteError, ValueError) as error:
-            if isinstance(error, RemoteError) and error.why is Why.ASLEEP:
+            if isinstance(error, RemoteError) and error.why is FailureCause.ASLEEP:
                 return
             self.discovered = None
             self._note(error)
@@ -107,19 +107,21 @@ class Documents:
             log.warning("a document of an aggregated server cannot be read", api=self.root, why=error)
         self._has_warned = True
 
-    async def _get(self, path: str, limit: int, tag: str = "", *, also: Sequence[int] = ()) -> Answer:
+    async def _get(
+        self, path: str, limit: int, tag: str = "", *, also: Sequence[int] = ()
+    ) -> ExtensionResponse:
         """Fetches a document. Raises: RemoteError; ValueError for a status that is not 200 or in `also`."""
         headers = [*AS_AGGREGATOR, ("accept", "application/json"), *[("if-none-match", tag)] * bool(tag)]
         answer = await self._objects.remote.send(
             aggregated_server(self.service), "GET", path, headers, seconds=_FETCH_SECONDS, limit=limit
         )
         if answer.status not in (200, *also):
-            raise ValueError(f"{path}: {failure_of(answer)}")
+            raise ValueError(f"{path}: {failure_message(answer)}")
         return answer
 
     async def _fetch_v3(self) -> None:
         answer = await self._get("/openapi/v3", DISCOVERY_BYTES_MAX, also=(404,))
-        paths = (await parsed(answer, json_object)).get("paths") if answer.status == 200 else None
+        paths = (await parse_response(answer, json_object)).get("paths") if answer.status == 200 else None
         self.has_v3 = isinstance(paths, dict) and self.root in paths
 
     async def _fetch_v2(self) -> None:

@@ -79,4 +79,4 @@ class LeaseExtension:
             self._stored_ms = extension_ms
             self._revision = commit.revision
         else:
-            self._take(commit.seen[0])
+            self._take(commit.current_kvs[0])

@@ -26,7 +26,7 @@ from orchestra.store.mvcc.model import Put
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.authors import EXEMPT, writing_as
 from orchestra.store.objects.guarded_store import GuardedStore
-from orchestra.store.objects.reservations import NO_CLAIMS, Claim, Claims
+from orchestra.store.objects.reservations import NO_RESERVATIONS, Reservation, ReservationSet
 
 log = get_logger("agents")
 
@@ -102,7 +102,7 @@ class NodeRanges:
         held: list[Network] = []
         wished = _networks(register.pod_cidrs[: len(FAMILIES)])
 
-        async def plan(node: core.Node) -> Claims:
+        async def plan(node: core.Node) -> ReservationSet:
             nonlocal why
             why = ""
             while not node.spec.podCIDRs:
@@ -114,11 +114,11 @@ class NodeRanges:
                 if all(self._taken.count(block) == 1 for block in held):
                     node.spec.podCIDR, node.spec.podCIDRs[:] = str(held[0]), map(str, held)
                     claims = [
-                        Claim(key, b"", revision=kv.mod_revision if kv else 0)
+                        Reservation(key, b"", revision=kv.mod_revision if kv else 0)
                         for key, kv in zip(keys, found, strict=True)
                     ]
-                    return Claims(claims, [Put(LAST_KEY, joined(self._last.values()).encode())])
-            return NO_CLAIMS
+                    return ReservationSet(claims, [Put(LAST_KEY, joined(self._last.values()).encode())])
+            return NO_RESERVATIONS
 
         try:
             node = await self._objects.allocate(NODE, "", register.name, plan)

@@ -243,7 +243,7 @@ async def write_node(objects: ObjectStore, register: agent.Register) -> str:
             log.warning("what an agent says of its node is refused", node=name, why=error)
 
     try:
-        with writing_as(replace(authors.node(name), patience=PATIENCE_SECONDS)):
+        with writing_as(replace(authors.node_author(name), webhook_budget_seconds=PATIENCE_SECONDS)):
             try:
                 await update(update_node)
             except NotFound:

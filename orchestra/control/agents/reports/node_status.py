@@ -9,7 +9,7 @@ from orchestra.control.agents.nodes.registration import update_report
 from orchestra.objects.kinds import NODE
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.authors import AUTHOR, node
+from orchestra.store.objects.authors import AUTHOR, node_author
 
 log = get_logger("agents")
 
@@ -30,7 +30,7 @@ class NodeStatusWriter:
 
     async def run(self) -> None:
         """Writes until cancelled; retries what cannot be written."""
-        AUTHOR.set(node(self._node))
+        AUTHOR.set(node_author(self._node))
         backoff = Backoff(50, 2000, rng=self._objects.rng)
         while True:
             await self._wake.wait()

@@ -30,7 +30,7 @@ from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, meta
 from orchestra.store.informer import BY_NODE, Informer
 from orchestra.store.objects import ObjectStore, authors
-from orchestra.store.objects.worker_pool import run_workers, sleep_relieved
+from orchestra.store.objects.worker_pool import run_workers, sleep_with_replacement
 
 log = get_logger("agents")
 
@@ -131,7 +131,7 @@ class PodReportWriter:
     async def run(self) -> None:
         """Writes until cancelled, from begin() on."""
         await self._begun.wait()
-        await run_workers(self._step, 1, replace(authors.node(self._node), waiting=self._without_turn))
+        await run_workers(self._step, 1, replace(authors.node_author(self._node), waiting=self._without_turn))
 
     async def _step(self) -> None:
         """Writes a batch. The next one begins early if a report waits for a webhook or for its next try."""
@@ -155,7 +155,7 @@ class PodReportWriter:
             else:
                 self._pending.setdefault(uid, report)
                 backoff = self._backoffs.setdefault(uid, Backoff(50, 2000, rng=self._objects.rng))
-                await sleep_relieved(backoff.next_ms() / 1000)
+                await sleep_with_replacement(backoff.next_ms() / 1000)
         finally:
             self._writing.discard(uid)
             if uid in self._pending:

@@ -21,7 +21,7 @@ from orchestra.pb import storage
 from orchestra.store.events import Recorder
 from orchestra.store.informer import BY_NODE, Informers
 from orchestra.store.objects import ObjectStore, authors
-from orchestra.store.objects.worker_pool import run_workers, sleep_relieved
+from orchestra.store.objects.worker_pool import run_workers, sleep_with_replacement
 
 log = get_logger("agents")
 
@@ -98,7 +98,7 @@ class VolumeReportWriter:
 
     async def run(self) -> None:
         """Writes until cancelled; retries what cannot be written."""
-        await run_workers(self._step, 1, authors.node(self._node))
+        await run_workers(self._step, 1, authors.node_author(self._node))
 
     async def _step(self) -> None:
         while (name := next((each for each in self._waiting if each not in self._writing), None)) is None:
@@ -116,7 +116,7 @@ class VolumeReportWriter:
             else:
                 log.debug("cannot write a volume report yet", node=self._node, why=error)
                 self._waiting.setdefault(name, report)
-                await sleep_relieved(self._backoff.next_ms() / 1000)
+                await sleep_with_replacement(self._backoff.next_ms() / 1000)
         else:
             self._backoff.reset()
         finally:

@@ -15,7 +15,7 @@ from orchestra.objects.aggregation import is_aggregated, is_available, why_unava
 from orchestra.objects.kinds import API_SERVICE
 from orchestra.pb import apiregistration, meta
 from orchestra.store.informer import Handler, latest
-from orchestra.store.objects.extension_client import aggregated_server, routine
+from orchestra.store.objects.extension_client import aggregated_server, routine_calls
 
 log = get_logger("controllers.aggregation")
 
@@ -190,7 +190,7 @@ class AggregatedApis:
         try:
             while True:
                 try:
-                    with routine():
+                    with routine_calls():
                         version = await self._fill(kind, cache)
                         while True:
                             version = await self._watch(kind, cache, version)

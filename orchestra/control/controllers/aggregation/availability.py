@@ -24,7 +24,7 @@ from orchestra.objects.kinds import API_SERVICE, ENDPOINT_SLICE, SERVICE
 from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS, is_waiting, waking_replicas
 from orchestra.pb import apiregistration, core, discovery
 from orchestra.store.informer import Informer, latest
-from orchestra.store.objects.extension_client import routine
+from orchestra.store.objects.extension_client import routine_calls
 
 # A server that hangs holds a worker for the time of one check.
 WORKERS: Final = 8
@@ -115,7 +115,7 @@ class AvailabilityReconciler:
             await self._write(api, verdict)
             return DONE
         try:
-            with routine(is_available(api)):
+            with routine_calls(is_available(api)):
                 kinds = await self._apis.discover(api)
         except ApiError as error:
             failures = self._failures[key] = self._failures.get(key, 0) + 1

@@ -16,14 +16,14 @@ from orchestra.pb import apiregistration, autoscaling, meta
 from orchestra.store.objects.extension_client import (
     AS_AGGREGATOR,
     DISCOVERY_BYTES_MAX,
-    Answer,
-    Remote,
+    ExtensionClient,
+    ExtensionResponse,
+    ExtensionServer,
+    FailureCause,
     RemoteError,
-    Server,
-    Why,
     aggregated_server,
-    failure_of,
-    parsed,
+    failure_message,
+    parse_response,
 )
 
 _CHECK_SECONDS: Final = 5.0
@@ -43,7 +43,7 @@ _METADATA: Final = f"{_JSON};as=PartialObjectMetadata%s;g=meta.k8s.io;v=v1,{_JSO
 class RemoteKind:
     """A kind of an aggregated server whose objects can be listed and deleted."""
 
-    server: Server
+    server: ExtensionServer
     group: str
     version: str
     listed: Listed
@@ -81,9 +81,9 @@ class RemoteObject:
 class Client:
     """Has the verbs of ObjectStore that controllers use. Every method raises ApiError only."""
 
-    def __init__(self, remote: Remote) -> None:
+    def __init__(self, remote: ExtensionClient) -> None:
         self._remote = remote
-        self._hanging: set[Server] = set()
+        self._hanging: set[ExtensionServer] = set()
 
     async def kinds(self, api: apiregistration.APIService) -> tuple[RemoteKind, ...]:
         """Asks the server of an APIService for its kinds."""
@@ -102,7 +102,7 @@ class Client:
         if not 200 <= answer.status < 300:
             raise Unavailable(f"bad status from {url}: {answer.status}")
         try:
-            listed = await parsed(answer, parse_resources)
+            listed = await parse_response(answer, parse_resources)
         except ValueError as error:
             raise Unavailable(f"{url} is no APIResourceList: {error}") from None
         return tuple(
@@ -143,7 +143,7 @@ class Client:
         try:
             async with aclosing(self._remote.lines(kind.server, target, headers, seconds=seconds)) as lines:
                 async for line in lines:
-                    event = _json_of(kind, Answer(200, line))
+                    event = _json_of(kind, ExtensionResponse(200, line))
                     if event.get("type") == "ERROR":
                         raise Expired(f"the watch of {kind} has failed: {str(event.get('object'))[:200]}")
                     yield _text(event.get("type")), _object(kind, event.get("object"))
@@ -195,8 +195,8 @@ class Client:
         _check(kind, await self._send(kind.server, "PUT", f"{kind.path(namespace, name)}/scale", body), name)
 
     async def _send(
-        self, server: Server, method: str, target: str, body: object = None, *, accept: str = _JSON
-    ) -> Answer:
+        self, server: ExtensionServer, method: str, target: str, body: object = None, *, accept: str = _JSON
+    ) -> ExtensionResponse:
         if server in self._hanging:
             raise Unavailable(f"{server.host} does not answer in time")
         headers = [*AS_AGGREGATOR, ("accept", accept)]
@@ -209,20 +209,20 @@ class Client:
                 server, method, target, headers, sent, seconds=_CALL_SECONDS, limit=_PAGE_BYTES_MAX
             )
         except RemoteError as error:
-            if error.why is Why.TIMEOUT:
+            if error.why is FailureCause.TIMEOUT:
                 self._hanging.add(server)
                 asyncio.get_running_loop().call_later(_SPARED_SECONDS, self._hanging.discard, server)
             raise Unavailable(str(error)) from None
 
 
-def _check(kind: RemoteKind, answer: Answer, name: str) -> None:
+def _check(kind: RemoteKind, answer: ExtensionResponse, name: str) -> None:
     if 200 <= answer.status < 300:
         return
     failure: type[ApiError] = {409: Conflict, 410: Expired}.get(answer.status, Unavailable)
     if answer.status == 404 and name and _names(answer.body) == name:
         # Any other 404 may mean that the server lacks the path, and would have dependents deleted wrongly.
         failure = NotFound
-    raise failure(f"{kind}: {_text(failure_of(answer))}")
+    raise failure(f"{kind}: {_text(failure_message(answer))}")
 
 
 def _names(status: bytes) -> object:
@@ -232,7 +232,7 @@ def _names(status: bytes) -> object:
         return None
 
 
-def _json_of(kind: RemoteKind, answer: Answer, name: str = "") -> dict[str, Any]:
+def _json_of(kind: RemoteKind, answer: ExtensionResponse, name: str = "") -> dict[str, Any]:
     _check(kind, answer, name)
     try:
         return json_object(answer.body)

@@ -25,8 +25,8 @@ from orchestra.store.objects.extension_client import (
     AS_AGGREGATOR,
     RemoteError,
     aggregated_server,
-    failure_of,
-    parsed,
+    failure_message,
+    parse_response,
 )
 
 # The versions of each API, the preferred one first. Their paths and values are the same.
@@ -147,8 +147,8 @@ class Adapters:
             limit=_ANSWER_BYTES_MAX,
         )
         if answer.status != 200:
-            raise Unavailable(failure_of(answer).encode(errors="replace").decode())
-        items = await parsed(answer, _items)
+            raise Unavailable(failure_message(answer).encode(errors="replace").decode())
+        items = await parse_response(answer, _items)
         if not items:
             raise Unavailable(f"no metrics returned from {api} metrics API")
         if metric.type == "Object" and len(items) > 1:

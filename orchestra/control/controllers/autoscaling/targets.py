@@ -73,7 +73,7 @@ class Targets:
         # A write of the target's status is no reason to fail.
         wanted.metadata.ClearField("resourceVersion")
         how = WriteOptions(manager=_MANAGER, view=_version(form))
-        await self._objects.update_scale(form.stored, wanted, scale.spec.replicas, how=how)
+        await self._objects.update_scale(form.stored, wanted, scale.spec.replicas, write_options=how)
 
 
 def _version(form: Resource) -> Resource | None:

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Final
 
-from orchestra.store.objects.authors import API_SERVER, CONTROLLER_MANAGER, EXEMPT, Author, controller
+from orchestra.store.objects.authors import API_SERVER, CONTROLLER_MANAGER, EXEMPT, Author, controller_author
 
 _AUTHORS: Final[Mapping[str, Author]] = {
     # A failover needs these. docs/webhooks.md lists them.
@@ -24,22 +24,22 @@ _AUTHORS: Final[Mapping[str, Author]] = {
     "storageclass": API_SERVER,
     "system-objects": API_SERVER,
     "serviceaccount-token": CONTROLLER_MANAGER,
-    "attributes-class": controller("volumeattributesclass-protection-controller"),
-    "certificate-signer": controller("certificate-controller"),
-    "clusterrole": controller("clusterrole-aggregation-controller"),
-    "daemonset": controller("daemon-set-controller"),
-    "garbage-collector": controller("generic-garbage-collector"),
-    "horizontal-pod-autoscaler": controller("horizontal-pod-autoscaler"),
-    "job-stray-pods": controller("job-controller"),
-    "load-balancer": controller("service-controller"),
-    "persistentvolume": controller("persistent-volume-binder"),
-    "pod-garbage-collector": controller("pod-garbage-collector"),
-    "replicationcontroller": controller("replication-controller"),
-    "root-ca-publisher": controller("root-ca-cert-publisher"),
-    "serviceaccount": controller("service-account-controller"),
+    "attributes-class": controller_author("volumeattributesclass-protection-controller"),
+    "certificate-signer": controller_author("certificate-controller"),
+    "clusterrole": controller_author("clusterrole-aggregation-controller"),
+    "daemonset": controller_author("daemon-set-controller"),
+    "garbage-collector": controller_author("generic-garbage-collector"),
+    "horizontal-pod-autoscaler": controller_author("horizontal-pod-autoscaler"),
+    "job-stray-pods": controller_author("job-controller"),
+    "load-balancer": controller_author("service-controller"),
+    "persistentvolume": controller_author("persistent-volume-binder"),
+    "pod-garbage-collector": controller_author("pod-garbage-collector"),
+    "replicationcontroller": controller_author("replication-controller"),
+    "root-ca-publisher": controller_author("root-ca-cert-publisher"),
+    "serviceaccount": controller_author("service-account-controller"),
 }
 
 
 def author_of(name: str) -> Author:
     """The author of a controller's writes. Most are named as `replicaset` is: `replicaset-controller`."""
-    return _AUTHORS.get(name) or controller(f"{name}-controller")
+    return _AUTHORS.get(name) or controller_author(f"{name}-controller")

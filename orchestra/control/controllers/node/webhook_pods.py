@@ -11,7 +11,7 @@ from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.selectors import selector_from_map
 from orchestra.pb import core
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.admission.webhooks.hooks import Hook, Hooks
+from orchestra.store.objects.admission.webhooks.hooks import Hook, WebhookIndex
 
 _PODS_MAX: Final = 64
 
@@ -23,7 +23,9 @@ async def own_pods(objects: ObjectStore, hook: Hook) -> Sequence[core.Pod] | Non
     """
     form = Resource(POD)
     named = hook.spec.clientConfig.service
-    is_for_pods = any(it.serves(form) and it.covers("CREATE", POD.plural, "") for it in hook.rules)
+    is_for_pods = any(
+        it.matches_form(form) and it.matches_operation("CREATE", POD.plural, "") for it in hook.rules
+    )
     if hook.fails_open or not named.name or not is_for_pods:
         return None
     with suppress(NotFound):
@@ -47,7 +49,7 @@ async def irreplaceable(objects: ObjectStore, pods: Sequence[core.Pod], cut_off:
     """
     namespaces = {pod.metadata.namespace for pod in pods}
     found = set[str]()
-    for hook in (await objects.reviewing.configurations.refresh()).derived(Hooks).all:
+    for hook in (await objects.review_dispatcher.configurations.refresh()).memoized(WebhookIndex).all:
         if hook.spec.clientConfig.service.namespace in namespaces and not hook.spec.matchConditions:
             own = await own_pods(objects, hook) or ()
             staying = [pod for pod in own if not pod.metadata.HasField("deletionTimestamp")]

@@ -253,7 +253,7 @@ class SleepReconciler:
         its = workload.metadata
         how = WriteOptions(keeps_managers=True)
         changed = await self._objects.mutate(
-            kind_of(workload), its.namespace, its.name, change, uid=its.uid, how=how
+            kind_of(workload), its.namespace, its.name, change, uid=its.uid, write_options=how
         )
         self._writes.expect(its.uid, changed)
 

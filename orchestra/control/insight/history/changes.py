@@ -66,7 +66,7 @@ class Changes(Plugin):
     def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
         return kind not in _ROUTINE and subresource not in _ROUTINE_PARTS
 
-    def stored(self, request: Request, obj: ApiObject) -> None:
+    def after_commit(self, request: Request, obj: ApiObject) -> None:
         user = CALLER.get().user
         if user.node:
             return

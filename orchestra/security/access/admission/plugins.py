@@ -111,7 +111,7 @@ class AuditedObject(_CallerPlugin):
 
     async def admit(self, request: Request) -> None:
         if _audits_objects(self._gate, self._store, request.kind):
-            manifest = await request.aside(lambda: to_manifest(public(request.obj)))
+            manifest = await request.run_pure_step(lambda: to_manifest(public(request.obj)))
             CALLER.get().annotate("requestObject", manifest)
 
 
@@ -156,7 +156,7 @@ class RightToCreate(_CallerPlugin):
 
     async def admit(self, request: Request) -> None:
         caller = CALLER.get()
-        form = request.how.view or request.kind
+        form = request.write_options.view or request.kind
         if not caller.user.is_superuser:
             await caller.require(
                 Attributes("create", form.group, form.plural, request.namespace, request.name)
@@ -230,7 +230,9 @@ class NoEscalation(_CallerPlugin):
             return
         role = self._gate.policy.role_of(new)
         if role is None and request.dry_run:
-            role = request.how.planned_object(roles, new.metadata.namespace if roles.namespaced else "", name)
+            role = request.write_options.planned_object(
+                roles, new.metadata.namespace if roles.namespaced else "", name
+            )
         if role is None:
             raise not_found(roles.resource, name)
         await self._check_held(user, request.kind, new, role.rules)
@@ -318,9 +320,9 @@ class PodSecurityWarnings(_CallerPlugin):
         if (namespace := namespaces.get("", new.metadata.namespace)) is None:
             return
         warn, audit = (level_of(namespace.metadata.labels, mode) for mode in ("warn", "audit"))
-        if warn != PRIVILEGED and (wrong := await request.aside(lambda: violations(pod, warn))):
+        if warn != PRIVILEGED and (wrong := await request.run_pure_step(lambda: violations(pod, warn))):
             CALLER.get().warn(f"would violate {wrong}")
-        if audit != PRIVILEGED and (wrong := await request.aside(lambda: violations(pod, audit))):
+        if audit != PRIVILEGED and (wrong := await request.run_pure_step(lambda: violations(pod, audit))):
             CALLER.get().add_annotation(f"{LABEL_PREFIX}audit-violations", f"would violate {wrong}")
 
 

@@ -100,7 +100,7 @@ def _name_of(request: Request) -> str:
 
 def _stores_metadata(request: Request) -> bool:
     """A write of the status through gRPC ignores all else, so its callers may send the status alone."""
-    return not request.subresource or request.how.strict
+    return not request.subresource or request.write_options.strict
 
 
 def _changed_keys(new: Mapping[str, str], old: Mapping[str, str]) -> list[str]:

@@ -11,60 +11,60 @@ from collections.abc import Callable
 from typing import Any
 
 from orchestra.store.objects.admission.contract import Plugin
-from orchestra.store.objects.admission.lookups import Facts
+from orchestra.store.objects.admission.lookups import LookupCache
 from orchestra.store.objects.admission.plugins.namespaces import NamespaceLifecycle, PodSecurity
 from orchestra.store.objects.admission.plugins.network import (
     DefaultIngressClass,
     MissingIngressClass,
-    ServiceAddresses,
+    ServiceAllocation,
     ServiceRanges,
 )
 from orchestra.store.objects.admission.plugins.nodes import NewNodeTaint
 from orchestra.store.objects.admission.plugins.pods import (
     DefaultTolerations,
-    PodAccount,
     PodPriority,
     PodRuntimeClass,
+    PodServiceAccount,
     PriorityClassRules,
 )
 from orchestra.store.objects.admission.plugins.quotas import LimitRanger
 from orchestra.store.objects.admission.plugins.volumes import (
-    ClaimGrowth,
+    ClaimResize,
     DefaultStorageClass,
     StorageProtection,
 )
 from orchestra.store.objects.admission.policy.reviewer import CompiledExpressions
-from orchestra.store.objects.allocators.cluster_ips import ClusterIps
-from orchestra.store.objects.allocators.node_ports import NodePorts
+from orchestra.store.objects.allocators.cluster_ips import ClusterIpAllocator
+from orchestra.store.objects.allocators.node_ports import NodePortAllocator
 
 
-def built_in(
-    facts: Facts, ports: NodePorts, addresses: ClusterIps, suffix: Callable[[], str]
+def built_in_plugins(
+    lookups: LookupCache, ports: NodePortAllocator, addresses: ClusterIpAllocator, suffix: Callable[[], str]
 ) -> tuple[Plugin[Any], ...]:
     """Returns the plugins that every store runs. A master's own plugins run after them, and quotas last.
 
     suffix: returns the random suffix of a generated name.
     """
     return (
-        NamespaceLifecycle(facts),
-        LimitRanger(facts),
+        NamespaceLifecycle(lookups),
+        LimitRanger(lookups),
         DefaultTolerations(),
-        PodAccount(facts, suffix),
-        PodSecurity(facts),
-        PodPriority(facts),
-        PriorityClassRules(facts),
-        PodRuntimeClass(facts),
-        DefaultStorageClass(facts),
-        ClaimGrowth(facts),
-        DefaultIngressClass(facts),
-        MissingIngressClass(facts),
+        PodServiceAccount(lookups, suffix),
+        PodSecurity(lookups),
+        PodPriority(lookups),
+        PriorityClassRules(lookups),
+        PodRuntimeClass(lookups),
+        DefaultStorageClass(lookups),
+        ClaimResize(lookups),
+        DefaultIngressClass(lookups),
+        MissingIngressClass(lookups),
         CompiledExpressions(),
-        ServiceRanges(facts),
-        ServiceAddresses(ports, addresses),
+        ServiceRanges(lookups),
+        ServiceAllocation(ports, addresses),
     )
 
 
-def for_the_api() -> tuple[Plugin[Any], ...]:
+def controller_plugins() -> tuple[Plugin[Any], ...]:
     """Returns the plugins that add a taint or a finalizer which a controller later removes.
 
     Only a store whose cluster runs the controllers may use them.

@@ -24,9 +24,9 @@ from orchestra.objects.generic.documents import document_of, object_of
 from orchestra.objects.kinds import NAMESPACE, ApiObject, Kind, ObjectT
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
-from orchestra.store.objects.admission.configurations import Configured
-from orchestra.store.objects.admission.contract import run, weight_of
-from orchestra.store.objects.admission.lookups import Facts, Reliant
+from orchestra.store.objects.admission.configurations import ConfigurationSnapshot
+from orchestra.store.objects.admission.contract import run_pure, weight_of
+from orchestra.store.objects.admission.lookups import LookupCache, LookupRequest
 from orchestra.store.objects.authors import Author
 from orchestra.store.objects.options import DEFAULT_OPTIONS
 
@@ -44,7 +44,7 @@ async def _already_current() -> None:
     """The default for `Attributes.check_preconditions`, for a request that uses no cached objects."""
 
 
-class Part(NamedTuple):
+class ObjectType(NamedTuple):
     """An apiVersion and a kind."""
 
     api_version: str
@@ -67,38 +67,38 @@ class Attributes:
     # The user who makes the request.
     author: Author
     # The webhooks and policies that review the request.
-    configured: Configured
+    snapshot: ConfigurationSnapshot
     kinds: Registry
     convert: Convert
-    facts: Facts
+    lookups: LookupCache
     # The request in which `lookups` records the revisions of the objects that it returns.
-    reliant: Reliant
+    lookup_request: LookupRequest
     # The new and the old object: messages of the stored kind, or of `subresource_type` if that is set. For a
     # CONNECT, `obj` is the options as JSON. A delete has no `obj`. Only an update and a delete have `old`.
     obj: Any = None
     old: Any = None
     # Set for a subresource whose object is not of the resource's kind, such as a Scale or an Eviction.
-    part: Part | None = None
+    subresource_type: ObjectType | None = None
     dry_run: bool = False
     # CreateOptions, UpdateOptions or DeleteOptions. A CONNECT has None.
     options: Json | None = None
     # Called with each warning for the client.
     warn: Callable[[str], None] = DEFAULT_OPTIONS.warn
     # The event loop time by which all webhooks must have responded (see `Author.webhook_budget_seconds`).
-    patient_until: float = math.inf
+    webhook_deadline: float = math.inf
     # Makes a patched message the object of the write, and updates `obj` to it, with defaults.
     # Raises: BadRequest.
-    take: Callable[[Any], None] = field(init=False)
+    set_object: Callable[[Any], None] = field(init=False)
     # Checks that the cached configurations and looked-up objects are current, and otherwise raises an
     # exception that restarts the write. It is awaited before any webhook is called.
-    confirm: Callable[[], Awaitable[None]] = _already_current
+    check_preconditions: Callable[[], Awaitable[None]] = _already_current
     # Two caches by (form, whether it is the old object): of the JSON documents, and of their encodings. Each
     # value begins with the source from which it was computed, to detect that a webhook has replaced it.
-    _shown: dict[tuple[Resource, bool], tuple[ApiObject, Json]] = field(default_factory=dict)
-    _texts: dict[tuple[Resource, bool], tuple[Json | None, bytes]] = field(default_factory=dict)
+    _documents: dict[tuple[Resource, bool], tuple[ApiObject, Json]] = field(default_factory=dict)
+    _encoded: dict[tuple[Resource, bool], tuple[Json | None, bytes]] = field(default_factory=dict)
 
     @property
-    def equivalents(self) -> Sequence[Resource]:
+    def equivalent_forms(self) -> Sequence[Resource]:
         """The other served forms of the same objects."""
         stored = self.form.stored
         return [each for each in self.kinds.resources() if each.stored is stored and each is not self.form]
@@ -113,41 +113,48 @@ class Attributes:
         """Whether an object is so large that it should be processed in a thread."""
         return any(weight_of(each) > LONG_BYTES for each in (self.obj, self.old) if hasattr(each, "metadata"))
 
-    def type_in(self, form: Resource) -> Part:
+    def type_in(self, form: Resource) -> ObjectType:
         """The apiVersion and the kind that the objects have for a rule that matches `form`."""
-        return self.part or Part(form.api_version, form.kind)
+        return self.subresource_type or ObjectType(form.api_version, form.kind)
 
-    async def objects(self, form: Resource) -> tuple[Json | None, Json | None]:
+    async def documents(self, form: Resource) -> tuple[Json | None, Json | None]:
         """Returns the new and the old object as Kubernetes' JSON in a form. Do not modify the results.
 
         Raises: ApiError if a conversion fails.
         """
-        return await self._json(self.obj, form, False), await self._json(self.old, form, True)
+        return await self._document(self.obj, form, False), await self._document(self.old, form, True)
 
-    async def encoded(self, form: Resource) -> list[bytes]:
+    async def encoded_documents(self, form: Resource) -> list[bytes]:
         """Returns both `documents` as encoded JSON, cached for all webhooks. Raises: ApiError."""
         texts = []
-        for is_old, value in zip((False, True), await self.objects(form), strict=True):
-            known = self._texts.get((form, is_old))
-            if known is None or known[0] is not value:
-                known = self._texts[form, is_old] = value, await run(self.is_large, partial(_text, value))
-            texts.append(known[1])
+        for is_old, value in zip((False, True), await self.documents(form), strict=True):
+            cached = self._encoded.get((form, is_old))
+            if cached is None or cached[0] is not value:
+                cached = self._encoded[form, is_old] = (
+                    value,
+                    await run_pure(self.is_large, partial(_encode_json, value)),
+                )
+            texts.append(cached[1])
         return texts
 
-    async def _json(self, obj: Any, form: Resource, is_old: bool) -> Json | None:
+    async def _document(self, obj: Any, form: Resource, is_old: bool) -> Json | None:
         if obj is None or isinstance(obj, dict):
             return obj
-        known = self._shown.get((form, is_old))
-        if known is None or known[0] is not obj:
-            if self.part is None:
+        cached = self._documents.get((form, is_old))
+        if cached is None or cached[0] is not obj:
+            if self.subresource_type is None:
                 [converted] = await self.convert([obj], form)
-                shown = await run(self.is_large, partial(document_of, form, converted))
+                shown = await run_pure(self.is_large, partial(document_of, form, converted))
             else:
-                shown = {"apiVersion": self.part.api_version, "kind": self.part.kind, **served_json(obj)}
-            known = self._shown[form, is_old] = obj, shown
-        return known[1]
+                shown = {
+                    "apiVersion": self.subresource_type.api_version,
+                    "kind": self.subresource_type.kind,
+                    **served_json(obj),
+                }
+            cached = self._documents[form, is_old] = obj, shown
+        return cached[1]
 
-    async def replace(self, form: Resource, document: Any, *, is_long: bool = False) -> None:
+    async def replace_object(self, form: Resource, document: Any, *, is_long: bool = False) -> None:
         """Replaces the request's object with `document`, a patched copy of the result of `documents`.
 
         is_long: whether the document is so large that it should be decoded in a thread.
@@ -161,21 +168,21 @@ class Attributes:
         if isinstance(self.obj, dict):
             self.obj = document
             return
-        if self.part is None:
-            decoded = await run(is_long, partial(object_of, form, document))
+        if self.subresource_type is None:
+            decoded = await run_pure(is_long, partial(object_of, form, document))
         else:
             body = {key: value for key, value in document.items() if key not in ("apiVersion", "kind")}
             decoded = decode(type(self.obj), body, strict=False, null_items=True)
         if decoded.problems:
             raise BadRequest(str(decoded.problems[0].violation()))
         obj = decoded.message
-        if self.part is None and not form.stored.is_built_in:
+        if self.subresource_type is None and not form.stored.is_built_in:
             # Convert a custom object back, because the write continues in the version in which it began.
             own = self.kinds.named(self.obj.apiVersion, form.kind) or self.form
             obj = obj if own.api_version == form.api_version else copy_of((await self.convert([obj], own))[0])
-        await run(is_long, partial(self.take, obj))
+        await run_pure(is_long, partial(self.set_object, obj))
 
-    def request(self, form: Resource) -> Json:
+    def admission_request(self, form: Resource) -> Json:
         """Returns the AdmissionRequest for a rule that matches `form`, without uid, object and oldObject."""
         author = self.author
         user = {
@@ -185,11 +192,11 @@ class Attributes:
             "extra": {key: list(values) for key, values in (author.extra or {}).items()},
         }
         fields = {
-            "kind": _kind(self.type_in(form)),
-            "resource": _resource(form),
+            "kind": _group_version_kind(self.type_in(form)),
+            "resource": _group_version_resource(form),
             "subResource": self.subresource,
-            "requestKind": _kind(self.type_in(self.form)),
-            "requestResource": _resource(self.form),
+            "requestKind": _group_version_kind(self.type_in(self.form)),
+            "requestResource": _group_version_resource(self.form),
             "requestSubResource": self.subresource,
             "name": self.name,
             "namespace": self.namespace,
@@ -202,7 +209,7 @@ class Attributes:
 
     async def lookup(self, kind: Kind[ObjectT], name: str, namespace: str = "") -> ObjectT | None:
         """Returns another object, or None. If that object changes before the commit, the write is retried."""
-        return await self.facts.one(self.reliant, kind, name, namespace)
+        return await self.lookups.get(self.lookup_request, kind, name, namespace)
 
     async def namespace_object(self) -> "core.Namespace | None":
         """Returns the request's Namespace, or None if the request has no namespace or it does not exist."""
@@ -222,14 +229,14 @@ class Attributes:
         return forbidden(self.form.resource, name, why)
 
 
-def _text(value: Json | None) -> bytes:
+def _encode_json(value: Json | None) -> bytes:
     return large_json.encoder()(value).encode()
 
 
-def _kind(type_: Part) -> Json:
+def _group_version_kind(type_: ObjectType) -> Json:
     group, _, version = type_.api_version.rpartition("/")
     return {"group": group, "version": version, "kind": type_.kind}
 
 
-def _resource(form: Resource) -> Json:
+def _group_version_resource(form: Resource) -> Json:
     return {"group": form.group, "version": form.version, "resource": form.plural}

@@ -25,9 +25,9 @@ from orchestra.objects.kinds import (
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, Put, Range, Result, Target
 from orchestra.store.objects.authors import Author
-from orchestra.store.objects.encoding import Decoder, UnreadableObject
+from orchestra.store.objects.encoding import ObjectDecoder, UnreadableObject
 from orchestra.store.objects.guarded_store import GuardedStore
-from orchestra.store.objects.reservations import Claims
+from orchestra.store.objects.reservations import ReservationSet
 
 log = get_logger("admission")
 
@@ -37,18 +37,18 @@ T = TypeVar("T")
 Authorize = Callable[[Author, Any], Awaitable[Any]]
 
 # Writes of these kinds bypass webhooks and policies, so that a broken configuration can always be removed.
-CONFIGURING: Final[tuple[Kind, ...]] = (
+CONFIGURATION_KINDS: Final[tuple[Kind, ...]] = (
     MUTATING_WEBHOOK_CONFIGURATION,
     VALIDATING_WEBHOOK_CONFIGURATION,
     VALIDATING_ADMISSION_POLICY,
     VALIDATING_ADMISSION_POLICY_BINDING,
 )
-STAMP: Final = b"/registry/ranges/admission"
+STAMP_KEY: Final = b"/registry/ranges/admission"
 # The operation that the write of a configuration adds to its transaction.
-STAMPING: Final = Claims(released=(Put(STAMP, b""),))
+STAMP_WRITE: Final = ReservationSet(released=(Put(STAMP_KEY, b""),))
 
 
-class Configured:
+class ConfigurationSnapshot:
     """An immutable snapshot of all configurations at one stamp.
 
     Their status may be outdated, because a write of the status does not change the stamp.
@@ -62,32 +62,34 @@ class Configured:
         self.authorize = authorize
         self.is_empty = not any(objects.values())
         # The comparisons that hold as long as this snapshot is current.
-        self.holds = (Compare(STAMP, Target.MOD, Result.EQUAL, stamp),)
+        self.comparisons = (Compare(STAMP_KEY, Target.MOD, Result.EQUAL, stamp),)
         self._objects = objects
-        self._derived: dict[Callable[[Configured], Any], Any] = {}
+        self._memoized: dict[Callable[[ConfigurationSnapshot], Any], Any] = {}
 
-    def of(self, kind: Kind[ObjectT]) -> Sequence[ObjectT]:
+    def objects_of(self, kind: Kind[ObjectT]) -> Sequence[ObjectT]:
         """Returns the configurations of a kind, sorted by name. Do not modify them."""
         return self._objects.get(kind, ())
 
-    def derived(self, make: Callable[["Configured"], T]) -> T:
+    def memoized(self, make: Callable[["ConfigurationSnapshot"], T]) -> T:
         """Returns `make(self)`, which is computed only once for each function `make`."""
-        if make not in self._derived:
-            self._derived[make] = make(self)
-        found: T = self._derived[make]
+        if make not in self._memoized:
+            self._memoized[make] = make(self)
+        found: T = self._memoized[make]
         return found
 
 
-class Configurations:
+class ConfigurationCache:
     """Holds the newest snapshot that this master has read. All ObjectStores of the master share one cache."""
 
-    def __init__(self, store: GuardedStore, decoder: Decoder, authorize: Authorize | None = None) -> None:
-        self.current = Configured(0, {}, authorize)
+    def __init__(
+        self, store: GuardedStore, decoder: ObjectDecoder, authorize: Authorize | None = None
+    ) -> None:
+        self.current = ConfigurationSnapshot(0, {}, authorize)
         self.store = store
         self._decoder = decoder
         self._loading = asyncio.Lock()
 
-    async def refresh(self) -> Configured:
+    async def refresh(self) -> ConfigurationSnapshot:
         """Returns a current snapshot.
 
         If nothing has changed, this reads only one key. Raises: Unavailable.
@@ -97,19 +99,19 @@ class Configurations:
                 # The stamp is read before the lists. If a configuration changes in between, the snapshot has
                 # an old stamp, and the next write refreshes it again.
                 if (stamp := await self._stamp()) != self.current.stamp:
-                    objects = {kind: await self._list(kind) for kind in CONFIGURING}
-                    self.current = Configured(stamp, objects, self.current.authorize)
+                    objects = {kind: await self._list(kind) for kind in CONFIGURATION_KINDS}
+                    self.current = ConfigurationSnapshot(stamp, objects, self.current.authorize)
         return self.current
 
     async def _stamp(self) -> int:
-        kv = await self.store.get(STAMP)
+        kv = await self.store.get(STAMP_KEY)
         return 0 if kv is None else kv.mod_revision
 
     async def _list(self, kind: Kind) -> list[ApiObject]:
         prefix = kind.prefix.encode()
         objects = []
         # Unchanged objects of the previous snapshot are reused instead of decoded again.
-        known = {each.metadata.resourceVersion: each for each in self.current.of(kind)}
+        known = {each.metadata.resourceVersion: each for each in self.current.objects_of(kind)}
         for kv in (await self.store.range(Range(prefix, prefix_end(prefix)))).kvs:
             same = known.get(str(kv.mod_revision))
             try:

@@ -21,7 +21,7 @@ from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, Kind, ObjectT, O
 from orchestra.pb import meta
 from orchestra.store.mvcc.model import Compare
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
-from orchestra.store.objects.reservations import NO_CLAIMS, Claims
+from orchestra.store.objects.reservations import NO_RESERVATIONS, ReservationSet
 
 T = TypeVar("T")
 
@@ -31,24 +31,24 @@ def weight_of(*objects: Message | None) -> int:
     return sum(weight(each.SerializeToString()) for each in objects if each is not None)
 
 
-def has_many_values(kind: Kind) -> bool:
+def is_crd_or_custom(kind: Kind) -> bool:
     """Returns whether the kind is custom, or is CustomResourceDefinition. Such objects may be much larger."""
     return not kind.is_built_in or kind is CUSTOM_RESOURCE_DEFINITION
 
 
-async def run(is_long: bool, step: Callable[[], T]) -> T:
+async def run_pure(is_long: bool, step: Callable[[], T]) -> T:
     """Runs a pure step, in a thread if `is_long`."""
     return await compute_in_thread_if(is_long, step, "objects")
 
 
-async def run_for(kind: Kind, is_long: bool, step: Callable[[], T]) -> T:
+async def run_pure_for_kind(kind: Kind, is_long: bool, step: Callable[[], T]) -> T:
     """Runs a pure step on an object of `kind`, in a thread if `is_long`.
 
     A step on a CustomResourceDefinition or a custom object can take seconds. Built-in kinds have their own
     thread queue, so that the status update of a large pod does not wait for such a step.
     """
     return await compute_in_thread_if(
-        is_long, step, "objects" if has_many_values(kind) else "built-in objects"
+        is_long, step, "objects" if is_crd_or_custom(kind) else "built-in objects"
     )
 
 
@@ -80,27 +80,27 @@ class Request(Generic[ObjectT_co]):
     # "binding", "eviction", or "allocation" for a master's internal write of allocated addresses.
     subresource: str = ""
     dry_run: bool = False
-    how: WriteOptions = DEFAULT_OPTIONS
+    write_options: WriteOptions = DEFAULT_OPTIONS
     # None unless this is a delete with options.
-    options: meta.DeleteOptions | None = None
+    delete_options: meta.DeleteOptions | None = None
     # The metadata.managedFields to store, in their compressed form. None until they are computed. They are
     # put into `obj` after `Plugin.mutate`.
-    managers: bytes | None = None
+    packed_managed_fields: bytes | None = None
     # The ports, addresses and quota that the transaction acquires or releases. Plugins add to this.
-    claims: Claims = NO_CLAIMS
+    reservations: ReservationSet = NO_RESERVATIONS
     # Whether the write removes the object from the store. A delete may only mark the object as terminating,
     # and an update removes it if it drops the last finalizer. The value is valid from `Plugin.admit` on.
     removes: bool = False
     # Comparisons that the transaction checks, so that admission never acts on outdated cached objects. The
     # key is the store key (or key prefix) that was looked up. `LookupCache` adds most of the entries.
-    premises: dict[bytes, Sequence[Compare]] = field(default_factory=dict)
+    preconditions: dict[bytes, Sequence[Compare]] = field(default_factory=dict)
     # Whether webhooks and policies have already run, on this request or on its Binding or Eviction.
     is_reviewed: bool = False
     # Whether a plugin or a webhook may have changed the object.
     is_mutated: bool = False
     # Whether the object is a copy of an admitted one and has its preconditions, so that only the commit is
     # left. See `verbs/pod_batches.py`.
-    is_admitted: bool = False
+    is_preadmitted: bool = False
 
     @property
     def namespace(self) -> str:
@@ -120,18 +120,18 @@ class Request(Generic[ObjectT_co]):
         return self.old
 
     @property
-    def assumed(self) -> list[Compare]:
+    def precondition_comparisons(self) -> list[Compare]:
         """All comparisons of `preconditions`. While they hold, admission would decide the same again."""
-        return [each for compares in self.premises.values() for each in compares]
+        return [each for compares in self.preconditions.values() for each in compares]
 
     @property
     def is_large(self) -> bool:
         """Whether the new or the old object is so large that it should be processed in a thread."""
         return weight_of(self.obj) > LONG_BYTES or weight_of(self.old) > LONG_BYTES
 
-    async def aside(self, step: Callable[[], T]) -> T:
+    async def run_pure_step(self, step: Callable[[], T]) -> T:
         """Runs a pure step that walks the objects, in a thread if they are large."""
-        return await run_for(self.kind, self.is_large, step)
+        return await run_pure_for_kind(self.kind, self.is_large, step)
 
     def default_again(self) -> None:
         """Sets the object's defaults again, after a webhook has patched it."""
@@ -148,9 +148,9 @@ class Request(Generic[ObjectT_co]):
 
         A strict write, such as one through the REST API, fails with Forbidden. Other writes get a warning.
         """
-        if self.how.strict:
+        if self.write_options.strict:
             raise self.forbidden(why)
-        self.how.warn(why)
+        self.write_options.warn(why)
 
 
 class Plugin(Generic[ObjectT]):
@@ -187,5 +187,5 @@ class Plugin(Generic[ObjectT]):
     async def admit(self, request: Request[ObjectT]) -> None:
         """Checks the validated object as it will be stored, and adds any reservations to the request."""
 
-    def stored(self, request: Request[ObjectT], obj: ObjectT) -> None:
+    def after_commit(self, request: Request[ObjectT], obj: ObjectT) -> None:
         """Is called after the write has been stored as `obj`. It must neither block nor raise."""

@@ -28,15 +28,15 @@ from orchestra.objects.generic.documents import document_of
 from orchestra.objects.kinds import NAMESPACE
 from orchestra.objects.kinds.resources import Resource
 from orchestra.store.objects.admission.attributes import Attributes, Json
-from orchestra.store.objects.admission.configurations import Configured
+from orchestra.store.objects.admission.configurations import ConfigurationSnapshot
 
 T = TypeVar("T")
 
 # The fields of a namespace's metadata that are hidden from expressions.
-_HIDDEN: Final = ("managedFields", "ownerReferences")
+_HIDDEN_NAMESPACE_FIELDS: Final = ("managedFields", "ownerReferences")
 
 
-class _Unanswered(Exception):
+class _AuthorizationNeeded(Exception):
     """Aborts an evaluation that needs a new authorization decision. The argument is the AccessCheck."""
 
 
@@ -47,13 +47,13 @@ async def conditions_hold(conditions: Sequence[Any], attributes: Attributes, for
     Raises: ApiError if the objects cannot be converted.
     """
     source = conditions_source(conditions)
-    known = attributes.configured.derived(_programs)
-    if source not in known:
-        known[source] = await programs_of(source)
-    return await Expressions(attributes).run(known[source], form, None, Evaluation.match)
+    programs_by_source = attributes.snapshot.memoized(_new_program_cache)
+    if source not in programs_by_source:
+        programs_by_source[source] = await compile_programs(source)
+    return await Expressions(attributes).run(programs_by_source[source], form, None, Evaluation.match)
 
 
-def _programs(configured: Configured) -> dict[Source, Compiled]:
+def _new_program_cache(snapshot: ConfigurationSnapshot) -> dict[Source, Compiled]:
     """Creates the cache of compiled match conditions for a snapshot of the configurations.
 
     It needs no size limit, because it is dropped with the snapshot.
@@ -61,7 +61,7 @@ def _programs(configured: Configured) -> dict[Source, Compiled]:
     return {}
 
 
-async def programs_of(source: Source) -> Compiled:
+async def compile_programs(source: Source) -> Compiled:
     """Compiles the expressions of a policy or a webhook in a thread. The compiler caches its results."""
     return await compute_in_thread(partial(compiled, source), "compiling")
 
@@ -72,11 +72,11 @@ class Expressions:
     def __init__(self, attributes: Attributes) -> None:
         self._attributes = attributes
         # The cost that evaluations may still spend on the event loop before yielding to it.
-        self._trial = Budget(QUICK_COST)
+        self._inline_budget = Budget(QUICK_COST)
         self._decisions: dict[AccessCheck, Decision] = {}
 
     async def run(
-        self, programs: Compiled, form: Resource, params: Json | None, what: Callable[[Evaluation], T]
+        self, programs: Compiled, form: Resource, params: Json | None, evaluate: Callable[[Evaluation], T]
     ) -> T:
         """Calls `evaluate` with an Evaluation of the programs for this request, and returns its result.
 
@@ -86,47 +86,49 @@ class Expressions:
         values = await self._values(programs.names, form) | {"params": params}
         is_cheap = True
         while True:
-            if self._trial.left < QUICK_COST // 2:
-                self._trial = Budget(QUICK_COST)
+            if self._inline_budget.left < QUICK_COST // 2:
+                self._inline_budget = Budget(QUICK_COST)
                 await asyncio.sleep(0)
             try:
                 if is_cheap:
-                    return what(Evaluation(programs, values, self._trial))
-                return await compute_in_thread(partial(what, Evaluation(programs, values)), "evaluating")
+                    return evaluate(Evaluation(programs, values, self._inline_budget))
+                return await compute_in_thread(partial(evaluate, Evaluation(programs, values)), "evaluating")
             except TooCostly:
                 is_cheap = False
-            except _Unanswered as unanswered:
-                authorize = self._attributes.configured.authorize
-                asked = unanswered.args[0]
-                self._decisions[asked] = (
-                    Decision(True) if authorize is None else await authorize(self._attributes.author, asked)
+            except _AuthorizationNeeded as needed:
+                authorize = self._attributes.snapshot.authorize
+                access_check = needed.args[0]
+                self._decisions[access_check] = (
+                    Decision(True)
+                    if authorize is None
+                    else await authorize(self._attributes.author, access_check)
                 )
 
-    def _decide(self, asked: AccessCheck) -> Decision:
-        if asked not in self._decisions:
-            raise _Unanswered(asked)
-        return self._decisions[asked]
+    def _decide(self, access_check: AccessCheck) -> Decision:
+        if access_check not in self._decisions:
+            raise _AuthorizationNeeded(access_check)
+        return self._decisions[access_check]
 
     async def _values(self, names: set[str], form: Resource) -> dict[str, Any]:
         """Returns the values of the CEL variables in `names`, which are those that the expressions use."""
         attributes = self._attributes
         values = dict[str, Any]()
         if "object" in names or "oldObject" in names:
-            values["object"], values["oldObject"] = await attributes.objects(form)
+            values["object"], values["oldObject"] = await attributes.documents(form)
         if "request" in names:
-            values["request"] = attributes.request(form)
+            values["request"] = attributes.admission_request(form)
         if "namespaceObject" in names:
             values["namespaceObject"] = await self._namespace()
         authorizer = values["authorizer"] = Authorizer(self._decide)
         if "authorizer.requestResource" in names:
-            own = AccessCheck(
+            request_check = AccessCheck(
                 group=attributes.form.group,
                 resource=attributes.form.plural,
                 subresource=attributes.subresource,
                 namespace=attributes.namespace,
                 name=attributes.name,
             )
-            values["authorizer.requestResource"] = authorizer.resource_check(own)
+            values["authorizer.requestResource"] = authorizer.resource_check(request_check)
         return values
 
     async def _namespace(self) -> Json | None:
@@ -137,6 +139,6 @@ class Expressions:
         if stored is None:
             return None
         document = document_of(Resource(NAMESPACE), stored)
-        for field in _HIDDEN:
+        for field in _HIDDEN_NAMESPACE_FIELDS:
             document["metadata"].pop(field, None)
         return document

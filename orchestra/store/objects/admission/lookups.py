@@ -12,69 +12,69 @@ from orchestra.objects.kinds import Kind, ObjectT
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, KeyValue, Range, Result, Target
 from orchestra.store.objects.admission.contract import Plugin
-from orchestra.store.objects.encoding import Decoder
+from orchestra.store.objects.encoding import ObjectDecoder
 from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.options import WriteOptions
 
 # The size limit of the cache, counted in bytes of encoded objects, and the overhead counted for each entry.
-REMEMBERED_BYTES: Final = 1 << 20
+CACHE_BYTES: Final = 1 << 20
 _ENTRY_BYTES: Final = 400
 # A list of more objects is not cached but read for each write, because each object needs a comparison, and a
 # transaction may have only 128.
 _COMPARED_MAX: Final = 16
 
 
-class Reliant(Protocol):
+class LookupRequest(Protocol):
     """The part of a write request that `LookupCache` uses. `contract.Request` documents the fields."""
 
     dry_run: bool
-    premises: dict[bytes, Sequence[Compare]]
+    preconditions: dict[bytes, Sequence[Compare]]
 
     @property
-    def how(self) -> WriteOptions: ...
+    def write_options(self) -> WriteOptions: ...
 
 
-class _Fact(NamedTuple):
+class _Entry(NamedTuple):
     # No object or one for a single key, and any number for a key prefix.
     objects: Sequence[Any]
     # These hold as long as `objects` is current.
-    holds: Sequence[Compare]
+    comparisons: Sequence[Compare]
     size: int
 
 
-class Facts:
+class LookupCache:
     """The cached lookups of one store. Beyond CACHE_BYTES, the oldest entries are evicted first."""
 
-    def __init__(self, store: GuardedStore, decoder: Decoder) -> None:
+    def __init__(self, store: GuardedStore, decoder: ObjectDecoder) -> None:
         self._store = store
         self._decoder = decoder
         # By the store key of an object, or by the key prefix of a list.
-        self._known: dict[bytes, _Fact] = {}
+        self._entries: dict[bytes, _Entry] = {}
         self._bytes = 0
 
-    async def one(
-        self, request: Reliant, kind: Kind[ObjectT], name: str, namespace: str = ""
+    async def get(
+        self, request: LookupRequest, kind: Kind[ObjectT], name: str, namespace: str = ""
     ) -> ObjectT | None:
         """Returns an object, or None if it is missing, and makes the result a precondition of the write."""
         key = kind.key(namespace, name).encode()
-        fact = self._known.get(key)
+        entry = self._entries.get(key)
         # A dry run has no transaction that would detect an outdated entry, so its first lookup reads the
         # store.
-        if fact is None or (request.dry_run and key not in request.premises):
+        if entry is None or (request.dry_run and key not in request.preconditions):
             kv = await self._store.get(key)
-            same = Compare(key, Target.MOD, Result.EQUAL, kv.mod_revision if kv else 0)
-            fact = self._remember(key, kind, [kv] if kv else [], [same])
+            unchanged = Compare(key, Target.MOD, Result.EQUAL, kv.mod_revision if kv else 0)
+            entry = self._remember(key, kind, [kv] if kv else [], [unchanged])
         # If two plugins got different results, keep the earlier precondition, which will fail the
         # transaction.
-        request.premises.setdefault(key, fact.holds)
-        if fact.objects:
-            found: ObjectT = fact.objects[0]
+        request.preconditions.setdefault(key, entry.comparisons)
+        if entry.objects:
+            found: ObjectT = entry.objects[0]
             return found
         if request.dry_run:
-            return request.how.planned_object(kind, namespace if kind.namespaced else "", name)
+            return request.write_options.planned_object(kind, namespace if kind.namespaced else "", name)
         return None
 
-    async def current(self, kind: Kind[ObjectT], name: str) -> ObjectT | None:
+    async def get_uncached(self, kind: Kind[ObjectT], name: str) -> ObjectT | None:
         """Reads a cluster-scoped object from the store, or returns None. It adds no precondition.
 
         Use this to decide on a warning, because a retry of the write could not withdraw a wrong one.
@@ -82,9 +82,9 @@ class Facts:
         kv = await self._store.get(kind.key("", name).encode())
         return self._decoder.decode(kind, kv) if kv else None
 
-    async def all(
+    async def get_all(
         self,
-        request: Reliant,
+        request: LookupRequest,
         kind: Kind[ObjectT],
         namespace: str = "",
         only: Callable[[ObjectT], bool] = bool,
@@ -94,42 +94,44 @@ class Facts:
         only: filters the objects. It must be the same in all calls for a kind, because the result is cached.
         """
         prefix = kind.key(namespace, "").encode()
-        fact = self._known.get(prefix)
-        if fact is None or (request.dry_run and prefix not in request.premises):
+        entry = self._entries.get(prefix)
+        if entry is None or (request.dry_run and prefix not in request.preconditions):
             end = prefix_end(prefix)
             found = await self._store.range(Range(prefix, end))
             kvs = [kv for kv in found.kvs if only(self._decoder.decode(kind, kv))]
             if len(kvs) > _COMPARED_MAX:
                 return [self._decoder.decode(kind, kv) for kv in kvs]
             # The first comparison detects new and changed objects, and the others detect deleted ones.
-            holds = [Compare(prefix, Target.MOD, Result.LESS, found.revision + 1, end)]
-            holds += (Compare(kv.key, Target.MOD, Result.EQUAL, kv.mod_revision) for kv in kvs)
-            fact = self._remember(prefix, kind, kvs, holds)
-        request.premises.setdefault(prefix, fact.holds)
-        return fact.objects
+            comparisons = [Compare(prefix, Target.MOD, Result.LESS, found.revision + 1, end)]
+            comparisons += (Compare(kv.key, Target.MOD, Result.EQUAL, kv.mod_revision) for kv in kvs)
+            entry = self._remember(prefix, kind, kvs, comparisons)
+        request.preconditions.setdefault(prefix, entry.comparisons)
+        return entry.objects
 
-    def forget(self, request: Reliant) -> None:
+    def forget(self, request: LookupRequest) -> None:
         """Drops the entries that a failed write has used, so that its retry reads them again."""
-        for key in request.premises:
+        for key in request.preconditions:
             self._drop(key)
 
-    def _remember(self, key: bytes, kind: Kind, kvs: Sequence[KeyValue], holds: Sequence[Compare]) -> _Fact:
+    def _remember(
+        self, key: bytes, kind: Kind, kvs: Sequence[KeyValue], comparisons: Sequence[Compare]
+    ) -> _Entry:
         size = _ENTRY_BYTES + len(key) + sum(len(kv.value) for kv in kvs)
-        fact = _Fact([self._decoder.decode(kind, kv) for kv in kvs], holds, size)
+        entry = _Entry([self._decoder.decode(kind, kv) for kv in kvs], comparisons, size)
         self._drop(key)
-        self._known[key] = fact
+        self._entries[key] = entry
         self._bytes += size
-        while self._bytes > REMEMBERED_BYTES:
-            self._drop(next(iter(self._known)))
-        return fact
+        while self._bytes > CACHE_BYTES:
+            self._drop(next(iter(self._entries)))
+        return entry
 
     def _drop(self, key: bytes) -> None:
-        if (fact := self._known.pop(key, None)) is not None:
-            self._bytes -= fact.size
+        if (entry := self._entries.pop(key, None)) is not None:
+            self._bytes -= entry.size
 
 
-class InformedPlugin(Plugin[ObjectT]):
+class LookupPlugin(Plugin[ObjectT]):
     """The base class of admission plugins that look up other objects."""
 
-    def __init__(self, facts: Facts) -> None:
-        self._facts = facts
+    def __init__(self, lookups: LookupCache) -> None:
+        self._lookups = lookups

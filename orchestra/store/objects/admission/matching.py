@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 _ANY: Final = "*"
 
 
-class Rule:
+class MatchRule:
     """A RuleWithOperations, and the `resourceNames` that a policy's rule adds to it."""
 
     __slots__ = ("_groups", "_names", "_operations", "_resources", "_scope", "_versions")
@@ -35,13 +35,13 @@ class Rule:
         self._scope = rule.rule.scope or _ANY
         self._names = frozenset(names)
 
-    def covers(self, operation: str, resource: str, subresource: str) -> bool:
+    def matches_operation(self, operation: str, resource: str, subresource: str) -> bool:
         """Returns whether the rule matches the operation and the resource, ignoring group and version."""
         return (operation in self._operations or _ANY in self._operations) and not self._resources.isdisjoint(
             ((resource, subresource), (resource, _ANY), (_ANY, subresource), (_ANY, _ANY))
         )
 
-    def serves(self, form: Resource) -> bool:
+    def matches_form(self, form: Resource) -> bool:
         """Returns whether the rule matches the group, the version and the scope of a form."""
         return (
             (form.group in self._groups or _ANY in self._groups)
@@ -49,12 +49,12 @@ class Rule:
             and self._scope in (_ANY, "Namespaced" if form.namespaced else "Cluster")
         )
 
-    def names(self, name: str) -> bool:
+    def matches_name(self, name: str) -> bool:
         """Returns whether the rule matches an object of this name."""
         return not self._names or name in self._names
 
 
-def matching_form(rules: Sequence[Rule], is_equivalent: bool, attributes: Attributes) -> Resource | None:
+def matching_form(rules: Sequence[MatchRule], is_equivalent: bool, attributes: Attributes) -> Resource | None:
     """Returns the form in which one of the rules matches a request, or None if no rule matches.
 
     The request's own form is preferred. `is_equivalent` is whether the matchPolicy is Equivalent.
@@ -66,15 +66,15 @@ def matching_form(rules: Sequence[Rule], is_equivalent: bool, attributes: Attrib
     rules = [
         each
         for each in rules
-        if each.covers(operation, own.plural, subresource) and each.names(attributes.name)
+        if each.matches_operation(operation, own.plural, subresource) and each.matches_name(attributes.name)
     ]
-    if any(each.serves(own) for each in rules):
+    if any(each.matches_form(own) for each in rules):
         return own
-    others = attributes.equivalents if rules and is_equivalent else ()
-    return next((form for each in rules for form in others if each.serves(form)), None)
+    others = attributes.equivalent_forms if rules and is_equivalent else ()
+    return next((form for each in rules for form in others if each.matches_form(form)), None)
 
 
-class Selectors:
+class MatchSelectors:
     """The namespaceSelector and the objectSelector of a webhook, or of MatchResources."""
 
     __slots__ = ("namespaces", "objects")
@@ -83,7 +83,7 @@ class Selectors:
         self.namespaces = selector_from(match.namespaceSelector)
         self.objects = selector_from(match.objectSelector)
 
-    async def select(self, attributes: Attributes) -> bool:
+    async def matches(self, attributes: Attributes) -> bool:
         """Returns whether both selectors match. Raises: NotFound if the namespace is needed and missing."""
         if not self.objects.everything and not any(map(self.objects.matches, attributes.labels)):
             return False

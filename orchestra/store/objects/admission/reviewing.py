@@ -33,20 +33,25 @@ from orchestra.objects.ownership import recording
 from orchestra.objects.ownership.packing import public, set_pack
 from orchestra.store.mvcc.model import Compare
 from orchestra.store.objects import scaling
-from orchestra.store.objects.admission.attributes import CONNECT, Attributes, Convert, Json, Part
-from orchestra.store.objects.admission.configurations import CONFIGURING, STAMP, STAMPING, Configurations
+from orchestra.store.objects.admission.attributes import CONNECT, Attributes, Convert, Json, ObjectType
+from orchestra.store.objects.admission.configurations import (
+    CONFIGURATION_KINDS,
+    STAMP_KEY,
+    STAMP_WRITE,
+    ConfigurationCache,
+)
 from orchestra.store.objects.admission.contract import CREATE, DELETE, Request
-from orchestra.store.objects.admission.lookups import Facts, Reliant
+from orchestra.store.objects.admission.lookups import LookupCache, LookupRequest
 from orchestra.store.objects.authors import Author
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
 
 if TYPE_CHECKING:
     from orchestra.pb import meta
 
-_SCALE: Final = Part("autoscaling/v1", "Scale")
+_SCALE: Final = ObjectType("autoscaling/v1", "Scale")
 
 
-class Outdated(Exception):
+class PreconditionsOutdated(Exception):
     """Cached data that the write has used is outdated. The write chain refreshes its caches and retries."""
 
 
@@ -63,7 +68,7 @@ class Reviewer:
         """
         raise NotImplementedError
 
-    async def mutate(self, attributes: Attributes, again: Callable[[], Awaitable[None]]) -> None:
+    async def mutate(self, attributes: Attributes, rerun_plugins: Callable[[], Awaitable[None]]) -> None:
         """Changes the object with `attributes.replace_object`.
 
         `rerun_plugins` repeats the built-in plugins.
@@ -74,22 +79,22 @@ class Reviewer:
 
 
 @dataclass(slots=True)
-class _Fresh:
+class _UncachedLookups:
     """A stand-in request for reviews without a transaction.
 
     As a dry run, it makes lookups bypass the cache.
     """
 
     dry_run: bool = True
-    premises: dict[bytes, Sequence[Compare]] = field(default_factory=dict)
-    how: WriteOptions = DEFAULT_OPTIONS
+    preconditions: dict[bytes, Sequence[Compare]] = field(default_factory=dict)
+    write_options: WriteOptions = DEFAULT_OPTIONS
 
 
 # The object of a subresource request: a message such as a Binding, or the options of a CONNECT as JSON.
-_PartT = TypeVar("_PartT")
+_SubresourceT = TypeVar("_SubresourceT")
 
 
-class Review:
+class WriteReview:
     """Runs the matching reviewers on one attempt of a write."""
 
     def __init__(
@@ -97,35 +102,35 @@ class Review:
         request: Request,
         attributes: Attributes,
         reviewers: Sequence[Reviewer],
-        configurations: Configurations,
+        configurations: ConfigurationCache,
     ) -> None:
         self._request = request
         self._attributes = attributes
         self._reviewers = reviewers
         self._configurations = configurations
         # The keys of the preconditions that have already been checked against the store.
-        self._confirmed: set[bytes] = set()
+        self._checked: set[bytes] = set()
         # Strong references would be a cycle, which would keep the request and the configurations in memory.
         review = weakref.proxy(self)
-        attributes.take = partial(Review._take, review)
-        attributes.confirm = partial(Review._confirm, review)
+        attributes.set_object = partial(WriteReview._set_object, review)
+        attributes.check_preconditions = partial(WriteReview._check_preconditions, review)
 
     async def mutate(self, built_in: Callable[[], Awaitable[None]]) -> None:
         """Lets the reviewers change the request's object. `built_in` runs the mutating plugins again."""
         request = self._request
 
-        async def again() -> None:
+        async def rerun_plugins() -> None:
             await built_in()
-            self._show(request.managers)
+            self._expose_object(request.packed_managed_fields)
 
-        self._show(request.managers)
+        self._expose_object(request.packed_managed_fields)
         with _marking_errors():
             for each in self._reviewers:
-                await each.mutate(self._attributes, again)
+                await each.mutate(self._attributes, rerun_plugins)
 
     async def validate(self) -> None:
         """Lets the reviewers check the prepared object."""
-        self._show(None)
+        self._expose_object(None)
         self._attributes.name = self._request.name
         if self._request.kind is NAMESPACE:
             self._attributes.namespace = self._request.name
@@ -133,18 +138,18 @@ class Review:
             for each in self._reviewers:
                 await each.validate(self._attributes)
 
-    def _show(self, managers: bytes | None) -> None:
+    def _expose_object(self, packed_managed_fields: bytes | None) -> None:
         """Gives the reviewers a copy of the write's current object, with `packed_managed_fields` if given."""
         request = self._request
         attributes = self._attributes
-        if attributes.part is _SCALE:
-            attributes.obj = scaling.scale_of(request.obj, request.how.view)
+        if attributes.subresource_type is _SCALE:
+            attributes.obj = scaling.scale_of(request.obj, request.write_options.view)
         elif request.operation is not DELETE:
             attributes.obj = copy_of(request.obj)
-            if managers is not None:
-                set_pack(attributes.obj.metadata, managers)
+            if packed_managed_fields is not None:
+                set_pack(attributes.obj.metadata, packed_managed_fields)
 
-    def _take(self, obj: Any) -> None:
+    def _set_object(self, obj: Any) -> None:
         """Makes a patched object the object of the write.
 
         The patch must not move it to another namespace or rename it, because the caller was authorized for
@@ -152,39 +157,41 @@ class Review:
         """
         request = self._request
         shown = self._attributes.obj
-        own = obj.metadata
+        metadata = obj.metadata
         before = shown.metadata
         if not request.kind.namespaced:
-            own.ClearField("namespace")
-        elif own.namespace in ("", before.namespace):
-            own.namespace = before.namespace
+            metadata.ClearField("namespace")
+        elif metadata.namespace in ("", before.namespace):
+            metadata.namespace = before.namespace
         else:
             raise BadRequest("it changes the object's namespace")
-        if request.operation is not CREATE and own.name != before.name:
+        if request.operation is not CREATE and metadata.name != before.name:
             raise BadRequest("it changes the object's name")
-        if self._attributes.part is _SCALE:
-            request.obj = scaling.scaled(request.obj, obj, None, request.how.view)
+        if self._attributes.subresource_type is _SCALE:
+            request.obj = scaling.with_scale(request.obj, obj, None, request.write_options.view)
         else:
             # As in Kubernetes, no manager owns the fields that a webhook sets, unless the webhook also
             # patches metadata.managedFields.
-            if not request.subresource and own.managedFields != public(shown).metadata.managedFields:
-                request.managers = recording.pack_given(own, request.managers or b"")
+            if not request.subresource and metadata.managedFields != public(shown).metadata.managedFields:
+                request.packed_managed_fields = recording.pack_given(
+                    metadata, request.packed_managed_fields or b""
+                )
             request.obj = obj
             request.default_again()
-        self._show(request.managers)
+        self._expose_object(request.packed_managed_fields)
 
-    async def _confirm(self) -> None:
+    async def _check_preconditions(self) -> None:
         """Checks the new preconditions before a webhook is called. Raises: PreconditionsOutdated."""
-        premises = self._request.premises
-        doubted = [each for key in premises.keys() - self._confirmed for each in premises[key]]
-        if not self._request.dry_run and not await self._configurations.store.holds(doubted):
-            raise Outdated
+        preconditions = self._request.preconditions
+        unchecked = [each for key in preconditions.keys() - self._checked for each in preconditions[key]]
+        if not self._request.dry_run and not await self._configurations.store.holds(unchecked):
+            raise PreconditionsOutdated
         # The configurations were current after the write began, so a later change is no reason to retry it.
-        premises.pop(STAMP, None)
-        self._confirmed.update(premises)
+        preconditions.pop(STAMP_KEY, None)
+        self._checked.update(preconditions)
 
 
-class Reviewing:
+class ReviewDispatcher:
     """Finds the reviewers for each request to one ObjectStore.
 
     `author` returns the current request's user.
@@ -193,32 +200,32 @@ class Reviewing:
     def __init__(
         self,
         reviewers: Sequence[Reviewer],
-        configurations: Configurations,
+        configurations: ConfigurationCache,
         author: Callable[[], Author],
         kinds: Registry,
         convert: Convert,
-        facts: Facts,
+        lookups: LookupCache,
     ) -> None:
         self.configurations = configurations
         self._reviewers = reviewers
         self._author = author
         self._kinds = kinds
         self._convert = convert
-        self._facts = facts
+        self._lookups = lookups
 
-    def begin(self, request: Request) -> Review | None:
+    def begin(self, request: Request) -> WriteReview | None:
         """Makes the cached configurations a precondition of a write, and returns its review.
 
         Returns None if no reviewer matches the write.
         """
         kind = request.kind
-        configured = self.configurations.current
-        if kind in CONFIGURING:
+        snapshot = self.configurations.current
+        if kind in CONFIGURATION_KINDS:
             if not request.subresource:
-                request.claims += STAMPING
+                request.reservations += STAMP_WRITE
             return None
-        request.premises[STAMP] = configured.holds
-        if configured.is_empty or request.is_reviewed:
+        request.preconditions[STAMP_KEY] = snapshot.comparisons
+        if snapshot.is_empty or request.is_reviewed:
             return None
         author = self._author()
         if author.is_exempt:
@@ -227,7 +234,7 @@ class Reviewing:
         operation = request.operation.value
         attributes = self._attributes(
             operation,
-            request.how.view or self._form(kind, request.obj),
+            request.write_options.view or self._default_form(kind, request.obj),
             "" if request.operation is DELETE else request.subresource or author.subresource,
             name if kind is NAMESPACE else request.namespace,
             name,
@@ -236,35 +243,39 @@ class Reviewing:
         )
         attributes.obj = None if request.operation is DELETE else request.obj
         attributes.old = request.old
-        if not (wanting := [each for each in self._reviewers if each.wants(attributes)]):
+        if not (matching := [each for each in self._reviewers if each.wants(attributes)]):
             return None
         if request.subresource == "scale":
-            attributes.part = _SCALE
-            attributes.old = scaling.scale_of(request.existing, request.how.view)
-        _describe(attributes, request.how, request.dry_run, request.options)
-        return Review(request, attributes, wanting, self.configurations)
+            attributes.subresource_type = _SCALE
+            attributes.old = scaling.scale_of(request.existing, request.write_options.view)
+        _set_options(attributes, request.write_options, request.dry_run, request.delete_options)
+        return WriteReview(request, attributes, matching, self.configurations)
 
-    def wants_part(self, kind: Kind, subresource: str, namespace: str, name: str, author: Author) -> bool:
+    def wants_subresource(
+        self, kind: Kind, subresource: str, namespace: str, name: str, author: Author
+    ) -> bool:
         """Returns whether a rule of the cached configurations may match a CREATE of this subresource."""
         if self.configurations.current.is_empty:
             return False
-        form = self._form(kind)
-        attributes = self._attributes(CREATE.value, form, subresource, namespace, name, author, _Fresh())
+        form = self._default_form(kind)
+        attributes = self._attributes(
+            CREATE.value, form, subresource, namespace, name, author, _UncachedLookups()
+        )
         return any(each.wants(attributes) for each in self._reviewers)
 
-    async def review_part(
+    async def review_subresource(
         self,
         resource: Kind | Resource,
         subresource: str,
         namespace: str,
         name: str,
-        part: Part,
-        obj: _PartT,
+        subresource_type: ObjectType,
+        obj: _SubresourceT,
         *,
         dry_run: bool = False,
-        how: WriteOptions = DEFAULT_OPTIONS,
-        trusts_copy: bool = False,
-    ) -> _PartT:
+        write_options: WriteOptions = DEFAULT_OPTIONS,
+        trusts_cache: bool = False,
+    ) -> _SubresourceT:
         """Reviews a request whose object is not stored, and returns the object as patched by webhooks.
 
         The operation is CONNECT if `obj` is a dictionary with the connection's options. Otherwise it is the
@@ -273,32 +284,36 @@ class Reviewing:
         trusts_cache: whether to skip refreshing the configurations if no cached rule matches the request.
         Raises: ApiError.
         """
-        if trusts_copy and self.configurations.current.is_empty:
+        if trusts_cache and self.configurations.current.is_empty:
             return obj
         operation = CONNECT if isinstance(obj, dict) else CREATE.value
         author = self._author()
-        form = resource if isinstance(resource, Resource) else self._form(resource)
-        make = partial(self._attributes, operation, form, subresource, namespace, name, author, _Fresh())
-        if author.is_exempt or (trusts_copy and not any(each.wants(make()) for each in self._reviewers)):
+        form = resource if isinstance(resource, Resource) else self._default_form(resource)
+        make_attributes = partial(
+            self._attributes, operation, form, subresource, namespace, name, author, _UncachedLookups()
+        )
+        if author.is_exempt or (
+            trusts_cache and not any(each.wants(make_attributes()) for each in self._reviewers)
+        ):
             return obj
         if (await self.configurations.refresh()).is_empty:
             return obj
-        attributes = make()
-        attributes.part = part
+        attributes = make_attributes()
+        attributes.subresource_type = subresource_type
         attributes.obj = obj
-        attributes.take = partial(setattr, attributes, "obj")
-        _describe(attributes, how, dry_run, None)
-        wanting = [each for each in self._reviewers if each.wants(attributes)]
+        attributes.set_object = partial(setattr, attributes, "obj")
+        _set_options(attributes, write_options, dry_run, None)
+        matching = [each for each in self._reviewers if each.wants(attributes)]
         with _marking_errors():
-            for each in wanting:
+            for each in matching:
                 # No built-in plugin sees these objects, so there is nothing to rerun.
                 await each.mutate(attributes, partial(asyncio.sleep, 0))
-            for each in wanting:
+            for each in matching:
                 await each.validate(attributes)
-        reviewed: _PartT = attributes.obj
+        reviewed: _SubresourceT = attributes.obj
         return reviewed
 
-    def _form(self, kind: Kind, obj: Any = None) -> Resource:
+    def _default_form(self, kind: Kind, obj: Any = None) -> Resource:
         """Returns the default form of a request. That of a custom object follows from its apiVersion."""
         api_version = kind.api_version if kind.is_built_in else obj.apiVersion
         return self._kinds.named(api_version, kind.kind) or Resource(kind, api_version)
@@ -311,11 +326,11 @@ class Reviewing:
         namespace: str,
         name: str,
         author: Author,
-        reliant: Reliant,
+        lookup_request: LookupRequest,
     ) -> Attributes:
-        configured = self.configurations.current
-        patience = author.patience
-        until = math.inf if patience is None else asyncio.get_running_loop().time() + patience
+        snapshot = self.configurations.current
+        budget_seconds = author.webhook_budget_seconds
+        deadline = math.inf if budget_seconds is None else asyncio.get_running_loop().time() + budget_seconds
         return Attributes(
             operation,
             form,
@@ -323,23 +338,23 @@ class Reviewing:
             namespace,
             name,
             author,
-            configured,
+            snapshot,
             self._kinds,
             self._convert,
-            self._facts,
-            reliant,
-            patient_until=until,
+            self._lookups,
+            lookup_request,
+            webhook_deadline=deadline,
         )
 
 
-def _describe(
-    attributes: Attributes, how: WriteOptions, dry_run: bool, options: "meta.DeleteOptions | None"
+def _set_options(
+    attributes: Attributes, write_options: WriteOptions, dry_run: bool, options: "meta.DeleteOptions | None"
 ) -> None:
     """Copies a request's options into its attributes. `options` is None except for a delete."""
     attributes.dry_run = dry_run
-    attributes.warn = how.warn
+    attributes.warn = write_options.warn
     if attributes.operation != CONNECT:
-        fields: Json = dict(how.parameters) if options is None else served_json(options)
+        fields: Json = dict(write_options.parameters) if options is None else served_json(options)
         if dry_run:
             fields["dryRun"] = ["All"]
         kind = f"{attributes.operation.capitalize()}Options"

@@ -30,9 +30,9 @@ from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core, networking
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Op, Range, Result, Target, Txn
-from orchestra.store.objects.encoding import Decoder, stored
+from orchestra.store.objects.encoding import ObjectDecoder, encode_for_storage
 from orchestra.store.objects.guarded_store import GuardedStore
-from orchestra.store.objects.reservations import NO_CLAIMS, Claim, Claims
+from orchestra.store.objects.reservations import NO_RESERVATIONS, Reservation, ReservationSet
 
 # This many random addresses are tried before all allocated ones are read. In a range that is 80 % full, one
 # allocation in a thousand has to read them.
@@ -40,11 +40,11 @@ PROBES = 32
 # After that read, the address is chosen among this many free ones, so that concurrent writers choose
 # different ones.
 _CHOICES = 256
-_OUTSIDE = "the provided network does not match the current range"
+_OUT_OF_RANGE_MESSAGE = "the provided network does not match the current range"
 _PREFIX = IP_ADDRESS.prefix.encode()
 
 
-async def service_cidrs(store: GuardedStore, decoder: Decoder) -> dict[str, networking.ServiceCIDR]:
+async def service_cidrs(store: GuardedStore, decoder: ObjectDecoder) -> dict[str, networking.ServiceCIDR]:
     """Reads all ServiceCIDRs, and returns them by name."""
     prefix = SERVICE_CIDR.prefix.encode()
     found = await store.range(Range(prefix, prefix_end(prefix)))
@@ -55,7 +55,7 @@ def _key(address: str) -> bytes:
     return _PREFIX + address.encode()
 
 
-def _asked(spec: core.ServiceSpec) -> tuple[object, ...]:
+def _allocation_fields(spec: core.ServiceSpec) -> tuple[object, ...]:
     """Returns the fields of a Service that affect the allocation, for comparing two specs."""
     return (
         spec.clusterIP,
@@ -66,7 +66,7 @@ def _asked(spec: core.ServiceSpec) -> tuple[object, ...]:
     )
 
 
-class ClusterIps:
+class ClusterIpAllocator:
     """Chooses the cluster IPs of Services, and builds the reservations for their IPAddress objects.
 
     It allocates nothing until the ServiceCIDR `kubernetes` exists. `prepare_create` returns a new IPAddress
@@ -76,23 +76,25 @@ class ClusterIps:
     def __init__(
         self,
         store: GuardedStore,
-        decoder: Decoder,
+        decoder: ObjectDecoder,
         rng: random.Random,
-        prepared: Callable[[networking.IPAddress], networking.IPAddress],
+        prepare_create: Callable[[networking.IPAddress], networking.IPAddress],
     ) -> None:
         self._store = store
         self._decoder = decoder
         self._rng = rng
-        self._prepared = prepared
+        self._prepare_create = prepare_create
 
-    async def plan(self, new: core.Service, old: core.Service | None, *, strict: bool = False) -> Claims:
+    async def plan(
+        self, new: core.Service, old: core.Service | None, *, strict: bool = False
+    ) -> ReservationSet:
         """Sets the IP families and addresses of `new`, a private copy. Returns the reservations to commit.
 
         With `strict`, it refuses an address outside of the service ranges, as Kubernetes does.
         Raises: Invalid; Forbidden when all addresses are taken.
         """
-        if old is not None and _asked(new.spec) == _asked(old.spec):
-            return NO_CLAIMS
+        if old is not None and _allocation_fields(new.spec) == _allocation_fields(old.spec):
+            return NO_RESERVATIONS
         held = rules.addresses_of(old)
         taken = []
         cidrs = {} if new.spec.type == "ExternalName" else await service_cidrs(self._store, self._decoder)
@@ -108,15 +110,15 @@ class ClusterIps:
                 if why := rules.refusal(new, address, ranges):
                     errors.invalid(address_path(index), address, f"{why}: {hint}")
                 elif strict and not any(ip_address(address) in each for each in networks):
-                    why = f"failed to allocate IP {address}: {_OUTSIDE}: {hint}"
+                    why = f"failed to allocate IP {address}: {_OUT_OF_RANGE_MESSAGE}: {hint}"
                     errors.invalid("spec.clusterIPs", list(rules.addresses_of(new)), why)
             if errors.violations:
                 raise invalid(SERVICE.kind, new.metadata.name, errors.violations)
-            taken = await self._fill(new, held, ranges, networks)
+            taken = await self._assign_addresses(new, held, ranges, networks)
         kept = rules.addresses_of(new)
-        return Claims(taken, await self.release(new, (each for each in held if each not in kept)))
+        return ReservationSet(taken, await self.release(new, (each for each in held if each not in kept)))
 
-    async def repair(self, service: core.Service) -> Claims:
+    async def repair(self, service: core.Service) -> ReservationSet:
         """Like `plan`, for a stored Service that lacks its addresses or their IPAddress objects.
 
         An address that the Service cannot keep is replaced.
@@ -124,7 +126,7 @@ class ClusterIps:
         cidrs = await service_cidrs(self._store, self._decoder)
         spec = service.spec
         if KUBERNETES not in cidrs or spec.type == "ExternalName":
-            return NO_CLAIMS
+            return NO_RESERVATIONS
         ranges = ranges_of(cidrs[KUBERNETES])
         networks = service_networks(cidrs.values())
         held = []
@@ -140,7 +142,7 @@ class ClusterIps:
             spec.clusterIPs[:] = kept
         # No user is there to correct a stored Service, so it gets the families that the cluster has.
         rules.set_families(FieldErrors(), service, networks)
-        return Claims(await self._fill(service, held, ranges, networks))
+        return ReservationSet(await self._assign_addresses(service, held, ranges, networks))
 
     async def release(self, service: core.Service, addresses: Iterable[str]) -> list[Op]:
         """Returns the operations that delete the addresses' IPAddress objects, if the Service owns them."""
@@ -155,29 +157,35 @@ class ClusterIps:
         holder = rules.holder_of(self._decoder.decode(IP_ADDRESS, kv))
         return holder == (service.metadata.namespace, service.metadata.name)
 
-    async def _fill(
+    async def _assign_addresses(
         self, service: core.Service, held: Sequence[str], ranges: ClusterRanges, networks: Sequence[Network]
-    ) -> list[Claim]:
+    ) -> list[Reservation]:
         """Gives the Service an address for each of its IP families, and reserves those not in `held`."""
         spec = service.spec
-        claims = list[Claim]()
+        reservations = list[Reservation]()
         if spec.clusterIP == HEADLESS:
             spec.clusterIPs[:] = [HEADLESS]
-            return claims
+            return reservations
         named = {family_of(address): address for address in rules.addresses_of(service)}
         del spec.clusterIPs[:]
         for index, family in enumerate(spec.ipFamilies):
             fitting = [each for each in networks if f"IPv{each.version}" == family]
-            address = named.get(family) or await self._free(service, fitting, str(ranges.api_address))
+            address = named.get(family) or await self._pick_free_address(
+                service, fitting, str(ranges.api_address)
+            )
             spec.clusterIPs.append(address)
             if address not in held:
-                record = stored(self._prepared(rules.record_of(service, address)))
-                refused = partial(self._refused, service, index) if family in named else None
-                claims.append(Claim(_key(address), record, refused))
+                record = encode_for_storage(self._prepare_create(rules.record_of(service, address)))
+                conflict_error = (
+                    partial(self._already_allocated_error, service, index) if family in named else None
+                )
+                reservations.append(Reservation(_key(address), record, conflict_error))
         spec.clusterIP = spec.clusterIPs[0]
-        return claims
+        return reservations
 
-    async def _free(self, service: core.Service, networks: Sequence[Network], reserved: str) -> str:
+    async def _pick_free_address(
+        self, service: core.Service, networks: Sequence[Network], reserved: str
+    ) -> str:
         """Returns an address that seems to be free; the transaction makes sure.
 
         reserved: the address of the Service `kubernetes`, which is never chosen.
@@ -192,8 +200,8 @@ class ClusterIps:
                 return address
         found = await self._store.range(Range(_PREFIX, prefix_end(_PREFIX), keys_only=True))
         taken = {_key(reserved), *(kv.key for kv in found.kvs)}
-        for which in (0, 1):
-            addresses = (str(each[offset]) for each in networks for offset in rules.bands(each)[which])
+        for band_index in (0, 1):
+            addresses = (str(each[offset]) for each in networks for offset in rules.bands(each)[band_index])
             if free := list(islice((each for each in addresses if _key(each) not in taken), _CHOICES)):
                 return self._rng.choice(free)
         name = service.metadata.name
@@ -204,7 +212,7 @@ class ClusterIps:
             "delete a Service, or create a ServiceCIDR with another range",
         )
 
-    def _refused(self, service: core.Service, index: int, kv: KeyValue) -> Invalid:
+    def _already_allocated_error(self, service: core.Service, index: int, kv: KeyValue) -> Invalid:
         record = self._decoder.decode(IP_ADDRESS, kv)
         address = record.metadata.name
         holder = parent_text(record)

@@ -15,7 +15,7 @@ from orchestra.pb import core
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Op, Range, Result, Target, Txn
 from orchestra.store.objects.guarded_store import GuardedStore
-from orchestra.store.objects.reservations import Claim, Claims
+from orchestra.store.objects.reservations import Reservation, ReservationSet
 
 NODE_PORT_FIRST = 30_000
 NODE_PORT_LAST = 32_767
@@ -31,7 +31,7 @@ def port_key(port: int) -> bytes:
     return PREFIX + b"%d" % port
 
 
-def _named(service: core.Service | None) -> dict[int, str]:
+def _node_ports_of(service: core.Service | None) -> dict[int, str]:
     """Maps each node port of a Service to the path of the first field that has it.
 
     Protocols may share one.
@@ -51,10 +51,10 @@ def _owner(service: core.Service) -> bytes:
     return f"{service.metadata.namespace}/{service.metadata.name}".encode()
 
 
-def release(old: core.Service, new: core.Service | None = None) -> list[Op]:
+def release_node_ports(old: core.Service, new: core.Service | None = None) -> list[Op]:
     """Returns the operations that release the node ports that `old` has and `new` does not."""
     ops: list[Op] = []
-    for port in sorted(_named(old).keys() - _named(new).keys()):
+    for port in sorted(_node_ports_of(old).keys() - _node_ports_of(new).keys()):
         delete = DeleteRange(port_key(port))
         # Version 0.3.0 stored a healthCheckNodePort without allocating it, so another Service may have it.
         is_own = Compare(delete.key, Target.VALUE, Result.EQUAL, _owner(old))
@@ -62,42 +62,48 @@ def release(old: core.Service, new: core.Service | None = None) -> list[Op]:
     return ops
 
 
-class NodePorts:
+class NodePortAllocator:
     """Allocates node ports."""
 
     def __init__(self, store: GuardedStore, rng: random.Random) -> None:
         self._store = store
         self._rng = rng
 
-    async def plan(self, new: core.Service, old: core.Service | None) -> Claims:
+    async def plan(self, new: core.Service, old: core.Service | None) -> ReservationSet:
         """Sets the missing node ports of `new`, a private copy. Returns the reservations to commit.
 
         Raises: Invalid for a port outside the range; TooManyRequests when all are taken.
         """
         spec = new.spec
-        held = _named(old)
-        named = _named(new)
-        claims = []
+        held = _node_ports_of(old)
+        named = _node_ports_of(new)
+        reservations = []
         for number, path in named.items():
             if number in held:
                 continue
             if not NODE_PORT_FIRST <= number <= NODE_PORT_LAST:
                 valid = f"The range of valid ports is {NODE_PORT_FIRST}-{NODE_PORT_LAST}"
-                raise _refused(new, path, number, f"provided port is not in the valid range. {valid}")
-            claims.append(Claim(port_key(number), _owner(new), partial(_taken, new, path, number)))
+                raise _invalid_port_error(
+                    new, path, number, f"provided port is not in the valid range. {valid}"
+                )
+            reservations.append(
+                Reservation(
+                    port_key(number), _owner(new), partial(_already_allocated_error, new, path, number)
+                )
+            )
         lacking = [port for port in spec.ports if not port.nodePort and allocates_node_ports(spec)]
-        lacks_check = has_health_check(spec) and not spec.healthCheckNodePort
-        if lacking or lacks_check:
-            count = len(lacking) + (1 if lacks_check else 0)
-            free = await self._free(count, {*held, *named})
-            claims += [Claim(port_key(number), _owner(new)) for number in free]
-            if lacks_check:
+        lacks_health_check_port = has_health_check(spec) and not spec.healthCheckNodePort
+        if lacking or lacks_health_check_port:
+            count = len(lacking) + (1 if lacks_health_check_port else 0)
+            free = await self._pick_free_ports(count, {*held, *named})
+            reservations += [Reservation(port_key(number), _owner(new)) for number in free]
+            if lacks_health_check_port:
                 spec.healthCheckNodePort = free.pop()
             for port, number in zip(lacking, free, strict=True):
                 port.nodePort = number
-        return Claims(claims, () if old is None else release(old, new))
+        return ReservationSet(reservations, () if old is None else release_node_ports(old, new))
 
-    async def _free(self, count: int, own: set[int]) -> list[int]:
+    async def _pick_free_ports(self, count: int, own: set[int]) -> list[int]:
         """Picks `count` free ports at random, other than the Service's `own`. Raises: TooManyRequests."""
         found = await self._store.range(Range(PREFIX, prefix_end(PREFIX), keys_only=True))
         taken = own | {int(kv.key[len(PREFIX) :]) for kv in found.kvs}
@@ -111,10 +117,12 @@ class NodePorts:
         )
 
 
-def _taken(service: core.Service, path: str, port: int, kv: KeyValue) -> Invalid:
+def _already_allocated_error(service: core.Service, path: str, port: int, kv: KeyValue) -> Invalid:
     owner = kv.value.decode(errors="replace")
-    return _refused(service, path, port, f"provided port is already allocated (by service {owner})")
+    return _invalid_port_error(
+        service, path, port, f"provided port is already allocated (by service {owner})"
+    )
 
 
-def _refused(service: core.Service, path: str, port: int, why: str) -> Invalid:
+def _invalid_port_error(service: core.Service, path: str, port: int, why: str) -> Invalid:
     return invalid("Service", service.metadata.name, [Violation(path, f"Invalid value: {port}: {why}")])

@@ -17,10 +17,10 @@ from orchestra.base.offloading import LONG_BYTES
 from orchestra.objects.copying import copy_of
 from orchestra.objects.custom import Version
 from orchestra.objects.custom.conversion_review import Review, WrongAnswer
-from orchestra.store.objects.admission.contract import run
+from orchestra.store.objects.admission.contract import run_pure
 from orchestra.store.objects.admission.webhooks import advice
 from orchestra.store.objects.authors import AUTHOR
-from orchestra.store.objects.extension_client import Remote, RemoteError, Why
+from orchestra.store.objects.extension_client import ExtensionClient, FailureCause, RemoteError
 
 if TYPE_CHECKING:
     from orchestra.pb import custom
@@ -39,7 +39,7 @@ _GROWTH_BYTES: Final = 3 << 20
 class Converter:
     """Converts the custom objects of one ObjectStore."""
 
-    def __init__(self, remote: Remote, new_uid: Callable[[], str]) -> None:
+    def __init__(self, remote: ExtensionClient, new_uid: Callable[[], str]) -> None:
         self._remote = remote
         self._new_uid = new_uid
 
@@ -54,10 +54,14 @@ class Converter:
         for batch in batches(objects, lambda obj: obj.ByteSize()):
             if found:
                 await asyncio.sleep(0)
-            owns = [_own_version(obj, form) for obj in batch]
-            pairs = list(zip(owns, batch, strict=True))
-            stale = [(own, obj) for own, obj in pairs if obj.schemaHash != own.schema_hash]
-            read = await run(_is_long(stale), partial(_read, pairs))
+            stored_versions = [_stored_version(obj, form) for obj in batch]
+            pairs = list(zip(stored_versions, batch, strict=True))
+            stale = [
+                (stored_version, obj)
+                for stored_version, obj in pairs
+                if obj.schemaHash != stored_version.schema_hash
+            ]
+            read = await run_pure(_is_long(stale), partial(_prune_and_default, pairs))
             found += await self.converted(read, form)
         return found
 
@@ -73,8 +77,8 @@ class Converter:
             return objects
         copies = await self.by_webhook(others, form) if form.definition.webhook else [*map(copy_of, others)]
         stale = [(form, obj) for obj in copies if obj.schemaHash != form.schema_hash]
-        taken = iter(await run(_is_long(stale), lambda: [*map(form.take, copies)]))
-        return [obj if obj.apiVersion == form.api_version else next(taken) for obj in objects]
+        finished = iter(await run_pure(_is_long(stale), lambda: [*map(form.take, copies)]))
+        return [obj if obj.apiVersion == form.api_version else next(finished) for obj in objects]
 
     async def by_webhook(
         self, objects: "Sequence[custom.CustomObject]", form: Version
@@ -83,12 +87,12 @@ class Converter:
         webhook = form.definition.webhook
         review = Review(webhook.conversionReviewVersions, self._new_uid(), objects, form.api_version)
         try:
-            body = await run(sum(obj.ByteSize() for obj in objects) > LONG_BYTES, review.request)
+            body = await run_pure(sum(obj.ByteSize() for obj in objects) > LONG_BYTES, review.request)
             with AUTHOR.get().waiting():
-                answer = await self._remote.post(
+                response_body = await self._remote.post(
                     webhook.clientConfig, body, seconds=WEBHOOK_SECONDS, limit=2 * len(body) + _GROWTH_BYTES
                 )
-            return await run(len(answer) > LONG_BYTES, partial(review.converted, answer))
+            return await run_pure(len(response_body) > LONG_BYTES, partial(review.converted, response_body))
         except RemoteError as error:
             why = f"failed: {error}. {_advice(form, error.why)}"
         except WrongAnswer as error:
@@ -113,30 +117,34 @@ def _is_long(pairs: "Sequence[tuple[Version, custom.CustomObject]]") -> bool:
     return size > LONG_BYTES or any(form.is_slow_to_load for form, _ in pairs)
 
 
-def _read(pairs: "Sequence[tuple[Version, custom.CustomObject]]") -> "list[custom.CustomObject]":
+def _prune_and_default(pairs: "Sequence[tuple[Version, custom.CustomObject]]") -> "list[custom.CustomObject]":
     return [
-        own.read(obj if obj.apiVersion == own.api_version else own.adopt(copy_of(obj))) for own, obj in pairs
+        stored_version.read(
+            obj if obj.apiVersion == stored_version.api_version else stored_version.adopt(copy_of(obj))
+        )
+        for stored_version, obj in pairs
     ]
 
 
-def _own_version(obj: "custom.CustomObject", form: Version) -> Version:
+def _stored_version(obj: "custom.CustomObject", form: Version) -> Version:
     """Returns the version in which an object is stored. Raises: InternalError if the CRD no longer has it."""
     definition = form.definition
-    own: Version | None = definition.versions.get(obj.apiVersion)
+    stored_version: Version | None = definition.versions.get(obj.apiVersion)
     # The placeholder for a deleted object in a watch event has only its name, and no real version.
-    if own is None and definition.webhook and obj.apiVersion != form.stored.api_version:
+    if stored_version is None and definition.webhook and obj.apiVersion != form.stored.api_version:
         raise InternalError(
             f"request to convert CR from an invalid group/version: {obj.apiVersion}. {form.resource} "
             f'"{obj.metadata.name}" is stored in that version: add it again with `orchestra edit crd '
             f"{definition.name}`"
         )
-    return own or form
+    return stored_version or form
 
 
-def _advice(form: Version, why: Why) -> str:
+def _advice(form: Version, why: FailureCause) -> str:
     client = form.definition.webhook.clientConfig
     name = form.definition.name
+    cause = advice.describe_cause(client, why)
     return (
-        f'It is the webhook of the CustomResourceDefinition "{name}", and {advice.cause(client, why)}: '
+        f'It is the webhook of the CustomResourceDefinition "{name}", and {cause}: '
         f"{advice.conversion_remedy(name, client, why)}"
     )

@@ -6,9 +6,9 @@ from orchestra.objects.kinds.registry import Registry
 from orchestra.store.objects.custom.conversion import Converter
 from orchestra.store.objects.custom.reading import CustomReader
 from orchestra.store.objects.custom.writing import CustomWriter
-from orchestra.store.objects.encoding import Decoder
-from orchestra.store.objects.extension_client import Remote
-from orchestra.store.objects.writes.chain import Managers
+from orchestra.store.objects.encoding import ObjectDecoder
+from orchestra.store.objects.extension_client import ExtensionClient
+from orchestra.store.objects.writes.chain import FieldManagers
 
 
 class CustomObjects:
@@ -17,9 +17,9 @@ class CustomObjects:
     def __init__(
         self,
         kinds: Registry,
-        decoder: Decoder,
-        managers: Managers,
-        remote: Remote,
+        decoder: ObjectDecoder,
+        managers: FieldManagers,
+        remote: ExtensionClient,
         new_uid: Callable[[], str],
     ) -> None:
         self.converter = Converter(remote, new_uid)

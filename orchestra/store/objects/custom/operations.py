@@ -22,15 +22,15 @@ from orchestra.objects.generic.validation import validate_create, validate_statu
 from orchestra.objects.ownership import recording
 from orchestra.pb.custom import CustomObject
 from orchestra.store.mvcc.model import KeyValue
-from orchestra.store.objects.admission.contract import run
+from orchestra.store.objects.admission.contract import run_pure
 from orchestra.store.objects.custom.conversion import Converter
 from orchestra.store.objects.writes.commit import Committer, WriteConflict, Written
-from orchestra.store.objects.writes.operations import Create, Update, Write
+from orchestra.store.objects.writes.operations import CreateWrite, UpdateWrite, WriteRequest
 
 T = TypeVar("T")
 
 
-class _Custom(Write[CustomObject]):
+class _CustomWrite(WriteRequest[CustomObject]):
     """The steps that the create and the update of a custom object have in common."""
 
     form: Version
@@ -41,12 +41,12 @@ class _Custom(Write[CustomObject]):
     # The content when it was last pruned and defaulted.
     _settled: bytes | None = None
 
-    def bound(self, form: Version, converter: Converter, stored: CustomObject | None = None) -> Self:
+    def with_version(self, form: Version, converter: Converter, stored: CustomObject | None = None) -> Self:
         """Sets the attributes that only a custom object's request has, and returns the request."""
         self.form = form
         self.converter = converter
         self.stored = stored
-        if self.how.strict and self.obj.schemaHash == form.schema_hash:
+        if self.write_options.strict and self.obj.schemaHash == form.schema_hash:
             # The API has already settled the content, in order to report unknown fields.
             self._settled = self.obj.content
         return self
@@ -56,8 +56,8 @@ class _Custom(Write[CustomObject]):
         """Whether the content stays as it is stored, unchecked and unconverted."""
         return False
 
-    async def aside(self, step: Callable[[], T]) -> T:
-        return await run(self.is_large or (self.form.is_slow_to_load and not self.is_verbatim), step)
+    async def run_pure_step(self, step: Callable[[], T]) -> T:
+        return await run_pure(self.is_large or (self.form.is_slow_to_load and not self.is_verbatim), step)
 
     def set_defaults(self) -> None:
         obj = self.obj
@@ -71,8 +71,8 @@ class _Custom(Write[CustomObject]):
         for each in self.form.settle(obj):
             if each.reason != UNKNOWN:
                 raise BadRequest(f'{self.form.singular} "{self.name}": {each.violation()}')
-            if not self.how.strict:
-                self.how.warn(str(each.violation()))
+            if not self.write_options.strict:
+                self.write_options.warn(str(each.violation()))
         self._settled = obj.content
 
     def default_again(self) -> None:
@@ -87,7 +87,7 @@ class _Custom(Write[CustomObject]):
         is_status = self.subresource == "status"
         found = rules.violations(self.form, self.obj, self.old, status_only=is_status, warnings=warnings)
         for each in warnings:
-            self.how.warn(each)
+            self.write_options.warn(each)
         return found
 
     def warnings(self) -> list[Violation]:
@@ -97,16 +97,16 @@ class _Custom(Write[CustomObject]):
         """Commits the object in the storage version, and returns it as a read would."""
         if self.is_verbatim or self.removes:
             return await committer.commit(self, kv)
-        read = await self._convert()
+        as_read = await self._convert()
         if self.stored is not None and _is_same(self.obj, self.stored):
             return Written(self.existing)
         # Convert the response before the commit, so that a failing webhook cannot fail a committed write.
-        [answer] = await self.converter.converted([read], self.form)
+        [response] = await self.converter.converted([as_read], self.form)
         written = await committer.commit(self, kv)
-        if isinstance(written, WriteConflict) or answer is written.obj:
+        if isinstance(written, WriteConflict) or response is written.obj:
             return written
-        copy_field("resourceVersion", answer.metadata, written.obj.metadata)
-        return Written(answer)
+        copy_field("resourceVersion", response.metadata, written.obj.metadata)
+        return Written(response)
 
     async def _convert(self) -> CustomObject:
         """Converts `obj` to the storage version. Returns it with the defaults that a later read will add."""
@@ -115,10 +115,10 @@ class _Custom(Write[CustomObject]):
         obj.schemaHash = self.form.schema_hash if obj.content == self._settled else 0
         [obj] = await self.converter.converted([obj], storage)
         is_long = weight(obj.content) > LONG_BYTES or storage.is_slow_to_load
-        read: CustomObject = await run(is_long and not obj.schemaHash, lambda: storage.read(obj))
+        as_read: CustomObject = await run_pure(is_long and not obj.schemaHash, lambda: storage.read(obj))
         # Defaults that the write has not set, such as those of a new object's status, are not stored.
-        self.obj = read if read.content == obj.content else obj
-        return read
+        self.obj = as_read if as_read.content == obj.content else obj
+        return as_read
 
 
 def _is_same(new: CustomObject, stored: CustomObject) -> bool:
@@ -130,7 +130,7 @@ def _is_same(new: CustomObject, stored: CustomObject) -> bool:
     )
 
 
-class CustomCreate(_Custom, Create[CustomObject]):
+class CustomCreate(_CustomWrite, CreateWrite[CustomObject]):
     """Stores a new custom object."""
 
     def set_defaults(self) -> None:
@@ -143,13 +143,13 @@ class CustomCreate(_Custom, Create[CustomObject]):
         self.set_defaults()
         if self.form.has_status:
             self.obj.content = rules.with_status_of(self.obj.content, b"")
-        return Create.prepare(self, now_ns)
+        return CreateWrite.prepare(self, now_ns)
 
     def violations(self) -> list[Violation]:
         return validate_create(self.obj) + self._content_violations()
 
 
-class CustomUpdate(_Custom, Update[CustomObject]):
+class CustomUpdate(_CustomWrite, UpdateWrite[CustomObject]):
     """Replaces a custom object, its status or its scale."""
 
     old: CustomObject
@@ -167,8 +167,8 @@ class CustomUpdate(_Custom, Update[CustomObject]):
         self.set_defaults()
         wanted = self.obj
         old = self.old
-        if self.how.strict:
-            strict.check_update(wanted, old, self._part)
+        if self.write_options.strict:
+            strict.check_update(wanted, old, self._strategy_subresource)
         if self.subresource == "status":
             given = wanted.metadata
             lifecycle.check_same_object(self.kind, old.metadata, given.uid, given.resourceVersion)
@@ -179,7 +179,7 @@ class CustomUpdate(_Custom, Update[CustomObject]):
                 wanted.content = rules.with_status_of(wanted.content, old.content)
             wanted.schemaHash = old.schemaHash
             self.obj = lifecycle.prepare_update(wanted, old, subresource="", now_ns=now_ns)
-        recording.settle(self.obj, old, self.managers or b"")
+        recording.settle(self.obj, old, self.packed_managed_fields or b"")
         self.removes = lifecycle.finalizers_done(self.obj)
         return not _is_same(self.obj, old) or (not self.is_verbatim and self._is_outdated)
 

@@ -21,15 +21,15 @@ from orchestra.objects.field_selectors import FieldSelector
 from orchestra.objects.kinds import Kind
 from orchestra.objects.selectors import Selector
 from orchestra.store.mvcc.model import KeyValue
-from orchestra.store.objects.admission.contract import run
+from orchestra.store.objects.admission.contract import run_pure
 from orchestra.store.objects.custom.conversion import Converter, batches
-from orchestra.store.objects.encoding import Decoder, stored
+from orchestra.store.objects.encoding import ObjectDecoder, encode_for_storage
 from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.lists.filters import Filter
-from orchestra.store.objects.lists.lister import Encoded
+from orchestra.store.objects.lists.lister import LazilyEncoded
 from orchestra.store.objects.watches.events import ObjectBatch, ObjectEvent
 from orchestra.store.objects.watches.object_watch import ObjectWatch
-from orchestra.store.objects.watches.watch_cache import Feeds
+from orchestra.store.objects.watches.watch_cache import WatchCache
 
 if TYPE_CHECKING:
     from orchestra.pb import custom
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 class CustomReader:
     """Filters and encodes the custom objects of one ObjectStore's lists."""
 
-    def __init__(self, converter: Converter, decoder: Decoder) -> None:
+    def __init__(self, converter: Converter, decoder: ObjectDecoder) -> None:
         self._converter = converter
         self._decoder = decoder
 
@@ -49,17 +49,19 @@ class CustomReader:
 
         Raises: BadRequest.
         """
-        of_metadata, of_content = selection.split(form, fields)
-        refine = None if of_content.everything else partial(self._meeting, form, of_content)
-        return Filter(form.stored, namespace, labels, of_metadata, refine)
+        metadata_selector, content_selector = selection.split(form, fields)
+        refine = (
+            None if content_selector.everything else partial(self._filter_by_content, form, content_selector)
+        )
+        return Filter(form.stored, namespace, labels, metadata_selector, refine)
 
-    async def _meeting(
+    async def _filter_by_content(
         self, form: Version, selector: FieldSelector, kvs: Sequence[KeyValue]
     ) -> list[KeyValue]:
         found: list[KeyValue] = []
         for batch in _batches(kvs):
             pairs = zip(batch, await self._served(form, batch), strict=True)
-            found += [kv for kv, obj in pairs if await _meets(obj, selector)]
+            found += [kv for kv, obj in pairs if await _content_matches(obj, selector)]
         return found
 
     async def encoded(self, form: Any, kvs: Sequence[KeyValue]) -> Sequence[bytes]:
@@ -68,12 +70,12 @@ class CustomReader:
         Raises: InternalError.
         """
         if all(form.serves(kv.value) for kv in kvs):
-            return Encoded(form.stored, kvs)
+            return LazilyEncoded(form.stored, kvs)
         served: list[KeyValue] = []
         for batch in _batches(kvs):
             pairs = zip(batch, await self._served(form, batch), strict=True)
-            served += [kv if form.serves(kv.value) else _holding(kv, obj) for kv, obj in pairs]
-        return Encoded(form.stored, served)
+            served += [kv if form.serves(kv.value) else _with_value_of(kv, obj) for kv, obj in pairs]
+        return LazilyEncoded(form.stored, served)
 
     async def _served(self, form: Version, kvs: Sequence[KeyValue]) -> "list[custom.CustomObject]":
         if len(kvs) > 1:
@@ -82,20 +84,20 @@ class CustomReader:
         return await self._converter.served([self._decoder.decode(kind, kv) for kv in kvs], form)
 
 
-async def _meets(obj: "custom.CustomObject", selector: FieldSelector) -> bool:
+async def _content_matches(obj: "custom.CustomObject", selector: FieldSelector) -> bool:
     """Returns whether an object's content matches the selector. Large content is parsed in a thread."""
-    return await run(weight(obj.content) > LONG_BYTES, partial(selection.meets, obj, selector))
+    return await run_pure(weight(obj.content) > LONG_BYTES, partial(selection.meets, obj, selector))
 
 
-def _holding(kv: KeyValue, obj: "custom.CustomObject") -> KeyValue:
-    return replace(kv, value=stored(copy_of(obj)))
+def _with_value_of(kv: KeyValue, obj: "custom.CustomObject") -> KeyValue:
+    return replace(kv, value=encode_for_storage(copy_of(obj)))
 
 
 def _batches(kvs: Sequence[KeyValue]) -> Iterator[Sequence[KeyValue]]:
     return batches(kvs, lambda kv: len(kv.value))
 
 
-class ServedWatch(ObjectWatch[Any]):
+class ConvertingWatch(ObjectWatch[Any]):
     """A watch whose events are converted to one version. Iterating raises InternalError if that fails.
 
     Each converted event is cached on the original event, so that other watchers of that version reuse it.
@@ -106,53 +108,58 @@ class ServedWatch(ObjectWatch[Any]):
         converter: Converter,
         form: Any,
         store: GuardedStore,
-        decoder: Decoder,
+        decoder: ObjectDecoder,
         namespace: str,
         labels: Selector | None,
         fields: FieldSelector | None,
         revision: int,
         initial: bool | None,
-        feeds: Feeds | None,
+        cache: WatchCache | None,
     ) -> None:
-        of_metadata, self._of_content = selection.split(form, fields)
+        metadata_selector, self._content_selector = selection.split(form, fields)
         super().__init__(
-            store, decoder, Filter(form.stored, namespace, labels, of_metadata), revision, initial, feeds
+            store,
+            decoder,
+            Filter(form.stored, namespace, labels, metadata_selector),
+            revision,
+            initial,
+            cache,
         )
         self._converter = converter
         self._form = form
         # A batch that has been read but not yet converted. It is kept so that a cancelled read loses nothing.
-        self._held: ObjectBatch | None = None
+        self._pending_batch: ObjectBatch | None = None
         # The watch's revision before that batch.
-        self._before = 0
+        self._revision_before = 0
 
     @property
     def revision(self) -> int:
-        return super().revision if self._held is None else self._before
+        return super().revision if self._pending_batch is None else self._revision_before
 
     async def __anext__(self) -> ObjectBatch:
-        if self._held is None:
-            self._before = self.revision
-            self._held = await super().__anext__()
-        batch = self._held
+        if self._pending_batch is None:
+            self._revision_before = self.revision
+            self._pending_batch = await super().__anext__()
+        batch = self._pending_batch
         events = await self._served(batch.events)
-        if not self._of_content.everything:
+        if not self._content_selector.everything:
             events = await self._selected(batch.events, events)
-        self._held = None
+        self._pending_batch = None
         return replace(batch, events=events)
 
     async def _served(self, events: Sequence[ObjectEvent[Any]]) -> list[ObjectEvent[Any]]:
         form = self._form
         serial = self._form.serial
-        known = [each if form.serves(each.value) else (each.versions or {}).get(serial) for each in events]
-        missing = [each.obj for each, found in zip(events, known, strict=True) if found is None]
+        cached = [each if form.serves(each.value) else (each.versions or {}).get(serial) for each in events]
+        missing = [each.obj for each, found in zip(events, cached, strict=True) if found is None]
         converted = iter(await self._converter.served(missing, form))
 
-        def shared(event: ObjectEvent) -> ObjectEvent:
-            made = event.with_object(event.type, stored(copy_of(next(converted))))
+        def cache_converted(event: ObjectEvent) -> ObjectEvent:
+            made = event.with_object(event.type, encode_for_storage(copy_of(next(converted))))
             event.versions = {**(event.versions or {}), serial: made}
             return made
 
-        return [found or shared(event) for event, found in zip(events, known, strict=True)]
+        return [found or cache_converted(event) for event, found in zip(events, cached, strict=True)]
 
     async def _selected(
         self, events: Sequence[ObjectEvent[Any]], served: list[ObjectEvent[Any]]
@@ -169,12 +176,14 @@ class ServedWatch(ObjectWatch[Any]):
         for event, previous in zip(served, earlier, strict=True):
             # If the previous state of a modified object is unknown, assume that it matched.
             before = event.obj if previous is None else next(converted)
-            matches = await _meets(event.obj, self._of_content)
+            matches = await _content_matches(event.obj, self._content_selector)
             if event.type != "MODIFIED":
                 if matches:
                     found.append(event)
-            elif previous is None or await _meets(before, self._of_content):
-                found.append(event if matches else event.with_object("DELETED", stored(copy_of(before))))
+            elif previous is None or await _content_matches(before, self._content_selector):
+                found.append(
+                    event if matches else event.with_object("DELETED", encode_for_storage(copy_of(before)))
+                )
             elif matches:
                 found.append(event.with_object("ADDED", event.value))
         return found

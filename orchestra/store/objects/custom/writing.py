@@ -22,12 +22,12 @@ from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.ownership import recording
 from orchestra.objects.ownership.layouts import Layout
 from orchestra.objects.ownership.scopes import CustomForm, Scope
-from orchestra.store.objects.admission.contract import run, weight_of
+from orchestra.store.objects.admission.contract import run_pure, weight_of
 from orchestra.store.objects.custom.conversion import Converter
 from orchestra.store.objects.custom.operations import CustomCreate, CustomUpdate
 from orchestra.store.objects.options import WriteOptions
-from orchestra.store.objects.writes.chain import Managers, check_values
-from orchestra.store.objects.writes.operations import Create, Update
+from orchestra.store.objects.writes.chain import FieldManagers, check_size_limits
+from orchestra.store.objects.writes.operations import CreateWrite, UpdateWrite
 
 if TYPE_CHECKING:
     from orchestra.pb import custom
@@ -38,12 +38,14 @@ T = TypeVar("T")
 class CustomWriter:
     """Builds the requests for custom objects on behalf of one `Writer`."""
 
-    def __init__(self, kinds: Registry, converter: Converter, managers: Managers) -> None:
+    def __init__(self, kinds: Registry, converter: Converter, managers: FieldManagers) -> None:
         self._kinds = kinds
         self._converter = converter
         self._managers = managers
 
-    def in_version(self, kind: Kind, how: WriteOptions, api_version: str = "") -> WriteOptions:
+    def with_current_version(
+        self, kind: Kind, write_options: WriteOptions, api_version: str = ""
+    ) -> WriteOptions:
         """Returns the options with `view` set to a version of the current CRD.
 
         The version is that of the existing `view`, or else `api_version`, or else the storage version. Each
@@ -52,33 +54,33 @@ class CustomWriter:
         definition = cast("Definition | None", self._kinds.definition(kind))
         if definition is None:
             raise NotFound("the server could not find the requested resource", kind=kind.resource)
-        api_version = api_version if how.view is None else how.view.api_version
+        api_version = api_version if write_options.view is None else write_options.view.api_version
         form = definition.versions.get(api_version) if api_version else definition.storage
         if form is None:
             raise NotFound(f'{kind.resource} have no version "{api_version.rpartition("/")[2][:64]}"')
-        return how if form is how.view else replace(how, view=form)
+        return write_options if form is write_options.view else replace(write_options, view=form)
 
-    def as_stored(self, kind: Kind, how: WriteOptions, stored: Any) -> WriteOptions:
+    def with_stored_version(self, kind: Kind, write_options: WriteOptions, stored: Any) -> WriteOptions:
         """Returns the options with `view` defaulted to the stored object's version, to avoid a conversion."""
         definition = self._kinds.definition(kind)
-        if how.view is not None or definition is None:
-            return how
-        return replace(how, view=definition.versions.get(stored.apiVersion, definition.storage))
+        if write_options.view is not None or definition is None:
+            return write_options
+        return replace(write_options, view=definition.versions.get(stored.apiVersion, definition.storage))
 
-    async def create(self, plain: Create[Any]) -> Create[Any]:
+    async def create(self, generic: CreateWrite[Any]) -> CreateWrite[Any]:
         """Turns a generic create request into one for a custom object, in the version of its options."""
-        how = self.in_version(plain.kind, plain.how)
-        form = cast("Version", how.view)
+        write_options = self.with_current_version(generic.kind, generic.write_options)
+        form = cast("Version", write_options.view)
         request: CustomCreate = CustomCreate(
-            plain.kind,
-            plain.obj,
-            dry_run=plain.dry_run,
-            how=how,
-            managers=plain.managers,
-            uid=plain.uid,
-            name_suffix=plain.name_suffix,
-        ).bound(form, self._converter)
-        await self._record(request)
+            generic.kind,
+            generic.obj,
+            dry_run=generic.dry_run,
+            write_options=write_options,
+            packed_managed_fields=generic.packed_managed_fields,
+            uid=generic.uid,
+            name_suffix=generic.name_suffix,
+        ).with_version(form, self._converter)
+        await self._default_and_record(request)
         return request
 
     async def update(
@@ -88,9 +90,9 @@ class CustomWriter:
         make: Callable[[Scope, WriteOptions, Any], tuple[Any | None, bytes | None]],
         subresource: str,
         dry_run: bool,
-        how: WriteOptions,
+        write_options: WriteOptions,
         size: int,
-    ) -> Update | None:
+    ) -> UpdateWrite | None:
         """Returns the request that updates a stored object, or None if there is nothing to write.
 
         make: returns the desired object (None to write nothing), and its packed managed fields (None to have
@@ -100,9 +102,9 @@ class CustomWriter:
         Raises: NotFound for a subresource that the version lacks; InternalError if a conversion fails.
         """
         old = stored
-        is_unconverted = how.view is None
-        how = self.in_version(kind, self.as_stored(kind, how, stored))
-        form = cast("Version", how.view)
+        is_unconverted = write_options.view is None
+        write_options = self.with_current_version(kind, self.with_stored_version(kind, write_options, stored))
+        form = cast("Version", write_options.view)
         name = stored.metadata.name
         if not {"": True, "status": form.has_status, "scale": form.scalable}.get(subresource):
             raise NotFound(
@@ -110,40 +112,42 @@ class CustomWriter:
             )
         if not is_unconverted:
             [old] = await self._converter.served([stored], form)
-        scope = self._managers.scope(kind, subresource, how)
+        scope = self._managers.scope(kind, subresource, write_options)
         if is_unconverted:
-            new, managers = make(scope, how, old)
+            new, managers = make(scope, write_options, old)
         else:
             is_long = weight_of(old) > LONG_BYTES or size > LONG_BYTES
-            new, managers = await self.across_versions(scope, is_long, lambda scope: make(scope, how, old))
+            new, managers = await self.run_with_conversions(
+                scope, is_long, lambda scope: make(scope, write_options, old)
+            )
         if new is None:
             return None
         request: CustomUpdate = CustomUpdate(
-            kind, new, old, subresource, dry_run, how, managers=managers
-        ).bound(form, self._converter, stored)
+            kind, new, old, subresource, dry_run, write_options, packed_managed_fields=managers
+        ).with_version(form, self._converter, stored)
         request.is_unconverted = is_unconverted
-        await self._record(request)
+        await self._default_and_record(request)
         return request
 
-    async def _record(self, request: CustomCreate | CustomUpdate) -> None:
+    async def _default_and_record(self, request: CustomCreate | CustomUpdate) -> None:
         """Sets the defaults and computes the managed fields, which may need a thread or the webhook."""
         if request.is_large:
-            await request.aside(partial(check_values, request))
-        await request.aside(request.set_defaults)
-        if request.managers is not None:
+            await request.run_pure_step(partial(check_size_limits, request))
+        await request.run_pure_step(request.set_defaults)
+        if request.packed_managed_fields is not None:
             return
         new = request.obj
         old = request.old
-        scope = self._managers.scope(request.kind, request.subresource, request.how)
+        scope = self._managers.scope(request.kind, request.subresource, request.write_options)
         pack = partial(recording.pack_after, new=new, old=old)
         if old is not None and new.content != old.content and request.form.definition.webhook:
             # If the webhook fails, fall back to comparing the fields of other versions by their paths alone.
             with suppress(InternalError):
-                request.managers = await self.across_versions(scope, request.is_large, pack)
+                request.packed_managed_fields = await self.run_with_conversions(scope, request.is_large, pack)
                 return
-        request.managers = await request.aside(partial(pack, scope))
+        request.packed_managed_fields = await request.run_pure_step(partial(pack, scope))
 
-    async def across_versions(self, scope: Scope, is_long: bool, step: Callable[[Scope], T]) -> T:
+    async def run_with_conversions(self, scope: Scope, is_long: bool, step: Callable[[Scope], T]) -> T:
         """Runs a synchronous step that may convert objects through its scope.
 
         The step cannot await the webhook. So it is aborted at each conversion that is not cached yet, and is
@@ -157,27 +161,29 @@ class CustomWriter:
         is_long = is_long or form.is_slow_to_load
         if form.definition.webhook:
             # The converted objects, by (target apiVersion, encoded source object).
-            known: dict[tuple[str, bytes], custom.CustomObject] = {}
-            forms = {name: _Converting(each, known) for name, each in form.definition.versions.items()}
+            conversions: dict[tuple[str, bytes], custom.CustomObject] = {}
+            forms = {
+                name: _CachedConversions(each, conversions) for name, each in form.definition.versions.items()
+            }
             scope = scope._replace(form=forms[form.api_version], form_of=forms.get)
         while True:
             try:
-                return await run(is_long, partial(step, scope))
-            except _Unconverted as missing:
+                return await run_pure(is_long, partial(step, scope))
+            except _ConversionNeeded as missing:
                 key, wanted, source = missing.args
-                [known[key]] = await self._converter.by_webhook([source], wanted)
+                [conversions[key]] = await self._converter.by_webhook([source], wanted)
 
 
-class _Unconverted(Exception):
+class _ConversionNeeded(Exception):
     """Aborts a step that needs a conversion. The arguments are the cache key, the version and the object."""
 
 
-class _Converting(CustomForm):
+class _CachedConversions(CustomForm):
     """Wraps a version, so that `from_stored` returns a cached conversion or raises `_ConversionNeeded`."""
 
-    def __init__(self, form: Version, known: "dict[tuple[str, bytes], custom.CustomObject]") -> None:
+    def __init__(self, form: Version, conversions: "dict[tuple[str, bytes], custom.CustomObject]") -> None:
         self._form = form
-        self._known = known
+        self._conversions = conversions
         self.api_version = form.api_version
         self.kind = form.kind
         self.message = form.message
@@ -198,9 +204,9 @@ class _Converting(CustomForm):
         if obj.apiVersion == self.api_version:
             return obj
         key = self.api_version, obj.SerializeToString(deterministic=True)
-        if key not in self._known:
-            raise _Unconverted(key, self._form, obj)
-        return self._known[key]
+        if key not in self._conversions:
+            raise _ConversionNeeded(key, self._form, obj)
+        return self._conversions[key]
 
     def to_stored(self, obj: Any) -> Any:
         return self._form.adopt(obj)

@@ -21,7 +21,7 @@ _NOT_VALID: Final = "continue key is not valid: use the token of the page before
 
 
 @dataclass(frozen=True, slots=True)
-class Position:
+class ListPosition:
     """The position at which a list continues."""
 
     # The key prefix of the whole list.
@@ -63,12 +63,12 @@ class Position:
         return error
 
 
-def read_token(token: str, prefix: bytes) -> Position:
+def read_token(token: str, prefix: bytes) -> ListPosition:
     """Decodes a token, which must belong to the list with this key prefix. Raises: BadRequest."""
-    of, start, revision, began = _fields(token)
-    if of != prefix.decode():
+    token_prefix, start, revision, began = _fields(token)
+    if token_prefix != prefix.decode():
         raise BadRequest("continue key is not valid: it belongs to a list of another kind or namespace")
-    return Position(prefix, prefix + start, revision, began)
+    return ListPosition(prefix, prefix + start, revision, began)
 
 
 def revision_in(token: str) -> int:
@@ -81,13 +81,15 @@ def _fields(token: str) -> tuple[object, bytes, int, int]:
     try:
         fields = json.loads(base64.b64decode(token + "=" * (-len(token) % 4), altchars=b"-_", validate=True))
         version = fields["v"]
-        of = fields["of"]
+        token_prefix = fields["of"]
         start = fields["start"].encode()
         revision = fields["rv"]
         began = fields.get("at", 0)
     except (binascii.Error, ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
         raise BadRequest(_NOT_VALID) from error
-    numbers = type(revision) is int and type(began) is int and (0 < revision < 1 << 63 or revision == NEWEST)
-    if version != _VERSION or not numbers or not start:
+    has_valid_numbers = (
+        type(revision) is int and type(began) is int and (0 < revision < 1 << 63 or revision == NEWEST)
+    )
+    if version != _VERSION or not has_valid_numbers or not start:
         raise BadRequest(_NOT_VALID)
-    return of, start, revision, began
+    return token_prefix, start, revision, began

@@ -21,17 +21,17 @@ from orchestra.objects.kinds import ApiObject, Kind, ObjectT_co
 from orchestra.objects.selectors import FieldSelector, Selector
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, KeyValue, Result, Target
-from orchestra.store.objects.encoding import Decoder
+from orchestra.store.objects.encoding import ObjectDecoder
 
 # Fewer objects than this are decoded completely, without making excerpts.
-EXCERPTS_FROM: Final = 16
+EXCERPTS_MIN_OBJECTS: Final = 16
 # Of a larger object, only the metadata is decoded if the selectors need no more.
 _LARGE_BYTES: Final = 256 << 10
 # A list yields to the event loop after at most this many keys or bytes. A larger object is a step by itself.
 _STEP_KEYS: Final = 500
 _STEP_BYTES: Final = 1 << 20
 # The size limit of the cache of results by excerpt.
-_VERDICTS_MAX: Final = 16_384
+_RESULTS_MAX: Final = 16_384
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +48,7 @@ class Filter(Generic[ObjectT_co]):
     # Whether the key range alone selects the objects: no selector needs them decoded.
     everything: bool = field(init=False, compare=False)
     # Length-prefixed strings that the protobuf encoding of every matching object contains.
-    strings: tuple[bytes, ...] = field(init=False, compare=False)
+    required_strings: tuple[bytes, ...] = field(init=False, compare=False)
 
     def __post_init__(self) -> None:
         labels = self.labels
@@ -58,11 +58,11 @@ class Filter(Generic[ObjectT_co]):
         texts = (
             ()
             if everything
-            else (text.encode(errors="replace") for text in dict.fromkeys(self._texts()) if text)
+            else (text.encode(errors="replace") for text in dict.fromkeys(self._required_texts()) if text)
         )
-        object.__setattr__(self, "strings", tuple(varint(len(text)) + text for text in texts))
+        object.__setattr__(self, "required_strings", tuple(varint(len(text)) + text for text in texts))
 
-    def _texts(self) -> Iterator[str]:
+    def _required_texts(self) -> Iterator[str]:
         if self.fields is not None:
             yield from self.fields.texts(self.kind.message)
         if self.labels is not None:
@@ -104,11 +104,11 @@ class Filter(Generic[ObjectT_co]):
             return False
         return self.fields is None or self.fields.matches(obj)
 
-    def selects(self, kv: KeyValue, decoder: Decoder) -> bool:
+    def selects(self, kv: KeyValue, decoder: ObjectDecoder) -> bool:
         """Returns whether both selectors match a stored object. It decodes the object only if necessary."""
         if self.everything:
             return True
-        for string in self.strings:
+        for string in self.required_strings:
             if string not in kv.value:
                 return False
         if len(kv.value) > _LARGE_BYTES and self._reads_only_metadata:
@@ -121,53 +121,57 @@ class Filter(Generic[ObjectT_co]):
         return paths is not None and all(path[0] == "metadata" for path in paths)
 
 
-class Sieve:
+class BulkFilter:
     """Applies a Filter to the many stored objects of one list, and decodes almost none of them.
 
     It first drops the objects that lack a required string, and then cuts the others down to excerpts. Most
     objects have equal excerpts, and each distinct excerpt is decoded and evaluated only once.
     """
 
-    def __init__(self, wanted: Filter, decoder: Decoder) -> None:
-        self._wanted = wanted
+    def __init__(self, object_filter: Filter, decoder: ObjectDecoder) -> None:
+        self._filter = object_filter
         self._decoder = decoder
-        self._verdicts: dict[bytes, bool] = {}
+        self._results: dict[bytes, bool] = {}
 
     def selected(self, kvs: Sequence[KeyValue]) -> Sequence[KeyValue]:
         """Returns the objects that the Filter selects. Raises: UnreadableObject."""
-        wanted = self._wanted
-        if wanted.labels is None and wanted.fields is None:
+        object_filter = self._filter
+        if object_filter.labels is None and object_filter.fields is None:
             return kvs
-        for string in wanted.strings:
+        for string in object_filter.required_strings:
             kvs = [kv for kv in kvs if string in kv.value]
-        if len(kvs) < EXCERPTS_FROM or self._cut is None:
-            return [kv for kv in kvs if wanted.selects(kv, self._decoder)]
-        cut = self._cut
-        verdicts = self._verdicts
+        if len(kvs) < EXCERPTS_MIN_OBJECTS or self._make_excerpt is None:
+            return [kv for kv in kvs if object_filter.selects(kv, self._decoder)]
+        make_excerpt = self._make_excerpt
+        results = self._results
         try:
-            excerpts = [cut(kv.value) for kv in kvs]
-            if len(verdicts) > _VERDICTS_MAX:
-                verdicts.clear()
-            for excerpt in set(excerpts).difference(verdicts):
-                verdicts[excerpt] = wanted.matches(wanted.kind.message.FromString(excerpt))
+            excerpts = [make_excerpt(kv.value) for kv in kvs]
+            if len(results) > _RESULTS_MAX:
+                results.clear()
+            for excerpt in set(excerpts).difference(results):
+                results[excerpt] = object_filter.matches(object_filter.kind.message.FromString(excerpt))
         except DecodeError:
             # Decode the whole objects instead, which raises an error that names the damaged one.
-            return [kv for kv in kvs if wanted.selects(kv, self._decoder)]
-        return list(compress(kvs, map(verdicts.__getitem__, excerpts)))
+            return [kv for kv in kvs if object_filter.selects(kv, self._decoder)]
+        return list(compress(kvs, map(results.__getitem__, excerpts)))
 
     @cached_property
-    def _cut(self) -> Callable[[bytes], bytes] | None:
+    def _make_excerpt(self) -> Callable[[bytes], bytes] | None:
         """The function that cuts an encoded object down to its excerpt.
 
         None if the selector rules that out.
         """
-        wanted = self._wanted
-        paths = [] if wanted.fields is None else wanted.fields.stored_fields(wanted.kind.message)
+        object_filter = self._filter
+        paths = (
+            []
+            if object_filter.fields is None
+            else object_filter.fields.stored_fields(object_filter.kind.message)
+        )
         if paths is None:
             return None
-        if wanted.labels is not None:
+        if object_filter.labels is not None:
             paths.append(("metadata", "labels"))
-        return excerpter(cast("Any", wanted.kind.message), frozenset(paths))
+        return excerpter(cast("Any", object_filter.kind.message), frozenset(paths))
 
     async def all_selected(self, kvs: Sequence[KeyValue], limit: int = 0) -> list[KeyValue]:
         """Like `selected`, but yields to the event loop.

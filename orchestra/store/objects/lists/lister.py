@@ -14,13 +14,22 @@ from orchestra.base.errors import BadRequest, DeadlineExceeded, Expired, Unavail
 from orchestra.base.records import dataclass
 from orchestra.objects.kinds import POD, Kind, ObjectT, ObjectT_co
 from orchestra.store.mvcc.model import Compare, KeyValue, Put, Range, RangeResult
-from orchestra.store.objects.encoding import Decoder, encoded, with_revision
+from orchestra.store.objects.encoding import ObjectDecoder, encode_for_client, with_revision
 from orchestra.store.objects.guarded_store import GuardedStore
-from orchestra.store.objects.lists.continue_tokens import NEWEST, TOKEN_SECONDS, Position, read_token
-from orchestra.store.objects.lists.filters import Filter, Sieve
+from orchestra.store.objects.lists.continue_tokens import NEWEST, TOKEN_SECONDS, ListPosition, read_token
+from orchestra.store.objects.lists.filters import BulkFilter, Filter
 from orchestra.store.objects.lists.node_index import NODE_FIELD, NodeIndex
 
-__all__ = ["CHUNK_KEYS", "Encoded", "EncodedPage", "Filter", "Lister", "Page", "newest_revision", "reach"]
+__all__ = [
+    "CHUNK_KEYS",
+    "EncodedPage",
+    "Filter",
+    "LazilyEncoded",
+    "ObjectLister",
+    "ObjectPage",
+    "newest_revision",
+    "wait_for_revision",
+]
 
 # A page is read in chunks of this many keys. With selectors, the chunks grow up to a limit.
 CHUNK_KEYS = 500
@@ -31,13 +40,13 @@ _STEP_OBJECTS = 100
 READ_TRIES = 4
 # How long a read waits for a revision that the store has not reached, and how often it polls in that time.
 FUTURE_SECONDS = 3.0
-_FUTURE_LOOKS = 12
+_FUTURE_POLLS = 12
 # This key is written, with an empty value, only to advance the store's revision.
 _REVISION_KEY = b"/orchestra/revision"
 
 
 @dataclass(frozen=True, slots=True)
-class Page(Generic[ObjectT_co]):
+class ObjectPage(Generic[ObjectT_co]):
     """One page of a list. Items are shared: copy one before changing it.
 
     continue_: the token for the next page, "" on the last one.
@@ -52,7 +61,7 @@ class Page(Generic[ObjectT_co]):
 
 @dataclass(frozen=True, slots=True)
 class EncodedPage:
-    """A Page of encoded objects, with their resourceVersion."""
+    """An `ObjectPage` of encoded objects, with their resourceVersion."""
 
     items: Sequence[bytes]
     revision: int
@@ -60,7 +69,7 @@ class EncodedPage:
     remaining: int | None = None
 
 
-class Encoded(Sequence[bytes]):
+class LazilyEncoded(Sequence[bytes]):
     """A sequence of objects as protobuf bytes for a client, each of which is built only when it is accessed.
 
     A list therefore holds no copies of the stored objects while a slow client downloads it.
@@ -73,11 +82,11 @@ class Encoded(Sequence[bytes]):
     def __len__(self) -> int:
         return len(self._kvs)
 
-    def __getitem__(self, at: Any) -> Any:
+    def __getitem__(self, position: Any) -> Any:
         return (
-            Encoded(self._kind, self._kvs[at])
-            if isinstance(at, slice)
-            else encoded(self._kind, self._kvs[at])
+            LazilyEncoded(self._kind, self._kvs[position])
+            if isinstance(position, slice)
+            else encode_for_client(self._kind, self._kvs[position])
         )
 
     def __iter__(self) -> Iterator[bytes]:
@@ -85,12 +94,12 @@ class Encoded(Sequence[bytes]):
         return (with_revision(kind, kv.key, kv.value, kv.mod_revision) for kv in self._kvs)
 
 
-def longest(items: Sequence[bytes]) -> int:
+def max_encoded_length(items: Sequence[bytes]) -> int:
     """Returns the length of the longest item.
 
     For a lazy sequence it uses the stored lengths, which are close.
     """
-    if isinstance(items, Encoded):
+    if isinstance(items, LazilyEncoded):
         return max((len(kv.value) for kv in items._kvs), default=0)
     return max(map(len, items), default=0)
 
@@ -105,18 +114,18 @@ class RawPage:
     remaining: int | None
 
 
-class Lister:
+class ObjectLister:
     """Reads pages of objects from the key-value store."""
 
-    def __init__(self, store: GuardedStore, decoder: Decoder) -> None:
+    def __init__(self, store: GuardedStore, decoder: ObjectDecoder) -> None:
         self._store = store
         self._decoder = decoder
         # When this lister last wrote _REVISION_KEY, in Unix seconds.
-        self._moved_on_at = 0
+        self._advanced_at = 0
 
     async def page(
         self,
-        wanted: Filter,
+        object_filter: Filter,
         limit: int = 0,
         continue_: str = "",
         after: bytes | None = None,
@@ -136,37 +145,37 @@ class Lister:
         """
         if limit < 0:
             raise BadRequest(f"limit must not be negative: {limit}")
-        wanted.check()
-        prefix, _ = wanted.keys()
+        object_filter.check()
+        prefix, _ = object_filter.keys()
         if continue_:
             if revision:
                 raise BadRequest("specifying resource version is not allowed when using continue")
-            return await self._continue(wanted, read_token(continue_, prefix), limit, now)
-        await reach(self._store, revision)
+            return await self._continue(object_filter, read_token(continue_, prefix), limit, now)
+        await wait_for_revision(self._store, revision)
         start = prefix if after is None else after + b"\0"
         if not (exact and revision):
-            return await self._read_newest(wanted, Position(prefix, start, NEWEST, now), limit)
+            return await self._read_newest(object_filter, ListPosition(prefix, start, NEWEST, now), limit)
         try:
-            return await self._read(wanted, Position(prefix, start, revision, now), limit)
+            return await self._read(object_filter, ListPosition(prefix, start, revision, now), limit)
         except Expired as error:
             raise Expired("The resourceVersion for the provided list is too old.") from error
 
-    async def current(self, wanted: Filter[ObjectT]) -> tuple[list[ObjectT], Compare]:
+    async def current(self, object_filter: Filter[ObjectT]) -> tuple[list[ObjectT], Compare]:
         """Returns all matching objects, and a comparison that holds until one is created or changed."""
-        page = await self.page(wanted)
-        return await self.decoded(wanted.kind, page.kvs), wanted.unwritten_since(page.revision)
+        page = await self.page(object_filter)
+        return await self.decoded(object_filter.kind, page.kvs), object_filter.unwritten_since(page.revision)
 
-    async def _continue(self, wanted: Filter, at: Position, limit: int, now: int) -> RawPage:
-        if at.revision == NEWEST:
-            return await self._read_newest(wanted, replace(at, began=now), limit)
-        if at.is_aged(now) and await self._has_moved_on(at.revision, now):
-            raise at.expired()
+    async def _continue(self, object_filter: Filter, position: ListPosition, limit: int, now: int) -> RawPage:
+        if position.revision == NEWEST:
+            return await self._read_newest(object_filter, replace(position, began=now), limit)
+        if position.is_aged(now) and await self._advance_past(position.revision, now):
+            raise position.expired()
         try:
-            return await self._read(wanted, at, limit)
+            return await self._read(object_filter, position, limit)
         except Expired as error:
-            raise at.expired() from error
+            raise position.expired() from error
 
-    async def _has_moved_on(self, revision: int, now: int) -> bool:
+    async def _advance_past(self, revision: int, now: int) -> bool:
         """Returns whether the store is past the revision of an aged token, and advances it if necessary.
 
         A client whose token has expired relies on getting a newer revision when it lists again. Kubernetes
@@ -175,53 +184,55 @@ class Lister:
         """
         if await newest_revision(self._store) > revision:
             return True
-        if now - self._moved_on_at < TOKEN_SECONDS:
+        if now - self._advanced_at < TOKEN_SECONDS:
             return False
-        self._moved_on_at = now
+        self._advanced_at = now
         try:
             return (await self._store.commit((), [Put(_REVISION_KEY, b"")])).succeeded
         except Unavailable:
             # The store accepts no writes now. It still has the token's revision, so the list can continue.
             return False
 
-    async def _read_newest(self, wanted: Filter, at: Position, limit: int) -> RawPage:
+    async def _read_newest(self, object_filter: Filter, position: ListPosition, limit: int) -> RawPage:
         """Reads at the newest revision, and starts again if that is compacted while a long list is read."""
         for _ in range(READ_TRIES - 1):
             try:
-                return await self._read(wanted, at, limit)
+                return await self._read(object_filter, position, limit)
             except Expired:
                 continue
-        return await self._read(wanted, at, limit)
+        return await self._read(object_filter, position, limit)
 
-    async def _read(self, wanted: Filter, at: Position, limit: int) -> RawPage:
+    async def _read(self, object_filter: Filter, position: ListPosition, limit: int) -> RawPage:
         """Reads a page in chunks. An unlimited list is one read, because a local store returns references."""
-        if (page := await self._read_node(wanted, at, limit)) is not None:
+        if (page := await self._read_node(object_filter, position, limit)) is not None:
             return page
         taken: list[KeyValue] = []
-        start = at.start
-        end = wanted.keys()[1]
-        revision = max(at.revision, 0)
-        sieve = Sieve(wanted, self._decoder)
+        start = position.start
+        end = object_filter.keys()[1]
+        revision = max(position.revision, 0)
+        bulk_filter = BulkFilter(object_filter, self._decoder)
         size = CHUNK_KEYS
         while True:
-            keys = min(CHUNK_KEYS, limit - len(taken)) if wanted.everything else size
+            keys = min(CHUNK_KEYS, limit - len(taken)) if object_filter.everything else size
             result = await self._store.range(Range(start, end, limit=keys if limit else 0, revision=revision))
             revision = revision or result.revision
-            if wanted.everything:
+            if object_filter.everything:
                 taken.extend(result.kvs)
-            elif wanted.refine is None:
-                taken += await sieve.all_selected(result.kvs, max(0, limit - len(taken)))
+            elif object_filter.refine is None:
+                taken += await bulk_filter.all_selected(result.kvs, max(0, limit - len(taken)))
             else:
-                taken += await wanted.refine(await sieve.all_selected(result.kvs))
+                taken += await object_filter.refine(await bulk_filter.all_selected(result.kvs))
             if limit and len(taken) >= limit:
-                return self._cut(wanted, taken[:limit], result, replace(at, revision=revision))
+                return self._full_page(
+                    object_filter, taken[:limit], result, replace(position, revision=revision)
+                )
             if len(result.kvs) == result.count:
                 return RawPage(taken, revision, "", None)
-            is_first = start == at.start and at.revision == NEWEST
+            is_first = start == position.start and position.revision == NEWEST
             if (
                 is_first
-                and not wanted.everything
-                and wanted.refine is None
+                and not object_filter.everything
+                and object_filter.refine is None
                 and len(taken) * 100 < len(result.kvs)
             ):
                 # Less than 1 % of the first chunk matched, so the page would need many chunks. Start again
@@ -231,39 +242,44 @@ class Lister:
                 size = 0
                 continue
             start = result.kvs[-1].key + b"\0"
-            if wanted.refine is None:
+            if object_filter.refine is None:
                 size = min(4 * size, _CHUNK_KEYS_MAX)
 
     @cached_property
     def _by_node(self) -> NodeIndex:
         return NodeIndex(self._store)
 
-    async def _read_node(self, wanted: Filter, at: Position, limit: int) -> RawPage | None:
+    async def _read_node(self, object_filter: Filter, position: ListPosition, limit: int) -> RawPage | None:
         """Reads the pods of one node through the node index.
 
         Returns None if the list is of anything else, needs several pages, or the index is not built yet.
         """
         is_cluster_wide_pod_list = (
-            wanted.kind is POD and at.revision == NEWEST and not wanted.scope and wanted.refine is None
+            object_filter.kind is POD
+            and position.revision == NEWEST
+            and not object_filter.scope
+            and object_filter.refine is None
         )
-        node = wanted.exact(NODE_FIELD) if is_cluster_wide_pod_list else None
+        node = object_filter.exact(NODE_FIELD) if is_cluster_wide_pod_list else None
         if not node:
             return None
         found = await self._by_node.keys_on(node)
         if found is None or len(found[0]) > min(limit or CHUNK_KEYS, CHUNK_KEYS):
             return None
         keys, revision = found
-        kvs = await self._store.get_all([key for key in keys if key >= at.start], revision)
-        return RawPage(await Sieve(wanted, self._decoder).all_selected(kvs), revision, "", None)
+        kvs = await self._store.get_all([key for key in keys if key >= position.start], revision)
+        return RawPage(await BulkFilter(object_filter, self._decoder).all_selected(kvs), revision, "", None)
 
     @staticmethod
-    def _cut(wanted: Filter, taken: list[KeyValue], result: RangeResult, at: Position) -> RawPage:
+    def _full_page(
+        object_filter: Filter, taken: list[KeyValue], result: RangeResult, position: ListPosition
+    ) -> RawPage:
         """Returns a page that has reached its limit, with a continue token unless the range ends there."""
         last = taken[-1].key
         if len(result.kvs) == result.count and result.kvs[-1].key == last:
-            return RawPage(taken, at.revision, "", None)
-        remaining = result.count - len(result.kvs) if wanted.everything else None
-        return RawPage(taken, at.revision, replace(at, start=last + b"\0").token(), remaining)
+            return RawPage(taken, position.revision, "", None)
+        remaining = result.count - len(result.kvs) if object_filter.everything else None
+        return RawPage(taken, position.revision, replace(position, start=last + b"\0").token(), remaining)
 
     async def decoded(self, kind: Kind[ObjectT], kvs: Sequence[KeyValue]) -> list[ObjectT]:
         """Decodes the objects of a page, in chunks between which other tasks run."""
@@ -281,16 +297,16 @@ async def newest_revision(store: GuardedStore) -> int:
     return (await store.range(Range(_REVISION_KEY, count_only=True))).revision
 
 
-async def reach(store: GuardedStore, revision: int) -> None:
+async def wait_for_revision(store: GuardedStore, revision: int) -> None:
     """Returns once the store has reached a revision.
 
     Raises: DeadlineExceeded after FUTURE_SECONDS, with the cause that makes Kubernetes' clients list again.
     """
     if revision <= store.unguarded.revision:
         return
-    for look in range(_FUTURE_LOOKS + 1):
-        if look:
-            await asyncio.sleep(FUTURE_SECONDS / _FUTURE_LOOKS)
+    for poll in range(_FUTURE_POLLS + 1):
+        if poll:
+            await asyncio.sleep(FUTURE_SECONDS / _FUTURE_POLLS)
         newest = await newest_revision(store)
         if revision <= newest:
             return

@@ -20,7 +20,7 @@ from orchestra.objects.kinds import POD
 from orchestra.pb import core
 from orchestra.store.kv.contract import Compacted
 from orchestra.store.mvcc.model import EventType, KeyValue, Range
-from orchestra.store.objects.guarded_store import TIMEOUT_SECONDS, GuardedStore, mapped
+from orchestra.store.objects.guarded_store import TIMEOUT_SECONDS, GuardedStore, as_api_errors
 from orchestra.store.objects.lists.filters import Filter
 
 log = get_logger("store.objects")
@@ -28,7 +28,7 @@ log = get_logger("store.objects")
 NODE_FIELD: Final = "spec.nodeName"
 # Building the index takes several times as long as scanning all pods. With more pods than this, it is built
 # in the background, and lists scan in the meantime.
-AT_ONCE_PODS: Final = 1000
+INLINE_BUILD_PODS_MAX: Final = 1000
 _STEP_KEYS: Final = 100
 # The node name under which undecodable pods are indexed. They could be on any node, so every lookup has them.
 _DAMAGED: Final = "?"
@@ -50,7 +50,7 @@ class NodeIndex:
         self._store = store
         self._range = Filter(POD).keys()
         # Cuts an encoded pod down to its node name, so that the rest is not decoded.
-        self._cut = excerpter(core.Pod, frozenset({tuple(NODE_FIELD.split("."))}))
+        self._make_excerpt = excerpter(core.Pod, frozenset({tuple(NODE_FIELD.split("."))}))
         self._lock = asyncio.Lock()
         self._keys: dict[str, set[bytes]] = {}
         self._nodes: dict[bytes, str] = {}
@@ -58,7 +58,7 @@ class NodeIndex:
         self._revision = 0
         # A cancelled update may have applied some later changes, up to this revision. The next update must go
         # at least that far for the index to be consistent again.
-        self._begun = 0
+        self._partial_revision = 0
         self._building: asyncio.Task[None] | None = None
 
     async def keys_on(self, node: str) -> tuple[list[bytes], int] | None:
@@ -72,7 +72,7 @@ class NodeIndex:
         start, end = self._range
         # This read yields the current revision. Only while there is no index does it also count the pods.
         found = await self._store.range(Range(start, b"" if known else end, count_only=True))
-        if found.count > AT_ONCE_PODS:
+        if found.count > INLINE_BUILD_PODS_MAX:
             self._building = self._building or asyncio.create_task(
                 self._build(), name="node-index", context=contextvars.Context()
             )
@@ -80,8 +80,10 @@ class NodeIndex:
         async with self._lock:
             if found.revision < known:
                 # An external etcd was restored from a backup.
-                self._revision = self._begun = 0
-            if not (self._revision and await self._follow(max(found.revision, self._begun))):
+                self._revision = self._partial_revision = 0
+            if not (
+                self._revision and await self._apply_changes(max(found.revision, self._partial_revision))
+            ):
                 await self._read_all()
             return sorted({*self._keys.get(node, ()), *self._keys.get(_DAMAGED, ())}), self._revision
 
@@ -94,11 +96,14 @@ class NodeIndex:
         finally:
             self._building = None
 
-    async def _follow(self, revision: int) -> bool:
+    async def _apply_changes(self, revision: int) -> bool:
         """Reads the changes up to a revision. Returns False if the store no longer has them."""
         if self._revision >= revision:
             return True
-        with mapped(), self._store.unguarded.watch(*self._range, start_revision=self._revision + 1) as watch:
+        with (
+            as_api_errors(),
+            self._store.unguarded.watch(*self._range, start_revision=self._revision + 1) as watch,
+        ):
             while self._revision < revision:
                 watch.request_progress()
                 try:
@@ -106,7 +111,7 @@ class NodeIndex:
                         batch = await anext(watch)
                 except Compacted:
                     return False
-                self._begun = max(self._begun, batch.revision)
+                self._partial_revision = max(self._partial_revision, batch.revision)
                 for event in batch.events:
                     await yield_if_due(for_response=True)
                     if event.type is EventType.DELETE:
@@ -119,7 +124,7 @@ class NodeIndex:
     async def _read_all(self) -> None:
         """Compares the index with all pods, and decodes those that have changed."""
         result = await self._store.range(Range(*self._range))
-        self._begun = result.revision
+        self._partial_revision = result.revision
         gone = self._nodes.copy()
         for first in range(0, len(result.kvs), _STEP_KEYS):
             await yield_if_due(for_response=self._building is None)
@@ -133,7 +138,7 @@ class NodeIndex:
 
     def _put(self, kv: KeyValue) -> None:
         try:
-            node = _node_in(self._cut(kv.value))
+            node = _node_in(self._make_excerpt(kv.value))
         except DecodeError:
             node = _DAMAGED
         self._remove(kv.key)

@@ -31,9 +31,9 @@ from orchestra.store.objects.admission.contract import weight_of
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
 from orchestra.store.objects.verbs import patching
 from orchestra.store.objects.verbs.writer import Writer, namespaced_name
-from orchestra.store.objects.writes.chain import WRITE_TRIES_AT_ONCE
-from orchestra.store.objects.writes.commit import modified
-from orchestra.store.objects.writes.operations import Create, Update
+from orchestra.store.objects.writes.chain import WRITE_TRIES_WITHOUT_BACKOFF
+from orchestra.store.objects.writes.commit import conflict_error
+from orchestra.store.objects.writes.operations import CreateWrite, UpdateWrite
 
 Outcome = Literal["created", "configured", "unchanged"]
 
@@ -45,7 +45,7 @@ class ApplyingWriter(Writer):
     """Adds `apply` and `server_apply` to the basic write verbs."""
 
     async def apply(
-        self, obj: ObjectT, *, dry_run: bool = False, how: WriteOptions = DEFAULT_OPTIONS
+        self, obj: ObjectT, *, dry_run: bool = False, write_options: WriteOptions = DEFAULT_OPTIONS
     ) -> tuple[ObjectT, Outcome]:
         """Creates the object, or merges the changes since the last apply into the stored one.
 
@@ -55,31 +55,39 @@ class ApplyingWriter(Writer):
         namespace, name = namespaced_name(kind, obj)
         if not name:
             raise BadRequest("apply needs metadata.name: a generateName works with create only")
-        how = self._in_version(kind, how, obj)
+        write_options = self._with_custom_version(kind, write_options, obj)
         size = weight_of(obj)
         old = None
-        manifest = await self._pure(kind, how, size, partial(patching.applied_manifest, obj, how.view))
+        manifest = await self._run_pure(
+            kind, write_options, size, partial(patching.applied_manifest, obj, write_options.view)
+        )
 
-        def make(found: ObjectT, how: WriteOptions) -> "ObjectT | None":
+        def make(found: ObjectT, write_options: WriteOptions) -> "ObjectT | None":
             nonlocal old
             old = found
-            new = patching.merged(kind, found, manifest, how.view)
+            new = patching.three_way_merged(kind, found, manifest, write_options.view)
             if new is not None and obj.metadata.resourceVersion:
                 new.metadata.resourceVersion = obj.metadata.resourceVersion
             return new
 
-        for _ in range(WRITE_TRIES_AT_ONCE):
+        for _ in range(WRITE_TRIES_WITHOUT_BACKOFF):
             try:
-                new = await self._rewrite(kind, namespace, name, make, "", dry_run, how=how, size=size)
+                new = await self._rewrite(
+                    kind, namespace, name, make, "", dry_run, write_options=write_options, size=size
+                )
             except NotFound:
                 with suppress(AlreadyExists):
-                    first = await self._pure(kind, how, size, partial(patching.first_applied, obj, manifest))
-                    return await self.create(first, dry_run=dry_run, how=how), "created"
+                    first = await self._run_pure(
+                        kind, write_options, size, partial(patching.first_applied, obj, manifest)
+                    )
+                    return await self.create(first, dry_run=dry_run, write_options=write_options), "created"
                 continue
             if new.metadata.HasField("deletionTimestamp"):
-                how.warn(f'{kind.singular} "{name}" is being deleted: apply it again when it is gone')
+                write_options.warn(
+                    f'{kind.singular} "{name}" is being deleted: apply it again when it is gone'
+                )
             return new, "unchanged" if new == old else "configured"
-        raise modified(kind, name)
+        raise conflict_error(kind, name)
 
     async def server_apply(
         self,
@@ -91,7 +99,7 @@ class ApplyingWriter(Writer):
         force: bool,
         subresource: str = "",
         dry_run: bool = False,
-        how: WriteOptions,
+        write_options: WriteOptions,
     ) -> tuple[ApiObject, bool]:
         """Server-side apply: merges a manifest, and makes `write_options.manager` the owner of its fields.
 
@@ -102,42 +110,56 @@ class ApplyingWriter(Writer):
         force: whether to take over conflicting fields from other managers.
         Raises: Conflict, with a violation for each field that others own; BadRequest; Invalid; NotFound.
         """
-        if not how.manager:
+        if not write_options.manager:
             raise BadRequest("a server-side apply needs the name of a field manager")
         api_version = str(body.get("apiVersion")) if isinstance(body, dict) else ""
-        if how.view is None:
-            how = self._in_version(kind, replace(how, view=self._managers.form(kind, api_version)))
+        if write_options.view is None:
+            write_options = self._with_custom_version(
+                kind, replace(write_options, view=self._managers.form_in_version(kind, api_version))
+            )
         if subresource == "scale":
-            scaling.check_scalable(how.view or kind, name)
+            scaling.check_scalable(write_options.view or kind, name)
         elif kind.is_built_in:
             lifecycle.check_has(kind, subresource, name)
-        scope = self._managers.scope(kind, subresource, how)
+        scope = self._managers.scope(kind, subresource, write_options)
         # Any size over LONG_BYTES makes the steps run in a thread.
         size = LONG_BYTES + 1 if is_longer(body, _SHORT_BODY_BYTES) else 0
 
-        def read() -> dict[str, Any]:
+        def parse_manifest() -> dict[str, Any]:
             if not kind.is_built_in:
                 json_size(body, PATCH_BYTES_MAX)
                 # Called only for its check: it raises if the body is too large.
             return configuration(SCALE if subresource == "scale" else scope.form, body)
 
-        config = await self._pure(kind, how, size, read)
+        config = await self._run_pure(kind, write_options, size, parse_manifest)
 
-        def changed(scope: Scope, how: WriteOptions, old: ApiObject) -> tuple[ApiObject, bytes]:
-            new, managers = _applied(scope, old, config, force, how.view)
-            _check_place(kind, new, namespace, name)
-            return new, managers
+        def merge(scope: Scope, write_options: WriteOptions, old: ApiObject) -> tuple[ApiObject, bytes]:
+            new, packed_managed_fields = _merge_manifest(scope, old, config, force, write_options.view)
+            _check_name_and_namespace(kind, new, namespace, name)
+            return new, packed_managed_fields
 
-        async def change(old: ApiObject) -> Update | None:
+        async def build_update(old: ApiObject) -> UpdateWrite | None:
             if not kind.is_built_in:
-                return await self._custom.writer.update(kind, old, changed, subresource, dry_run, how, size)
+                return await self._custom.writer.update(
+                    kind, old, merge, subresource, dry_run, write_options, size
+                )
             larger = max(size, weight_of(old))
-            new, managers = await self._pure(kind, how, larger, partial(changed, scope, how, old))
-            return Update(kind, new, old, subresource, dry_run, how, managers=managers)
+            new, packed_managed_fields = await self._run_pure(
+                kind, write_options, larger, partial(merge, scope, write_options, old)
+            )
+            return UpdateWrite(
+                kind,
+                new,
+                old,
+                subresource,
+                dry_run,
+                write_options,
+                packed_managed_fields=packed_managed_fields,
+            )
 
-        async def create() -> Create:
-            first = partial(_applied, scope, None, config, force, how.view)
-            new, managers = await self._pure(kind, how, size, first)
+        async def create() -> CreateWrite:
+            first = partial(_merge_manifest, scope, None, config, force, write_options.view)
+            new, packed_managed_fields = await self._run_pure(kind, write_options, size, first)
             if new.metadata.uid:
                 raise Conflict(
                     f'Operation cannot be fulfilled on {kind.resource} "{name}": uid mismatch: the provided '
@@ -145,46 +167,55 @@ class ApplyingWriter(Writer):
                     kind=kind.resource,
                     name=name,
                 )
-            _check_place(kind, new, namespace, name)
+            _check_name_and_namespace(kind, new, namespace, name)
             # As in Kubernetes, an apply creates a missing object regardless of its resourceVersion.
             new.metadata.ClearField("resourceVersion")
-            made = Create(kind, new, dry_run=dry_run, how=how, managers=managers, uid=self.new_uid())
+            made = CreateWrite(
+                kind,
+                new,
+                dry_run=dry_run,
+                write_options=write_options,
+                packed_managed_fields=packed_managed_fields,
+                uid=self.new_uid(),
+            )
             return made if kind.is_built_in else await self._custom.writer.create(made)
 
-        for _ in range(WRITE_TRIES_AT_ONCE):
+        for _ in range(WRITE_TRIES_WITHOUT_BACKOFF):
             try:
-                return (await self._retrier.run(kind, namespace, name, change)).obj, False
+                return (await self._retrier.run(kind, namespace, name, build_update)).obj, False
             except NotFound as error:
                 if subresource or (error.kind, error.name) != (kind.resource, name):
                     raise
             with suppress(AlreadyExists):
                 return await self._retrier.create(create), True
-        raise modified(kind, name)
+        raise conflict_error(kind, name)
 
 
-def _applied(
+def _merge_manifest(
     scope: Scope, old: ApiObject | None, config: dict[str, Any], force: bool, view: Resource | None
 ) -> tuple[ApiObject, bytes]:
     """Merges the manifest `config` into `old`. Returns the new object and its packed managed fields."""
     if scope.subresource != "scale":
-        new, managers = recording.applied(scope, old, config, force=force)
+        new, packed_managed_fields = recording.applied(scope, old, config, force=force)
         if view is not None:
             view.check_applied(new, config, scope.subresource)
         if kind_of(new) in SLEEPING_KINDS and waking_replicas(new) and asks_for_none(config):
             # Orchestra had scaled this idle workload to zero, and the manifest now asks for zero replicas
             # explicitly. Record that, so that the next request does not start the workload again.
             new.metadata.annotations[ASLEEP] = STAYS_DOWN
-        return new, managers
+        return new, packed_managed_fields
     # Only an apply of a whole object can create one.
     assert old is not None
-    scale, managers = recording.applied_to_scale(scope, old, scaling.scale_of(old, view), config, force=force)
-    new = scaling.scaled(old, scale, None, view)
+    scale, packed_managed_fields = recording.applied_to_scale(
+        scope, old, scaling.scale_of(old, view), config, force=force
+    )
+    new = scaling.with_scale(old, scale, None, view)
     new.metadata.name = scale.metadata.name
     new.metadata.namespace = scale.metadata.namespace
-    return new, managers
+    return new, packed_managed_fields
 
 
-def _check_place(kind: Kind, obj: ApiObject, namespace: str, name: str) -> None:
+def _check_name_and_namespace(kind: Kind, obj: ApiObject, namespace: str, name: str) -> None:
     """Gives the object the request's namespace. Raises: BadRequest if it has another namespace or name."""
     metadata = obj.metadata
     if not kind.namespaced:

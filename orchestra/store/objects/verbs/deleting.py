@@ -8,14 +8,14 @@ from orchestra.base.errors import BadRequest, NotFound, Unavailable
 from orchestra.objects.kinds import Kind, ObjectT
 from orchestra.pb import meta
 from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Result, Target
-from orchestra.store.objects.encoding import Decoder, UnreadableObject, name_only
+from orchestra.store.objects.encoding import ObjectDecoder, UnreadableObject, name_only
 from orchestra.store.objects.guarded_store import GuardedStore
-from orchestra.store.objects.lists.lister import Filter, Lister
-from orchestra.store.objects.writes.commit import modified
+from orchestra.store.objects.lists.lister import Filter, ObjectLister
+from orchestra.store.objects.writes.commit import conflict_error
 
 # Deleting a collection lists this many objects at a time, and deletes this many of them concurrently.
-COLLECTION_PAGE = 500
-COLLECTION_AT_ONCE = 64
+COLLECTION_PAGE_SIZE = 500
+COLLECTION_CONCURRENCY = 64
 
 
 def is_dry_run(options: meta.DeleteOptions | None) -> bool:
@@ -28,10 +28,10 @@ def is_dry_run(options: meta.DeleteOptions | None) -> bool:
 
 
 async def delete_matching(
-    lister: Lister,
-    wanted: Filter[ObjectT],
+    lister: ObjectLister,
+    object_filter: Filter[ObjectT],
     delete: Callable[[str, str], Awaitable[object]],
-    deleted: Callable[[ObjectT], None] | None,
+    on_deleted: Callable[[ObjectT], None] | None,
 ) -> int:
     """Deletes every object that matches the filter, and returns how many were deleted.
 
@@ -48,10 +48,10 @@ async def delete_matching(
     after = None
     try:
         while True:
-            page = await lister.page(wanted, COLLECTION_PAGE, after=after)
-            objects = await lister.decoded(wanted.kind, page.kvs)
-            for first in range(0, len(objects), COLLECTION_AT_ONCE):
-                batch = objects[first : first + COLLECTION_AT_ONCE]
+            page = await lister.page(object_filter, COLLECTION_PAGE_SIZE, after=after)
+            objects = await lister.decoded(object_filter.kind, page.kvs)
+            for first in range(0, len(objects), COLLECTION_CONCURRENCY):
+                batch = objects[first : first + COLLECTION_CONCURRENCY]
                 calls = map(delete_one, batch)
                 for obj, outcome in zip(
                     batch, await asyncio.gather(*calls, return_exceptions=True), strict=True
@@ -61,8 +61,8 @@ async def delete_matching(
                     if isinstance(outcome, BaseException):
                         raise outcome
                     count += 1
-                    if deleted is not None:
-                        deleted(obj)
+                    if on_deleted is not None:
+                        on_deleted(obj)
             if not page.continue_:
                 return count
             after = page.kvs[-1].key
@@ -79,9 +79,9 @@ async def remove_unreadable(store: GuardedStore, kind: Kind[ObjectT], kv: KeyVal
     """
     obj = name_only(kind, kv.key)
     try:
-        Decoder().decode(kind, kv)
+        ObjectDecoder().decode(kind, kv)
     except UnreadableObject:
         unchanged = Compare(kv.key, Target.MOD, Result.EQUAL, kv.mod_revision)
         if (await store.commit([unchanged], [DeleteRange(kv.key)])).succeeded:
             return obj
-    raise modified(kind, obj.metadata.name)
+    raise conflict_error(kind, obj.metadata.name)

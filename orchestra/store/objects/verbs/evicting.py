@@ -18,13 +18,18 @@ from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.policies import budgets
 from orchestra.pb import core, meta, policy
-from orchestra.store.objects.encoding import Decoder
+from orchestra.store.objects.encoding import ObjectDecoder
 from orchestra.store.objects.guarded_store import GuardedStore
-from orchestra.store.objects.lists.lister import Filter, Lister
+from orchestra.store.objects.lists.lister import Filter, ObjectLister
 from orchestra.store.objects.options import WriteOptions
-from orchestra.store.objects.reservations import NO_CLAIMS, Claims, rewriting, unchanged
+from orchestra.store.objects.reservations import (
+    NO_RESERVATIONS,
+    ReservationSet,
+    rewrite_reservation,
+    unchanged_since_read,
+)
 from orchestra.store.objects.verbs.deleting import is_dry_run
-from orchestra.store.objects.writes.operations import Delete
+from orchestra.store.objects.writes.operations import DeleteWrite
 
 if TYPE_CHECKING:
     from orchestra.objects.custom import Version
@@ -33,11 +38,11 @@ RETRY_AFTER_MS = 1000
 _REFUSED = "Cannot evict pod as it would violate the pod's disruption budget"
 # The transaction also checks that up to this many of the pods that must stay healthy are unchanged. A
 # transaction may have 128 comparisons in all.
-WITNESSES_MAX = 96
+COMPARED_PODS_MAX = 96
 
 
 @dataclass(frozen=True, slots=True)
-class Cause:
+class EvictionCause:
     """Why a pod is evicted. `reason` and `message` go into the pod's condition DisruptionTarget."""
 
     reason: str
@@ -48,71 +53,82 @@ class Cause:
     is_delete: bool = False
 
 
-BY_API = Cause("EvictionByEvictionAPI", "Eviction API: evicting")
+BY_API = EvictionCause("EvictionByEvictionAPI", "Eviction API: evicting")
 
 
 class Evictor:
     """Builds the delete requests that evict pods."""
 
-    def __init__(self, store: GuardedStore, decoder: Decoder, clock: Clock, kinds: Registry) -> None:
+    def __init__(self, store: GuardedStore, decoder: ObjectDecoder, clock: Clock, kinds: Registry) -> None:
         self._kinds = kinds
         self._store = store
         self._decoder = decoder
-        self._lister = Lister(store, decoder)
+        self._lister = ObjectLister(store, decoder)
         self._clock = clock
 
     async def request(
-        self, options: meta.DeleteOptions | None, cause: Cause, how: WriteOptions, pod: core.Pod
-    ) -> Delete:
+        self,
+        options: meta.DeleteOptions | None,
+        cause: EvictionCause,
+        write_options: WriteOptions,
+        pod: core.Pod,
+    ) -> DeleteWrite:
         """Returns the request that deletes a pod and updates its budgets.
 
         Raises: TooManyRequests if a budget forbids the eviction; BadRequest.
         """
-        request = Delete(POD, copy_of(pod), pod, "eviction", is_dry_run(options), how, options)
+        request = DeleteWrite(POD, copy_of(pod), pod, "eviction", is_dry_run(options), write_options, options)
         request.is_reviewed = not cause.is_delete
         if not pod.metadata.HasField("deletionTimestamp") and pod.status.phase not in FINISHED:
             budgets.mark_disrupted(request.obj, cause.reason, cause.message, self._clock.wall_ns())
         if budgets.is_protected(pod) and not cause.overrides_budgets:
             try:
-                request.claims = await self._claims(pod)
+                request.reservations = await self._charge_budgets(pod)
             except TooManyRequests as error:
                 # Check the DeleteOptions' preconditions first. A caller that meant another pod of this name
                 # should get that error, and not wait for this pod's budget.
                 request.prepare(self._clock.wall_ns())
-                if how.strict:
+                if write_options.strict:
                     # Kubernetes' clients compare the exact message, and would retry by themselves if the
                     # response had a Retry-After.
                     raise TooManyRequests(f"{_REFUSED}.", violations=error.violations) from None
                 raise
         return request
 
-    async def _claims(self, pod: core.Pod) -> Claims:
-        found, no_others = await self._lister.current(Filter(POD_DISRUPTION_BUDGET, pod.metadata.namespace))
-        claims = NO_CLAIMS
+    async def _charge_budgets(self, pod: core.Pod) -> ReservationSet:
+        found, no_other_budgets = await self._lister.current(
+            Filter(POD_DISRUPTION_BUDGET, pod.metadata.namespace)
+        )
+        reservations = NO_RESERVATIONS
         for budget in found:
             if budgets.selected(budget, [pod]):
-                claims += await self._spend(budget, pod)
-        return Claims(claims.taken, unchanged=(no_others, *claims.unchanged[:WITNESSES_MAX]))
+                reservations += await self._charge_budget(budget, pod)
+        return ReservationSet(
+            reservations.acquired,
+            preconditions=(no_other_budgets, *reservations.preconditions[:COMPARED_PODS_MAX]),
+        )
 
-    async def _spend(self, budget: policy.PodDisruptionBudget, pod: core.Pod) -> Claims:
+    async def _charge_budget(self, budget: policy.PodDisruptionBudget, pod: core.Pod) -> ReservationSet:
         """Returns the reservations that charge the eviction to one budget. Raises: TooManyRequests."""
         if budget.status.observedGeneration == budget.metadata.generation:
             # A drain retries many times. Refusing is always safe, so the budget's status is enough to refuse,
             # without counting the pods.
-            _check(budget, budget.status, pod)
+            _check_budget(budget, budget.status, pod)
         pods, _ = await self._lister.current(Filter(POD, pod.metadata.namespace, budgets.selector_of(budget)))
         counted = pods if budgets.needs_replicas(budget) else ()
         lookup = await self._controllers(counted)
         custom = await custom_replicas(counted, self._kinds, self._read)
         now_ns = self._clock.wall_ns()
-        _check(budget, budgets.status_of(budget, pods, lookup, now_ns, custom), pod)
+        _check_budget(budget, budgets.status_of(budget, pods, lookup, now_ns, custom), pod)
         leaving = copy_of(pod)
         leaving.metadata.deletionTimestamp.SetInParent()
         others = [each for each in pods if each.metadata.uid != pod.metadata.uid]
-        spent = copy_of(budget)
-        spent.status.CopyFrom(budgets.status_of(budget, [*others, leaving], lookup, now_ns, custom))
-        staying = [each for each in others if budgets.is_healthy(each)][: spent.status.desiredHealthy]
-        return Claims([rewriting(spent)], unchanged=[unchanged(each) for each in staying])
+        updated = copy_of(budget)
+        updated.status.CopyFrom(budgets.status_of(budget, [*others, leaving], lookup, now_ns, custom))
+        staying = [each for each in others if budgets.is_healthy(each)][: updated.status.desiredHealthy]
+        return ReservationSet(
+            [rewrite_reservation(updated)], preconditions=[unchanged_since_read(each) for each in staying]
+        )
 
     async def _controllers(self, pods: Sequence[core.Pod]) -> budgets.Lookup:
         """Reads the controlling owners of the pods, recursively. Returns a lookup by kind and name."""
@@ -161,7 +177,7 @@ async def custom_replicas(
     return found
 
 
-def _check(
+def _check_budget(
     budget: policy.PodDisruptionBudget, status: policy.PodDisruptionBudgetStatus, pod: core.Pod
 ) -> None:
     if why := budgets.refusal(budget, status, pod):

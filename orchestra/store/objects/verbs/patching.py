@@ -49,7 +49,7 @@ from orchestra.objects.workloads.templates import forget_copied_requests
 from orchestra.pb import core
 from orchestra.store.objects.encoding import public
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
-from orchestra.store.objects.scaling import check_scalable, scale_of, scaled
+from orchestra.store.objects.scaling import check_scalable, scale_of, with_scale
 
 if TYPE_CHECKING:
     from orchestra.pb import custom
@@ -57,11 +57,11 @@ if TYPE_CHECKING:
 # The longest last-applied annotation: all annotations together may have 256 KiB.
 LAST_APPLIED_LENGTH_MAX = 64 * 1024
 # Longer strings are left out of an annotation that would be too long.
-LONG_TEXT = 253
+LONG_STRING_LENGTH = 253
 PATCH_TYPES = ("merge", "json", "strategic")
 # A response reports at most this many unknown and duplicate fields of a patch.
 REMARKS_MAX = 100
-_SCALE = ("autoscaling/v1", "Scale")
+_SCALE_TYPE = ("autoscaling/v1", "Scale")
 
 
 def parse_patch(patch: bytes) -> Any:
@@ -94,29 +94,31 @@ def patched(
     old: Any,
     patch_type: str,
     patch: Any,
-    how: WriteOptions = DEFAULT_OPTIONS,
-    repeated: Sequence[str] = (),
+    write_options: WriteOptions = DEFAULT_OPTIONS,
+    parse_problems: Sequence[str] = (),
 ) -> Any:
-    """Returns a copy of `old` with a patch applied. `remarks` are the messages that `read_patch` returned.
+    """Returns a copy of `old` with a patch applied. `parse_problems` come from `read_patch`.
 
     Raises: BadRequest for a malformed patch, Invalid for a result that is not a valid object of the kind.
     """
-    form = how.view
+    form = write_options.view
     shown = old if form is None else form.from_stored(old)
     # Most of a patch's cost is the conversion to JSON and back, so the parts that it cannot change skip that.
-    untouched = _untouched(shown, patch_type, patch)
+    untouched = _untouched_parts(shown, patch_type, patch)
     rest = copy_of(shown) if untouched else shown
     for part in untouched:
         rest.ClearField(part)
     if patch_type == "strategic" and not kind.is_built_in:
         raise BadRequest(f"{kind.resource} take no strategic merge patch: use a merge patch or a JSON patch")
-    new = _patched(rest, ((form or kind).api_version, kind.kind), patch_type, patch, how, repeated)
+    new = _apply_patch(
+        rest, ((form or kind).api_version, kind.kind), patch_type, patch, write_options, parse_problems
+    )
     for part in untouched:
         getattr(new, part).CopyFrom(getattr(shown, part))
     return new if form is None else form.to_stored(new)
 
 
-def _untouched(old: ApiObject, patch_type: str, patch: Any) -> list[str]:
+def _untouched_parts(old: ApiObject, patch_type: str, patch: Any) -> list[str]:
     """Returns the names of the parts, "spec" and "status", that the patch cannot change."""
     if patch_type == "json" or not isinstance(patch, dict) or any(str(key).startswith("$") for key in patch):
         return []
@@ -127,29 +129,36 @@ def _untouched(old: ApiObject, patch_type: str, patch: Any) -> list[str]:
 
 
 def patched_scale(
-    kind: Kind, old: Any, patch_type: str, patch: Any, how: WriteOptions, repeated: Sequence[str]
+    kind: Kind,
+    old: Any,
+    patch_type: str,
+    patch: Any,
+    write_options: WriteOptions,
+    parse_problems: Sequence[str],
 ) -> Any:
     """Patches the Scale of `old`, and returns a copy of `old` with the resulting replicas.
 
     Raises: NotFound for a kind that cannot be scaled; BadRequest, Invalid.
     """
-    check_scalable(how.view or kind, old.metadata.name)
-    scale = _patched(scale_of(old, how.view), _SCALE, patch_type, patch, how, repeated)
-    if how.strict:
+    check_scalable(write_options.view or kind, old.metadata.name)
+    scale = _apply_patch(
+        scale_of(old, write_options.view), _SCALE_TYPE, patch_type, patch, write_options, parse_problems
+    )
+    if write_options.strict:
         check_same_name(scale.metadata, old.metadata)
-    return scaled(old, scale, None, how.view)
+    return with_scale(old, scale, None, write_options.view)
 
 
-def _patched(
+def _apply_patch(
     old: Any,
     type_: tuple[str, str],
     patch_type: str,
     patch: Any,
-    how: WriteOptions,
-    repeated: Sequence[str],
+    write_options: WriteOptions,
+    parse_problems: Sequence[str],
 ) -> Any:
     """Applies a patch to `old`, whose apiVersion and kind are `type_`."""
-    shown = {"apiVersion": type_[0], "kind": type_[1], **_as_patched(old, patch_type, how)}
+    shown = {"apiVersion": type_[0], "kind": type_[1], **_json_to_patch(old, patch_type, write_options)}
     if patch_type == "json":
         # A JSON patch addresses the object as `get` prints it, and may address an empty spec or status.
         for part in ("spec", "status"):
@@ -165,20 +174,22 @@ def _patched(
     if isinstance(body, dict):
         body = dict(with_visible_reset(body))
         stated = body.pop("apiVersion", None), body.pop("kind", None)
-        _check_type(old, stated, type_, patch_type, how)
-    elif how.strict and patch_type == "merge":
+        _check_type(old, stated, type_, patch_type, write_options)
+    elif write_options.strict and patch_type == "merge":
         raise BadRequest("error decoding patch: a merge patch is a JSON object")
-    decoded = decode(type(old), body, strict=how.unknown_fields != "Ignore", null_items=how.strict)
+    decoded = decode(
+        type(old), body, strict=write_options.unknown_fields != "Ignore", null_items=write_options.strict
+    )
     problems = [*decoded.problems]
-    if patch_type == "strategic" and not how.strict:
+    if patch_type == "strategic" and not write_options.strict:
         # The gRPC API refuses unknown fields. A leftover directive such as `$patch` must not count as one.
         problems = [each for each in problems if not (each.path and is_directive(str(each.path[-1])))]
     if schema_of(type(old)).is_custom:
         # Prunes the custom object by its schema and sets its defaults.
-        problems += cast("Any", how.view).settle(decoded.message)
-    if problems or repeated:
-        _judge(problems, repeated, type_[1], old.metadata.name, how)
-    if how.strict:
+        problems += cast("Any", write_options.view).settle(decoded.message)
+    if problems or parse_problems:
+        _report_problems(problems, parse_problems, type_[1], old.metadata.name, write_options)
+    if write_options.strict:
         clear_zeros(decoded.message)
     return decoded.message
 
@@ -188,7 +199,7 @@ def _check_type(
     stated: tuple[object, object],
     type_: tuple[str, str],
     patch_type: str,
-    how: WriteOptions,
+    write_options: WriteOptions,
 ) -> None:
     """Refuses a patched object whose apiVersion and kind, `stated`, are not `type_`. Raises: ApiError."""
     name = old.metadata.name
@@ -204,56 +215,67 @@ def _check_type(
         why = f'Invalid value: "{api_version!s:.100}": must be {type_[0]}'
         raise invalid(type_[1], name, [Violation("apiVersion", why)])
     why = f"a patch must not change apiVersion or kind of a {type_[1]}"
-    if how.strict and patch_type == "strategic" and isinstance(api_version, str) and isinstance(kind, str):
+    if (
+        write_options.strict
+        and patch_type == "strategic"
+        and isinstance(api_version, str)
+        and isinstance(kind, str)
+    ):
         # Kubernetes decodes the result of a strategic merge patch as the URL's type, whatever type it states.
         return
     if (api_version, kind) != type_:
-        raise invalid(type_[1], name, [Violation("patch", why)]) if how.strict else BadRequest(why)
-    if how.strict and is_custom and not all(stated):
+        raise invalid(type_[1], name, [Violation("patch", why)]) if write_options.strict else BadRequest(why)
+    if write_options.strict and is_custom and not all(stated):
         raise invalid(type_[1], name, [Violation("patch", why)])
-    is_scale_of_custom_object = how.view is not None and not how.view.stored.is_built_in
-    if how.strict and not stated[0] and not is_scale_of_custom_object:
+    is_scale_of_custom_object = write_options.view is not None and not write_options.view.stored.is_built_in
+    if write_options.strict and not stated[0] and not is_scale_of_custom_object:
         raise BadRequest(why)
 
 
-def _as_patched(old: ApiObject, patch_type: str, how: WriteOptions) -> dict[str, Any]:
+def _json_to_patch(old: ApiObject, patch_type: str, write_options: WriteOptions) -> dict[str, Any]:
     """Returns the JSON to apply a patch to.
 
     It has managedFields only for a JSON patch, which can read them.
     """
     if patch_type == "json":
-        return (served_json if how.strict else to_json)(public(old))
+        return (served_json if write_options.strict else to_json)(public(old))
     shown = to_json(old, fill_required=False)
     shown.get("metadata", {}).pop("managedFields", None)
     return shown
 
 
-def _judge(
-    problems: Sequence[FieldProblem], repeated: Sequence[str], kind: str, name: str, how: WriteOptions
+def _report_problems(
+    problems: Sequence[FieldProblem],
+    parse_problems: Sequence[str],
+    kind: str,
+    name: str,
+    write_options: WriteOptions,
 ) -> None:
     """Refuses a patched object that does not decode, and applies fieldValidation to other problems."""
-    refuses = how.unknown_fields == "Strict"
+    refuses_unknown = write_options.unknown_fields == "Strict"
     unknown = [each for each in problems if each.reason == UNKNOWN]
     # A non-strict write reports unknown fields like other violations, with a suggestion of the intended name.
-    if wrong := [each for each in problems if each.reason != UNKNOWN or (refuses and not how.strict)]:
+    if wrong := [
+        each for each in problems if each.reason != UNKNOWN or (refuses_unknown and not write_options.strict)
+    ]:
         raise invalid(kind, name, [each.violation() for each in wrong])
-    messages = [*repeated, *(f'unknown field "{each.field}"' for each in unknown)][:REMARKS_MAX]
-    if refuses and how.strict:
+    messages = [*parse_problems, *(f'unknown field "{each.field}"' for each in unknown)][:REMARKS_MAX]
+    if refuses_unknown and write_options.strict:
         message = f"Invalid value: strict decoding error: {', '.join(messages)}"
         raise invalid(kind, name, [Violation("patch", message)])
-    if how.unknown_fields != "Ignore":
+    if write_options.unknown_fields != "Ignore":
         for message in messages:
-            how.warn(message)
+            write_options.warn(message)
 
 
-def _object(kind: Kind, name: str, body: dict[str, Any]) -> Any:
-    obj, violations = from_json(kind.message, _content(body))
+def _decode_manifest(kind: Kind, name: str, body: dict[str, Any]) -> Any:
+    obj, violations = from_json(kind.message, _without_type(body))
     if violations:
         raise invalid(kind.kind, name, violations)
     return obj
 
 
-def _content(manifest: Mapping[str, Any]) -> dict[str, Any]:
+def _without_type(manifest: Mapping[str, Any]) -> dict[str, Any]:
     return {key: value for key, value in manifest.items() if key not in ("apiVersion", "kind")}
 
 
@@ -310,7 +332,9 @@ def _without_long_texts(value: Any) -> Any:
     if isinstance(value, dict):
         # The schema of a custom kind can have megabytes, and is replaced as a whole.
         return {
-            key: "" if isinstance(inner, str) and len(inner) > LONG_TEXT else _without_long_texts(inner)
+            key: ""
+            if isinstance(inner, str) and len(inner) > LONG_STRING_LENGTH
+            else _without_long_texts(inner)
             for key, inner in value.items()
             if key != "openAPIV3Schema"
         }
@@ -327,7 +351,7 @@ def first_applied(obj: ObjectT, manifest: Mapping[str, Any]) -> ObjectT:
     return new
 
 
-def merged(
+def three_way_merged(
     kind: Kind, current: ObjectT, manifest: Mapping[str, Any], form: Resource | None = None
 ) -> ObjectT | None:
     """Applies to `current` the changes from its last applied manifest to `manifest`. None means no change.
@@ -350,7 +374,7 @@ def merged(
     if not patch:
         return None
     body = strategic_merge(kind.message, present, patch) if kind.is_built_in else merge_patch(present, patch)
-    new: ObjectT = _object(kind, current.metadata.name, body)
+    new: ObjectT = _decode_manifest(kind, current.metadata.name, body)
     if form is not None:
         form.adopt(new)
     _forget_copied_requests(new, current, manifest)
@@ -366,6 +390,6 @@ def _forget_copied_requests(new: ApiObject, current: ApiObject, manifest: Mappin
     old = template_of(current)
     if template is None or old is None:
         return
-    written = template_of(decode(type(new), _content(manifest), strict=False).message)
+    written = template_of(decode(type(new), _without_type(manifest), strict=False).message)
     if written is not None:
         forget_copied_requests(template, old, written)

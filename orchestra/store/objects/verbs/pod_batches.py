@@ -19,10 +19,10 @@ from orchestra.objects.kinds import POD
 from orchestra.objects.pods import token_volume
 from orchestra.pb import core
 from orchestra.store.mvcc.model import Compare, KeyValue
-from orchestra.store.objects.reservations import NO_CLAIMS
+from orchestra.store.objects.reservations import NO_RESERVATIONS
 from orchestra.store.objects.writes.chain import Retrier
 from orchestra.store.objects.writes.commit import Committer, WriteConflict, Written
-from orchestra.store.objects.writes.operations import Create
+from orchestra.store.objects.writes.operations import CreateWrite
 
 
 @record
@@ -36,17 +36,17 @@ class _Prototype:
     volume: bytes
     # The pod's creationTimestamp. The prototype is valid only during this second.
     seconds: int
-    premises: dict[bytes, Sequence[Compare]]
+    preconditions: dict[bytes, Sequence[Compare]]
 
 
 @dataclass(slots=True)
-class _Original(Create[core.Pod]):
+class _FullCreate(CreateWrite[core.Pod]):
     """A create that goes through the whole chain, and calls `on_admitted` just before its commit."""
 
-    admitted: Callable[[Create[core.Pod]], None] = lambda request: None
+    on_admitted: Callable[[CreateWrite[core.Pod]], None] = lambda request: None
 
     def commit(self, committer: Committer, kv: KeyValue | None) -> Awaitable[Written | WriteConflict]:
-        self.admitted(self)
+        self.on_admitted(self)
         return committer.commit(self, kv)
 
 
@@ -75,7 +75,7 @@ class PodSeries:
         """Creates one more pod, as ObjectStore.create() would. Calls may overlap. Raises: ApiError."""
         is_first_try = True
 
-        async def request() -> "Create[core.Pod]":
+        async def request() -> "CreateWrite[core.Pod]":
             nonlocal is_first_try
             prototype = self._prototype if is_first_try else None
             is_first_try = False
@@ -84,21 +84,25 @@ class PodSeries:
             if prototype is not None and prototype.seconds == self._clock.wall_ns() // NS_PER_SECOND:
                 return self._copy(prototype, uid, suffix)
             self._prototype = None
-            return _Original(POD, copy_of(self._template), uid=uid, name_suffix=suffix, admitted=self._keep)
+            return _FullCreate(
+                POD, copy_of(self._template), uid=uid, name_suffix=suffix, on_admitted=self._save_prototype
+            )
 
         return await self._retrier.create(request)
 
-    def _copy(self, prototype: _Prototype, uid: str, suffix: str) -> Create[core.Pod]:
+    def _copy(self, prototype: _Prototype, uid: str, suffix: str) -> CreateWrite[core.Pod]:
         # Each replacement has the same length, so the protobuf encoding stays valid.
         data = prototype.data.replace(prototype.name, prototype.name[: -len(suffix)] + suffix.encode())
         data = data.replace(prototype.uid, uid.encode())
         if prototype.volume:
             data = data.replace(prototype.volume, (token_volume.PREFIX + self._suffix()).encode())
-        return Create(POD, core.Pod.FromString(data), premises=prototype.premises, is_admitted=True)
+        return CreateWrite(
+            POD, core.Pod.FromString(data), preconditions=prototype.preconditions, is_preadmitted=True
+        )
 
-    def _keep(self, request: Create[core.Pod]) -> None:
+    def _save_prototype(self, request: CreateWrite[core.Pod]) -> None:
         """Makes an admitted pod the prototype, unless its copies could differ from fully admitted pods."""
-        if request.is_reviewed or request.claims is not NO_CLAIMS or self._template.metadata.name:
+        if request.is_reviewed or request.reservations is not NO_RESERVATIONS or self._template.metadata.name:
             return
         metadata = request.obj.metadata
         data = request.obj.SerializeToString()
@@ -110,4 +114,6 @@ class PodSeries:
         # Replacing bytes is only safe if the random strings do not happen to occur elsewhere in the pod.
         if data.count(name) == 1 and not (volume and volume in self._template.SerializeToString() + name):
             seconds = metadata.creationTimestamp.seconds
-            self._prototype = _Prototype(data, name, metadata.uid.encode(), volume, seconds, request.premises)
+            self._prototype = _Prototype(
+                data, name, metadata.uid.encode(), volume, seconds, request.preconditions
+            )

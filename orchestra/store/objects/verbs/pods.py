@@ -13,16 +13,16 @@ from orchestra.objects.generic import lifecycle, strict
 from orchestra.objects.kinds import POD, Kind
 from orchestra.objects.kinds.resources import Resource
 from orchestra.pb import core, meta, policy
-from orchestra.store.objects.admission.attributes import Part
+from orchestra.store.objects.admission.attributes import ObjectType
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
 from orchestra.store.objects.verbs.applying import ApplyingWriter
 from orchestra.store.objects.verbs.deleting import is_dry_run
-from orchestra.store.objects.verbs.evicting import BY_API, Cause
+from orchestra.store.objects.verbs.evicting import BY_API, EvictionCause
 from orchestra.store.objects.verbs.pod_batches import PodSeries
-from orchestra.store.objects.writes.operations import Bind, NewPhase, Update
+from orchestra.store.objects.writes.operations import BindWrite, PhaseChangeWrite, UpdateWrite
 
-_BINDING: Final = Part("v1", "Binding")
-_EVICTION: Final = Part("policy/v1", "Eviction")
+_BINDING: Final = ObjectType("v1", "Binding")
+_EVICTION: Final = ObjectType("policy/v1", "Eviction")
 # The legacy resource `bindings`, an alternative to `pods/binding`. No objects of this kind are stored.
 _BINDINGS: Final = Resource(Kind(0, "Binding", "bindings"))
 
@@ -46,25 +46,25 @@ class PodWriter(ApplyingWriter):
         nothing. Raises: Conflict when the pod has another uid; Invalid; NotFound.
         """
 
-        async def request(old: core.Pod) -> Update | None:
+        async def request(old: core.Pod) -> UpdateWrite | None:
             lifecycle.check_same_object(POD, old.metadata, uid)
             if (status := status_after(old)) is None:
                 return None
             new = copy_of(old)
             new.status.CopyFrom(status)
-            request_type = NewPhase if status.phase != old.status.phase else Update
+            request_type = PhaseChangeWrite if status.phase != old.status.phase else UpdateWrite
             return request_type(POD, new, old, "status")
 
-        await self._retrier.run_hopefully(POD, namespace, name, request)
+        await self._retrier.run_optimistically(POD, namespace, name, request)
 
     async def evict(
         self,
         namespace: str,
         name: str,
         options: meta.DeleteOptions | None = None,
-        cause: Cause = BY_API,
+        cause: EvictionCause = BY_API,
         *,
-        how: WriteOptions = DEFAULT_OPTIONS,
+        write_options: WriteOptions = DEFAULT_OPTIONS,
     ) -> tuple[core.Pod, bool]:
         """Deletes a pod if its disruption budgets allow that. Returns its last state, and whether it is gone.
 
@@ -75,16 +75,23 @@ class PodWriter(ApplyingWriter):
             # the signal to move the pod themselves.
             metadata = meta.ObjectMeta(namespace=namespace, name=name)
             dry_run = is_dry_run(options)
-            asked = policy.Eviction(
+            requested = policy.Eviction(
                 metadata=metadata, deleteOptions=options if options and options.ByteSize() else None
             )
-            eviction = await self.reviewing.review_part(
-                POD, "eviction", namespace, name, _EVICTION, asked, dry_run=dry_run, how=how
+            eviction = await self.review_dispatcher.review_subresource(
+                POD,
+                "eviction",
+                namespace,
+                name,
+                _EVICTION,
+                requested,
+                dry_run=dry_run,
+                write_options=write_options,
             )
-            if eviction is not asked:
+            if eviction is not requested:
                 options = copy_of(eviction.deleteOptions)
                 options.dryRun[:] = ["All"] if dry_run else []
-        request = partial(self._evictor.request, options, cause, how)
+        request = partial(self._evictor.request, options, cause, write_options)
         written = await self._retrier.run(POD, namespace, name, request)
         return written.obj, written.removed
 
@@ -98,7 +105,7 @@ class PodWriter(ApplyingWriter):
         annotations: Mapping[str, str] | None = None,
         resource_version: str = "",
         dry_run: bool = False,
-        how: WriteOptions = DEFAULT_OPTIONS,
+        write_options: WriteOptions = DEFAULT_OPTIONS,
         is_subresource: bool = True,
     ) -> None:
         """Binds a pod to a node, and adds the annotations to it.
@@ -107,7 +114,7 @@ class PodWriter(ApplyingWriter):
         Raises: Conflict if it is bound, gated or being deleted, or has another uid or resourceVersion.
         """
 
-        async def reviewed() -> core.Binding:
+        async def review_binding() -> core.Binding:
             metadata = meta.ObjectMeta(
                 namespace=namespace,
                 name=name,
@@ -115,39 +122,47 @@ class PodWriter(ApplyingWriter):
                 resourceVersion=resource_version,
                 annotations=annotations,
             )
-            asked = core.Binding(metadata=metadata, target=core.ObjectReference(kind="Node", name=node_name))
+            requested = core.Binding(
+                metadata=metadata, target=core.ObjectReference(kind="Node", name=node_name)
+            )
             resource = POD if is_subresource else _BINDINGS
             subresource = "binding" if is_subresource else ""
             # The cached webhook configurations suffice, because the transaction fails if they are outdated.
-            binding: core.Binding = await self.reviewing.review_part(
+            binding: core.Binding = await self.review_dispatcher.review_subresource(
                 resource,
                 subresource,
                 namespace,
                 name,
                 _BINDING,
-                asked,
+                requested,
                 dry_run=dry_run,
-                how=how,
-                trusts_copy=not dry_run,
+                write_options=write_options,
+                trusts_cache=not dry_run,
             )
             return binding
 
-        async def request(old: core.Pod) -> Bind:
+        async def request(old: core.Pod) -> BindWrite:
             node = node_name
             added = annotations
-            if dry_run or not self.reviewing.configurations.current.is_empty:
-                binding = await reviewed()
+            if dry_run or not self.review_dispatcher.configurations.current.is_empty:
+                binding = await review_binding()
                 node = binding.target.name
                 added = binding.metadata.annotations
-            if how.strict:
+            if write_options.strict:
                 strict.check_uid(POD, namespace, name, uid, old.metadata.uid)
             lifecycle.check_same_object(POD, old.metadata, uid, resource_version)
             bound = lifecycle.prepare_binding(old, node, now_ns=self.clock.wall_ns())
             if added:
                 strict.annotate(bound.metadata, added)
-            return Bind(POD, bound, old, "binding", dry_run, how, is_reviewed=True)
+            return BindWrite(POD, bound, old, "binding", dry_run, write_options, is_reviewed=True)
 
         # The scheduler's bindings may start from a possibly stale local read of the pod, but only if no
         # webhook could be called for that stale pod.
-        is_plain = not dry_run and not how.manager and self.reviewing.configurations.current.is_empty
-        await (self._retrier.run_hopefully if is_plain else self._retrier.run)(POD, namespace, name, request)
+        is_optimistic = (
+            not dry_run
+            and not write_options.manager
+            and self.review_dispatcher.configurations.current.is_empty
+        )
+        await (self._retrier.run_optimistically if is_optimistic else self._retrier.run)(
+            POD, namespace, name, request
+        )

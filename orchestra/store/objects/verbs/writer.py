@@ -37,29 +37,35 @@ from orchestra.objects.selectors import FieldSelector, Selector
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import autoscaling, core, meta
 from orchestra.store.objects import admission, scaling
-from orchestra.store.objects.admission.contract import Plugin, has_many_values, run_for, weight_of
-from orchestra.store.objects.admission.lookups import Facts
+from orchestra.store.objects.admission.contract import Plugin, is_crd_or_custom, run_pure_for_kind, weight_of
+from orchestra.store.objects.admission.lookups import LookupCache
 from orchestra.store.objects.admission.plugins.cluster_limits import ClusterLimits
 from orchestra.store.objects.admission.plugins.namespaces import NamespaceLifecycle
-from orchestra.store.objects.admission.reviewing import Reviewing
-from orchestra.store.objects.allocators.cluster_ips import ClusterIps
-from orchestra.store.objects.allocators.node_ports import NodePorts
+from orchestra.store.objects.admission.reviewing import ReviewDispatcher
+from orchestra.store.objects.allocators.cluster_ips import ClusterIpAllocator
+from orchestra.store.objects.allocators.node_ports import NodePortAllocator
 from orchestra.store.objects.defined_kinds import DefinedKinds
-from orchestra.store.objects.encoding import Decoder, UnreadableObject, stored
-from orchestra.store.objects.extension_client import Remote
+from orchestra.store.objects.encoding import ObjectDecoder, UnreadableObject, encode_for_storage
+from orchestra.store.objects.extension_client import ExtensionClient
 from orchestra.store.objects.guarded_store import GuardedStore
-from orchestra.store.objects.lists.lister import Filter, Lister
+from orchestra.store.objects.lists.lister import Filter, ObjectLister
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
-from orchestra.store.objects.reservations import Claims
+from orchestra.store.objects.reservations import ReservationSet
 from orchestra.store.objects.verbs import deleting, patching
 from orchestra.store.objects.verbs.evicting import Evictor
-from orchestra.store.objects.writes.chain import CREATE_TRIES, WRITE_TRIES_AT_ONCE, Chain, Managers, Retrier
-from orchestra.store.objects.writes.commit import Committer, modified
+from orchestra.store.objects.writes.chain import (
+    CREATE_TRIES,
+    WRITE_TRIES_WITHOUT_BACKOFF,
+    FieldManagers,
+    Retrier,
+    WriteChain,
+)
+from orchestra.store.objects.writes.commit import Committer, conflict_error
 from orchestra.store.objects.writes.operations import (
-    Allocate,
-    Create,
-    Delete,
-    Update,
+    AllocateWrite,
+    CreateWrite,
+    DeleteWrite,
+    UpdateWrite,
 )
 
 if TYPE_CHECKING:
@@ -69,7 +75,7 @@ T = TypeVar("T")
 
 # Builds the desired object, as a private copy, from the stored object and the options of the current attempt.
 # It returns None if there is nothing to write.
-Make = Callable[[ObjectT, WriteOptions], ObjectT | None]
+MakeObject = Callable[[ObjectT, WriteOptions], ObjectT | None]
 
 
 class Writer:
@@ -81,40 +87,42 @@ class Writer:
 
     # ObjectStore sets these.
     kinds: Registry
-    remote: Remote
+    remote: ExtensionClient
     encrypts: Callable[[Kind], bool]
 
     def __init__(
         self,
         store: GuardedStore,
-        decoder: Decoder,
+        decoder: ObjectDecoder,
         clock: Clock,
         rng: random.Random,
         plugins: Sequence[Plugin[Any]],
         kinds: Registry,
-        reviewing: Callable[[Facts], Reviewing],
+        make_review_dispatcher: Callable[[LookupCache], ReviewDispatcher],
         defined: DefinedKinds,
     ) -> None:
         self.clock = clock
         self.rng = rng
         self.decoder = decoder
         self._guarded_store = store
-        self._lister = Lister(store, decoder)
-        self._facts = Facts(store, decoder)
-        self._cluster_ips = ClusterIps(store, decoder, rng, self._with_identity)
+        self._lister = ObjectLister(store, decoder)
+        self._lookups = LookupCache(store, decoder)
+        self._cluster_ips = ClusterIpAllocator(store, decoder, rng, self._prepare_create)
         self._committer = Committer(store, decoder, clock, rng)
         self._suffix = partial(lifecycle.random_suffix, rng.choices)
-        built_in = admission.built_in(self._facts, NodePorts(store, rng), self._cluster_ips, self._suffix)
-        self._managers = Managers(kinds, clock)
-        self.reviewing = reviewing(self._facts)
-        self._chain = Chain(
+        built_in = admission.built_in_plugins(
+            self._lookups, NodePortAllocator(store, rng), self._cluster_ips, self._suffix
+        )
+        self._managers = FieldManagers(kinds, clock)
+        self.review_dispatcher = make_review_dispatcher(self._lookups)
+        self._chain = WriteChain(
             (*built_in, ClusterLimits(store, decoder), *plugins),
             self._managers,
-            self._facts,
+            self._lookups,
             self._committer,
             store,
             clock,
-            self.reviewing,
+            self.review_dispatcher,
             defined,
         )
         self._retrier = Retrier(store, decoder, self._chain, self._committer.pipeline, rng)
@@ -126,45 +134,51 @@ class Writer:
 
         return CustomObjects(self.kinds, self.decoder, self._managers, self.remote, self.new_uid)
 
-    def _in_version(self, kind: Kind, how: WriteOptions, obj: ApiObject | None = None) -> WriteOptions:
+    def _with_custom_version(
+        self, kind: Kind, write_options: WriteOptions, obj: ApiObject | None = None
+    ) -> WriteOptions:
         """Returns the options with `view` set, for a custom kind. Raises: NotFound if it is not defined."""
         if kind.is_built_in:
-            return how
-        return self._custom.writer.in_version(kind, how, "" if obj is None else api_version_of(obj))
+            return write_options
+        return self._custom.writer.with_current_version(
+            kind, write_options, "" if obj is None else api_version_of(obj)
+        )
 
-    async def _pure(self, kind: Kind, how: WriteOptions, size: int, step: Callable[[], T]) -> T:
+    async def _run_pure(self, kind: Kind, write_options: WriteOptions, size: int, step: Callable[[], T]) -> T:
         """Runs a step without I/O.
 
         It uses a thread if `size` is large, or a large schema must be compiled.
         """
-        is_slow = how.view is not None and how.view.is_slow_to_load
-        return await run_for(kind, size > LONG_BYTES or is_slow, step)
+        is_slow = write_options.view is not None and write_options.view.is_slow_to_load
+        return await run_pure_for_kind(kind, size > LONG_BYTES or is_slow, step)
 
     def new_uid(self) -> str:
         """Returns a new random uid."""
         return uuid4_of(self.rng.getrandbits(128))
 
-    def _with_identity(self, obj: ObjectT) -> ObjectT:
+    def _prepare_create(self, obj: ObjectT) -> ObjectT:
         """Returns a new object with the server-assigned metadata, such as uid and creationTimestamp."""
         return lifecycle.prepare_create(obj, now_ns=self.clock.wall_ns(), uid=self.new_uid(), name_suffix="")
 
     async def create(
-        self, obj: ObjectT, *, dry_run: bool = False, how: WriteOptions = DEFAULT_OPTIONS
+        self, obj: ObjectT, *, dry_run: bool = False, write_options: WriteOptions = DEFAULT_OPTIONS
     ) -> ObjectT:
         """Creates an object, with defaults.
 
         Raises: AlreadyExists, Invalid, NotFound (the namespace), Forbidden (admission), TooLarge.
         """
         kind = kind_of(obj)
-        how = self._in_version(kind, how, obj)
+        write_options = self._with_custom_version(kind, write_options, obj)
 
-        async def request() -> "Create[ObjectT]":
+        async def request() -> "CreateWrite[ObjectT]":
             uid = self.new_uid()
             suffix = self._suffix()
-            if has_many_values(kind):
+            if is_crd_or_custom(kind):
                 # Parsing a large object may just have taken long, so yield to the event loop.
                 await asyncio.sleep(0)
-            made = Create(kind, copy_of(obj), dry_run=dry_run, how=how, uid=uid, name_suffix=suffix)
+            made = CreateWrite(
+                kind, copy_of(obj), dry_run=dry_run, write_options=write_options, uid=uid, name_suffix=suffix
+            )
             return made if kind.is_built_in else await self._custom.writer.create(made)
 
         return await self._retrier.create(request)
@@ -175,7 +189,7 @@ class Writer:
         *,
         subresource: str = "",
         dry_run: bool = False,
-        how: WriteOptions = DEFAULT_OPTIONS,
+        write_options: WriteOptions = DEFAULT_OPTIONS,
     ) -> ObjectT:
         """Replaces an object, or a subresource of it such as "status".
 
@@ -183,18 +197,20 @@ class Writer:
         """
         kind = kind_of(obj)
         namespace, name = namespaced_name(kind, obj)
-        how = self._in_version(kind, how, obj)
+        write_options = self._with_custom_version(kind, write_options, obj)
 
-        def make(old: ObjectT, how: WriteOptions) -> ObjectT:
+        def make(old: ObjectT, write_options: WriteOptions) -> ObjectT:
             wanted = copy_of(obj)
-            if how.strict:
+            if write_options.strict:
                 if wanted.metadata.resourceVersion == "0":
                     wanted.metadata.ClearField("resourceVersion")
                 strict.check_uid(kind, namespace, name, wanted.metadata.uid, old.metadata.uid)
                 strict.check_version_given(wanted)
             return wanted
 
-        return await self._rewrite(kind, namespace, name, make, subresource, dry_run, how=how)
+        return await self._rewrite(
+            kind, namespace, name, make, subresource, dry_run, write_options=write_options
+        )
 
     async def put(
         self,
@@ -202,7 +218,7 @@ class Writer:
         *,
         subresource: str = "",
         dry_run: bool = False,
-        how: WriteOptions = DEFAULT_OPTIONS,
+        write_options: WriteOptions = DEFAULT_OPTIONS,
     ) -> tuple[ObjectT, bool]:
         """Like `update`, but creates a missing object if its kind allows that.
 
@@ -210,19 +226,21 @@ class Writer:
         """
         kind = kind_of(obj)
         namespace, name = namespaced_name(kind, obj)
-        for _ in range(WRITE_TRIES_AT_ONCE):
+        for _ in range(WRITE_TRIES_WITHOUT_BACKOFF):
             try:
-                return await self.update(obj, subresource=subresource, dry_run=dry_run, how=how), False
+                return await self.update(
+                    obj, subresource=subresource, dry_run=dry_run, write_options=write_options
+                ), False
             except NotFound as error:
-                is_itself = (error.kind, error.name) == (kind.resource, name)
-                if subresource or not is_itself or not strategy_of(kind).update_creates:
+                is_this_object = (error.kind, error.name) == (kind.resource, name)
+                if subresource or not is_this_object or not strategy_of(kind).update_creates:
                     raise
             strict.check_uid(kind, namespace, name, obj.metadata.uid, "")
             new = copy_of(obj)
             new.metadata.ClearField("resourceVersion")
             with suppress(AlreadyExists):
-                return await self.create(new, dry_run=dry_run, how=how), True
-        raise modified(kind, name)
+                return await self.create(new, dry_run=dry_run, write_options=write_options), True
+        raise conflict_error(kind, name)
 
     async def mutate(
         self,
@@ -233,7 +251,7 @@ class Writer:
         *,
         subresource: str = "",
         uid: str = "",
-        how: WriteOptions = DEFAULT_OPTIONS,
+        write_options: WriteOptions = DEFAULT_OPTIONS,
     ) -> ObjectT:
         """Reads the object, applies `change` to a private copy and writes it; repeats that on a conflict.
 
@@ -247,19 +265,21 @@ class Writer:
             new = copy_of(old)
             return None if change(new) is False else new
 
-        return await self._rewrite(kind, namespace, name, make, subresource, False, how=how)
+        return await self._rewrite(
+            kind, namespace, name, make, subresource, False, write_options=write_options
+        )
 
     async def _rewrite(
         self,
         kind: Kind[ObjectT],
         namespace: str,
         name: str,
-        make: Make[ObjectT],
+        make: MakeObject[ObjectT],
         subresource: str,
         dry_run: bool,
         *,
         pipelined: bool = False,
-        how: WriteOptions = DEFAULT_OPTIONS,
+        write_options: WriteOptions = DEFAULT_OPTIONS,
         size: int = 0,
     ) -> ObjectT:
         """Updates an object with the result of `make`.
@@ -267,16 +287,26 @@ class Writer:
         `size` is the weight of the patch or manifest, if any.
         """
 
-        async def request(old: ObjectT) -> Update | None:
+        async def request(old: ObjectT) -> UpdateWrite | None:
             if not kind.is_built_in:
                 return await self._custom.writer.update(
-                    kind, old, lambda _, now, shown: (make(shown, now), None), subresource, dry_run, how, size
+                    kind,
+                    old,
+                    lambda _, now, shown: (make(shown, now), None),
+                    subresource,
+                    dry_run,
+                    write_options,
+                    size,
                 )
             # Without a size, `make` stays on the event loop: either it only copies an object, or it is a
             # controller's function, which may read caches that are not thread-safe.
             is_long = size > 0 and max(size, weight_of(old)) > LONG_BYTES
-            new = await run_for(kind, True, partial(make, old, how)) if is_long else make(old, how)
-            return None if new is None else Update(kind, new, old, subresource, dry_run, how)
+            new = (
+                await run_pure_for_kind(kind, True, partial(make, old, write_options))
+                if is_long
+                else make(old, write_options)
+            )
+            return None if new is None else UpdateWrite(kind, new, old, subresource, dry_run, write_options)
 
         return (await self._retrier.run(kind, namespace, name, request, pipelined=pipelined)).obj
 
@@ -290,7 +320,7 @@ class Writer:
         *,
         subresource: str = "",
         dry_run: bool = False,
-        how: WriteOptions = DEFAULT_OPTIONS,
+        write_options: WriteOptions = DEFAULT_OPTIONS,
     ) -> ObjectT:
         """Patches an object or a subresource of it, such as "status" or "scale". Returns the whole object.
 
@@ -298,26 +328,34 @@ class Writer:
         Raises: BadRequest, Invalid (also for unknown fields), NotFound, Conflict when the patch contains a
         resourceVersion that is not the newest.
         """
-        how = self._in_version(kind, how)
+        write_options = self._with_custom_version(kind, write_options)
         read = partial(patching.read_patch, patch, patch_type)
-        body, repeated = await self._pure(kind, how, weight(patch), read)
+        body, parse_problems = await self._run_pure(kind, write_options, weight(patch), read)
         # A short JSON patch with "copy" operations can make an object large. An escape could hide that word.
         may_copy = patch_type == "json" and (b"copy" in patch or b"\\u" in patch)
         size = LONG_BYTES + 1 if may_copy else weight(patch)
         patched = patching.patched_scale if subresource == "scale" else patching.patched
 
-        def make(old: ObjectT, how: WriteOptions) -> ObjectT:
-            new: ObjectT = patched(kind, old, patch_type, body, how, repeated)
+        def make(old: ObjectT, write_options: WriteOptions) -> ObjectT:
+            new: ObjectT = patched(kind, old, patch_type, body, write_options, parse_problems)
             return new
 
         # Pipelining lets the patch build on an uncommitted write, which has no resourceVersion yet and is
         # compared by its stored bytes. So it is off for JSON patches, which can copy the resourceVersion, and
         # for encrypted kinds.
         pipelined = (
-            patch_type != "json" and not has_many_values(kind) and not self.encrypts(kind) and not dry_run
+            patch_type != "json" and not is_crd_or_custom(kind) and not self.encrypts(kind) and not dry_run
         )
         return await self._rewrite(
-            kind, namespace, name, make, subresource, dry_run, pipelined=pipelined, how=how, size=size
+            kind,
+            namespace,
+            name,
+            make,
+            subresource,
+            dry_run,
+            pipelined=pipelined,
+            write_options=write_options,
+            size=size,
         )
 
     async def update_scale(
@@ -327,7 +365,7 @@ class Writer:
         current_replicas: int | None = None,
         dry_run: bool = False,
         *,
-        how: WriteOptions = DEFAULT_OPTIONS,
+        write_options: WriteOptions = DEFAULT_OPTIONS,
     ) -> autoscaling.Scale:
         """Sets the replicas of the object named in `scale.metadata`.
 
@@ -335,15 +373,17 @@ class Writer:
         Conflict; Invalid; NotFound.
         """
         namespace, name = namespaced_name(kind, scale)
-        how = self._in_version(kind, how)
-        scaling.check_scalable(how.view or kind, name)
+        write_options = self._with_custom_version(kind, write_options)
+        scaling.check_scalable(write_options.view or kind, name)
 
-        def make(old: Any, how: WriteOptions) -> Any:
+        def make(old: Any, write_options: WriteOptions) -> Any:
             lifecycle.check_same_object(kind, old.metadata, scale.metadata.uid)
-            return scaling.scaled(old, scale, current_replicas, how.view)
+            return scaling.with_scale(old, scale, current_replicas, write_options.view)
 
-        written = await self._rewrite(kind, namespace, name, make, "scale", dry_run, how=how)
-        return scaling.scale_of(written, how.view)
+        written = await self._rewrite(
+            kind, namespace, name, make, "scale", dry_run, write_options=write_options
+        )
+        return scaling.scale_of(written, write_options.view)
 
     async def delete(
         self,
@@ -352,7 +392,7 @@ class Writer:
         name: str,
         options: meta.DeleteOptions | None = None,
         *,
-        how: WriteOptions = DEFAULT_OPTIONS,
+        write_options: WriteOptions = DEFAULT_OPTIONS,
     ) -> tuple[ObjectT, bool]:
         """Deletes an object, or marks it for deletion if it has finalizers or a grace period.
 
@@ -361,9 +401,13 @@ class Writer:
         """
         dry_run = deleting.is_dry_run(options)
 
-        async def request(old: ObjectT) -> Delete:
-            attempt_options = how if kind.is_built_in else self._custom.writer.as_stored(kind, how, old)
-            return Delete(kind, copy_of(old), old, "", dry_run, attempt_options, options)
+        async def request(old: ObjectT) -> DeleteWrite:
+            attempt_options = (
+                write_options
+                if kind.is_built_in
+                else self._custom.writer.with_stored_version(kind, write_options, old)
+            )
+            return DeleteWrite(kind, copy_of(old), old, "", dry_run, attempt_options, options)
 
         try:
             written = await self._retrier.run(kind, namespace, name, request)
@@ -382,15 +426,15 @@ class Writer:
         fields: FieldSelector | None = None,
         options: meta.DeleteOptions | None = None,
         *,
-        how: WriteOptions = DEFAULT_OPTIONS,
+        write_options: WriteOptions = DEFAULT_OPTIONS,
         deleted: Callable[[ObjectT], None] | None = None,
     ) -> int:
         """Deletes all matching objects, page by page, and returns their number.
 
         deleted: is called with each deleted object, as it was listed and in the order of the list.
         """
-        delete = partial(self.delete, kind, options=options, how=how)
-        wanted = self._filter(kind, namespace, labels, fields, how.view)
+        delete = partial(self.delete, kind, options=options, write_options=write_options)
+        wanted = self._filter(kind, namespace, labels, fields, write_options.view)
         return await deleting.delete_matching(self._lister, wanted, delete, deleted)
 
     def _filter(
@@ -407,16 +451,20 @@ class Writer:
         return cast("Filter[ObjectT]", self._custom.reader.filter(form, namespace, labels, fields))
 
     async def allocate(
-        self, kind: Kind[ObjectT], namespace: str, name: str, plan: Callable[[ObjectT], Awaitable[Claims]]
+        self,
+        kind: Kind[ObjectT],
+        namespace: str,
+        name: str,
+        plan: Callable[[ObjectT], Awaitable[ReservationSet]],
     ) -> ObjectT:
         """Like `mutate`, but without validation.
 
         The reservations that `plan` returns join the transaction.
         """
 
-        async def request(old: ObjectT) -> Allocate:
+        async def request(old: ObjectT) -> AllocateWrite:
             new = copy_of(old)
-            return Allocate(kind, new, old, "allocation", claims=await plan(new), is_reviewed=True)
+            return AllocateWrite(kind, new, old, "allocation", reservations=await plan(new), is_reviewed=True)
 
         return (await self._retrier.run(kind, namespace, name, request)).obj
 
@@ -433,20 +481,22 @@ class Writer:
         Raises: NotFound and Forbidden (the namespace), Unavailable, Conflict.
         """
         name = events[0].metadata.name
-        values = {EVENT.key(namespace, each.metadata.name).encode(): stored(each) for each in events}
+        values = {
+            EVENT.key(namespace, each.metadata.name).encode(): encode_for_storage(each) for each in events
+        }
         for _ in range(CREATE_TRIES):
-            first = Create(EVENT, core.Event(metadata=meta.ObjectMeta(namespace=namespace, name=name)))
+            first = CreateWrite(EVENT, core.Event(metadata=meta.ObjectMeta(namespace=namespace, name=name)))
             try:
-                await NamespaceLifecycle(self._facts).mutate(first)
+                await NamespaceLifecycle(self._lookups).mutate(first)
             except (Forbidden, NotFound):
-                if await self._guarded_store.holds(first.assumed):
+                if await self._guarded_store.holds(first.precondition_comparisons):
                     raise
             else:
-                commit = await self._committer.put_new(EVENT, values, first.assumed)
+                commit = await self._committer.put_new(EVENT, values, first.precondition_comparisons)
                 if commit.succeeded:
                     return commit.revision
-            self._facts.forget(first)
-        raise modified(EVENT, name)
+            self._lookups.forget(first)
+        raise conflict_error(EVENT, name)
 
 
 def namespaced_name(kind: Kind, obj: ApiObject) -> tuple[str, str]:

@@ -21,7 +21,7 @@ SECONDS_MAX: Final = 5.0
 OBJECTS_MAX: Final = 4000
 
 
-class Gathering:
+class Coalescer:
     """Reads ahead in a watch, and keeps the newest change of each object."""
 
     def __init__(self, clock: Clock) -> None:
@@ -30,7 +30,9 @@ class Gathering:
         # The watch, while `coalesce` reads ahead in it. Setting this to None ends the reading.
         self._watch: ObjectWatch | None = None
 
-    async def merged(self, first: ObjectBatch[ObjectT], watch: ObjectWatch[ObjectT]) -> ObjectBatch[ObjectT]:
+    async def coalesce(
+        self, first: ObjectBatch[ObjectT], watch: ObjectWatch[ObjectT]
+    ) -> ObjectBatch[ObjectT]:
         """Returns `first`, merged with the following batches during a burst. Raises the watch's errors."""
         # The token bucket returns a delay of 0 while the rate is below the limit.
         if not self._pace.spend(self._now_ns(), len(first.events)):
@@ -38,7 +40,7 @@ class Gathering:
         newest: dict[bytes, ObjectEvent[ObjectT]] = {}
         batch = first
         self._watch = watch
-        timer = asyncio.get_running_loop().call_later(SECONDS_MAX, self.hurry)
+        timer = asyncio.get_running_loop().call_later(SECONDS_MAX, self.flush)
         try:
             while True:
                 for event in batch.events:
@@ -55,7 +57,7 @@ class Gathering:
             timer.cancel()
             self._watch = None
 
-    def hurry(self) -> None:
+    def flush(self) -> None:
         """Makes a running call of `coalesce` return soon."""
         if self._watch is not None:
             self._watch.request_progress()

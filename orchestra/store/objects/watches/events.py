@@ -12,7 +12,7 @@ from typing import Final, Generic, Literal
 from orchestra.base.records import dataclass
 from orchestra.objects.kinds import Kind, ObjectT_co
 from orchestra.store.mvcc.model import Event, EventType, KeyValue
-from orchestra.store.objects.encoding import Decoder, name_only, with_revision
+from orchestra.store.objects.encoding import ObjectDecoder, name_only, with_revision
 from orchestra.store.objects.lists.filters import Filter
 
 ChangeType = Literal["ADDED", "MODIFIED", "DELETED"]
@@ -48,7 +48,7 @@ class ObjectEvent(Generic[ObjectT_co]):
         self,
         type_: ChangeType,
         kind: Kind[ObjectT_co],
-        decoder: Decoder,
+        decoder: ObjectDecoder,
         key: bytes,
         value: bytes,
         revision: int,
@@ -73,8 +73,8 @@ class ObjectEvent(Generic[ObjectT_co]):
         """The object after the change; for DELETED its last state, with the deletion's resourceVersion."""
         # DELETED bypasses the decoder's cache. If the object has only stopped matching a selector, the cache
         # has its new state under this key and revision, whereas the event must show the old state.
-        decoder = Decoder() if self.type == "DELETED" else self._decoder
-        return decoder.at(self._kind, self._key, self._value, self.revision)
+        decoder = ObjectDecoder() if self.type == "DELETED" else self._decoder
+        return decoder.decode_value(self._kind, self._key, self._value, self.revision)
 
     @property
     def previous(self) -> ObjectT_co | None:
@@ -94,7 +94,7 @@ class ObjectEvent(Generic[ObjectT_co]):
 
     def with_object(self, type_: ChangeType, value: bytes) -> "ObjectEvent[ObjectT_co]":
         """Returns an event for the same change, with other stored bytes and without a previous object."""
-        return ObjectEvent(type_, self._kind, Decoder(), self._key, value, self.revision, None)
+        return ObjectEvent(type_, self._kind, ObjectDecoder(), self._key, value, self.revision, None)
 
     @property
     def key(self) -> bytes:
@@ -127,7 +127,7 @@ def weight_of(change: Event) -> int:
     return max(len(change.kv.value), len(before.value) if before else 0) + EVENT_BYTES
 
 
-def is_blind(change: Event) -> bool:
+def lacks_previous_state(change: Event) -> bool:
     """Returns whether the object existed before the change, but its previous state has been compacted."""
     kv = change.kv
     return change.prev_kv is None and (
@@ -135,25 +135,27 @@ def is_blind(change: Event) -> bool:
     )
 
 
-class Events:
+class EventFactory:
     """Builds the events of watches."""
 
-    def __init__(self, decoder: Decoder) -> None:
+    def __init__(self, decoder: ObjectDecoder) -> None:
         self.decoder = decoder
 
     def existing(self, kind: Kind, kv: KeyValue) -> ObjectEvent:
         """Returns the ADDED event for an object of the initial state."""
         return self._event("ADDED", kind, kv, kv.value, None)
 
-    def of(self, change: Event, wanted: Filter) -> ObjectEvent | None:
+    def of(self, change: Event, object_filter: Filter) -> ObjectEvent | None:
         """Returns the event for a change as a watch with this filter sees it, or None if it sees nothing."""
         kv = change.kv
         before = change.prev_kv
-        kind = wanted.kind
-        was = is_blind(change) if before is None else wanted.selects(before, self.decoder)
-        if change.type == EventType.PUT and wanted.selects(kv, self.decoder):
-            return self._event("MODIFIED" if was else "ADDED", kind, kv, kv.value, before)
-        if not was:
+        kind = object_filter.kind
+        matched_before = (
+            lacks_previous_state(change) if before is None else object_filter.selects(before, self.decoder)
+        )
+        if change.type == EventType.PUT and object_filter.selects(kv, self.decoder):
+            return self._event("MODIFIED" if matched_before else "ADDED", kind, kv, kv.value, before)
+        if not matched_before:
             return None
         last = name_only(kind, kv.key).SerializeToString() if before is None else before.value
         return self._event("DELETED", kind, kv, last, before)
@@ -164,10 +166,10 @@ class Events:
         return ObjectEvent(type_, kind, self.decoder, kv.key, value, kv.mod_revision, before)
 
 
-class SharedEvents(Events):
+class CachingEventFactory(EventFactory):
     """Caches events up to SHARED_BYTES, so that all watchers get the same instance and it is encoded once."""
 
-    def __init__(self, decoder: Decoder) -> None:
+    def __init__(self, decoder: ObjectDecoder) -> None:
         super().__init__(decoder)
         self._events: OrderedDict[Hashable, ObjectEvent] = OrderedDict()
         self._weight = 0

@@ -19,12 +19,18 @@ from orchestra.base.errors import Expired
 from orchestra.objects.kinds import ObjectT_co
 from orchestra.store.kv.contract import Compacted, Watch
 from orchestra.store.mvcc.model import Event, KeyValue, Range
-from orchestra.store.objects.encoding import Decoder
-from orchestra.store.objects.guarded_store import GuardedStore, mapped
-from orchestra.store.objects.lists.filters import Filter, Sieve
-from orchestra.store.objects.lists.lister import CHUNK_KEYS, newest_revision, reach
-from orchestra.store.objects.watches.events import BATCH_BYTES, Events, ObjectBatch, ObjectEvent, weight_of
-from orchestra.store.objects.watches.watch_cache import BOOKMARK_EVENTS, Cursor, Feeds
+from orchestra.store.objects.encoding import ObjectDecoder
+from orchestra.store.objects.guarded_store import GuardedStore, as_api_errors
+from orchestra.store.objects.lists.filters import BulkFilter, Filter
+from orchestra.store.objects.lists.lister import CHUNK_KEYS, newest_revision, wait_for_revision
+from orchestra.store.objects.watches.events import (
+    BATCH_BYTES,
+    EventFactory,
+    ObjectBatch,
+    ObjectEvent,
+    weight_of,
+)
+from orchestra.store.objects.watches.watch_cache import BOOKMARK_EVENTS, Cursor, WatchCache
 
 __all__ = ["BOOKMARK_EVENTS", "ObjectBatch", "ObjectEvent", "ObjectWatch"]
 
@@ -43,17 +49,17 @@ class ObjectWatch(Generic[ObjectT_co]):
     def __init__(
         self,
         store: GuardedStore,
-        decoder: Decoder,
-        wanted: Filter[ObjectT_co],
+        decoder: ObjectDecoder,
+        object_filter: Filter[ObjectT_co],
         revision: int,
         initial: bool | None = None,
-        feeds: Feeds | None = None,
+        cache: WatchCache | None = None,
     ) -> None:
-        wanted.check()
+        object_filter.check()
         self._store = store
-        self._wanted = wanted
-        self._feeds = feeds
-        self._events = Events(decoder) if feeds is None else feeds.events
+        self._filter = object_filter
+        self._cache = cache
+        self._events = EventFactory(decoder) if cache is None else cache.events
         # Whether initial events remain to be sent.
         self._initial = revision == 0 if initial is None else initial
         # All changes up to this revision have been returned. While there is a cursor, its revision applies.
@@ -70,7 +76,7 @@ class ObjectWatch(Generic[ObjectT_co]):
         # progress before it joins the cache again.
         self._may_join = True
         # Whether more events are ready, so that the watch must yield to the event loop before it goes on.
-        self._behind = False
+        self._must_yield = False
         self._progress_requested = False
         # The number of changes that the filter has rejected since the last batch. Many cause a bookmark.
         self._skipped = 0
@@ -96,20 +102,20 @@ class ObjectWatch(Generic[ObjectT_co]):
             # Events are shared between the watches of all kinds, so only the filter determines their type.
             batch: ObjectBatch[Any] | None = None
             cursor = self._cursor
-            if self._behind:
-                await (asyncio.sleep(0) if self._feeds is None else self._feeds.turn())
-                self._behind = False
+            if self._must_yield:
+                await (asyncio.sleep(0) if self._cache is None else self._cache.throttle())
+                self._must_yield = False
             elif cursor is None:
                 batch = await (self._read_existing() if self._initial else self._read_history())
             elif cursor.dropped:
                 self._revision = cursor.revision
                 self._cursor = None
                 self._may_join = False
-                self._behind = True
+                self._must_yield = True
             else:
                 batch = cursor.take()
-                self._behind = cursor.unread > 0
-                if batch is None and not self._behind:
+                self._must_yield = cursor.next_link_weight > 0
+                if batch is None and not self._must_yield:
                     await cursor.changed()
             if batch is not None:
                 self._progress_requested = False
@@ -117,51 +123,51 @@ class ObjectWatch(Generic[ObjectT_co]):
         raise StopAsyncIteration
 
     async def _read_existing(self) -> ObjectBatch | None:
-        wanted = self._wanted
+        object_filter = self._filter
         kvs = self._existing
         if kvs is None:
-            await reach(self._store, self._revision)
-            await self._turn()
-            result = await self._store.range(Range(*wanted.keys()))
-            sieve = Sieve(wanted, self._events.decoder)
-            selected = result.kvs if wanted.everything else await sieve.all_selected(result.kvs)
+            await wait_for_revision(self._store, self._revision)
+            await self._throttle()
+            result = await self._store.range(Range(*object_filter.keys()))
+            bulk_filter = BulkFilter(object_filter, self._events.decoder)
+            selected = result.kvs if object_filter.everything else await bulk_filter.all_selected(result.kvs)
             self._revision = result.revision
             self._existing = deque(selected)
-            self._behind = self._feeds is not None
+            self._must_yield = self._cache is not None
             return None
         events = []
         weight = 0
         for _ in range(min(CHUNK_KEYS, len(kvs))):
             kv = kvs.popleft()
-            events.append(self._events.existing(wanted.kind, kv))
+            events.append(self._events.existing(object_filter.kind, kv))
             weight += len(kv.value)
             if weight >= BATCH_BYTES:
                 break
-        self._initial = self._behind = bool(kvs)
+        self._initial = self._must_yield = bool(kvs)
         return ObjectBatch(self._revision, events, initial_end=not kvs)
 
-    async def _turn(self) -> None:
-        if self._feeds is not None:
-            await self._feeds.turn()
+    async def _throttle(self) -> None:
+        if self._cache is not None:
+            await self._cache.throttle()
 
     async def _read_history(self) -> ObjectBatch | None:
         if self._changes:
             return self._next_changes()
         if self._watch is None:
             await self._check_not_future()
-        if self._feeds is not None and self._may_join:
-            await self._turn()
-        if self._closed or self._joined():
+        if self._cache is not None and self._may_join:
+            await self._throttle()
+        if self._closed or self._try_join_cache():
             return None
         if self._watch is None:
-            key, end = self._wanted.keys()
+            key, end = self._filter.keys()
             self._watch = self._store.unguarded.watch(
                 key, end, start_revision=self._revision + 1, prev_kv=True
             )
             if self._progress_requested:
                 self._watch.request_progress()
         try:
-            with mapped():
+            with as_api_errors():
                 batch = await anext(self._watch)
         except Expired as error:
             oldest = error.__cause__.compact_revision if isinstance(error.__cause__, Compacted) else 0
@@ -179,11 +185,11 @@ class ObjectWatch(Generic[ObjectT_co]):
         self._changes_end = batch.revision
         return self._next_changes()
 
-    def _joined(self) -> bool:
+    def _try_join_cache(self) -> bool:
         """Switches to the watch cache if that has all unread events. Returns whether it did."""
-        if self._feeds is None or not self._may_join:
+        if self._cache is None or not self._may_join:
             return False
-        self._cursor = self._feeds.join(self._wanted, self._revision)
+        self._cursor = self._cache.join(self._filter, self._revision)
         if self._cursor is None:
             return False
         if self._watch is not None:
@@ -202,11 +208,11 @@ class ObjectWatch(Generic[ObjectT_co]):
             change = changes.popleft()
             self._revision = change.kv.mod_revision
             weight += weight_of(change)
-            if (event := self._events.of(change, self._wanted)) is not None:
+            if (event := self._events.of(change, self._filter)) is not None:
                 events.append(event)
             else:
                 self._skipped += 1
-        self._behind = bool(changes)
+        self._must_yield = bool(changes)
         if not changes:
             self._revision = self._changes_end
         if not events and self._skipped < BOOKMARK_EVENTS and (changes or not self._progress_requested):

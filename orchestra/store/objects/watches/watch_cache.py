@@ -21,22 +21,22 @@ from orchestra.objects.kinds import Kind
 from orchestra.store.kv.contract import Store, WatchBatch
 from orchestra.store.mvcc.keyindex import in_range
 from orchestra.store.mvcc.model import Event
-from orchestra.store.objects.encoding import Decoder
-from orchestra.store.objects.guarded_store import mapped
+from orchestra.store.objects.encoding import ObjectDecoder
+from orchestra.store.objects.guarded_store import as_api_errors
 from orchestra.store.objects.lists.filters import Filter
 from orchestra.store.objects.watches.events import (
     BATCH_BYTES,
+    CachingEventFactory,
     ObjectBatch,
     ObjectEvent,
-    SharedEvents,
     weight_of,
 )
-from orchestra.store.objects.watches.watcher_index import Audiences
+from orchestra.store.objects.watches.watcher_index import WatcherIndex
 
 log = get_logger("store.feeds")
 
 # A cursor is dropped when the changes of the kind since its first unread event exceed this weight.
-BEHIND_BYTES: Final = 4 << 20
+MAX_LAG_BYTES: Final = 4 << 20
 # A feed keeps the kind's newest changes up to this weight. A watch can resume from them even if writes of
 # other kinds have caused the store's history to be compacted.
 RECENT_BYTES: Final = 256 * 1024
@@ -47,8 +47,8 @@ BOOKMARK_EVENTS: Final = 500
 BOOKMARK_SECONDS: Final = 5.0
 # Limits on the work in one event loop iteration: the number of filters that are evaluated, and the weight of
 # the events for which watchers are woken. Waking a watcher counts as _WAKE_BYTES in addition to its events.
-_TURN_FILTERS: Final = 1000
-_TURN_BYTES: Final = 1 << 20
+_ITERATION_FILTERS: Final = 1000
+_ITERATION_BYTES: Final = 1 << 20
 _WAKE_BYTES: Final = 16 * 1024
 
 
@@ -61,28 +61,30 @@ class _Link:
     total_weight: the feed's `_total_weight` when the link was filled, which measures how far a cursor lags.
     """
 
-    __slots__ = ("events", "fed", "next", "revision", "weight")
+    __slots__ = ("events", "next", "revision", "total_weight", "weight")
 
     def __init__(self) -> None:
         self.events: Sequence[ObjectEvent] = ()
-        self.revision = self.weight = self.fed = 0
+        self.revision = self.weight = self.total_weight = 0
         self.next: _Link | None = None
 
-    def fill(self, events: Sequence[ObjectEvent], revision: int, fed: int, following: "_Link") -> None:
+    def fill(
+        self, events: Sequence[ObjectEvent], revision: int, total_weight: int, following: "_Link"
+    ) -> None:
         self.events = events
         self.revision = revision
-        self.fed = fed
+        self.total_weight = total_weight
         self.next = following
         self.weight = sum([event.weight for event in events])
 
 
-class _Audience:
+class _WatcherGroup:
     """The watchers that have the same filter. `last` is the empty link at the end of their list."""
 
-    __slots__ = ("cursors", "last", "wanted")
+    __slots__ = ("cursors", "last", "object_filter")
 
-    def __init__(self, wanted: Filter) -> None:
-        self.wanted = wanted
+    def __init__(self, object_filter: Filter) -> None:
+        self.object_filter = object_filter
         self.last = _Link()
         # A set in the order of insertion, so that watchers wake in the same order in every run.
         self.cursors: dict[Cursor, None] = {}
@@ -94,11 +96,11 @@ class Cursor:
     Once `dropped`, it has no more events, and its `revision` is fixed.
     """
 
-    __slots__ = ("_audience", "_feed", "_link", "_revision", "_waiter", "bookmark_due", "dropped")
+    __slots__ = ("_feed", "_group", "_link", "_revision", "_waiter", "bookmark_due", "dropped")
 
-    def __init__(self, feed: "Feed", audience: _Audience, link: _Link, revision: int) -> None:
+    def __init__(self, feed: "KindFeed", group: _WatcherGroup, link: _Link, revision: int) -> None:
         self._feed = feed
-        self._audience = audience
+        self._group = group
         # The first unread link.
         self._link = link
         # The revision after which the watch began, or at which the cursor was dropped.
@@ -116,13 +118,13 @@ class Cursor:
         return max(self._revision, link.events[0].revision - 1 if link.events else self._feed.revision)
 
     @property
-    def unread(self) -> int:
+    def next_link_weight(self) -> int:
         """The weight of the next link; 0 if there is none."""
         return self._link.weight
 
-    def is_before(self, fed: int) -> bool:
+    def is_before(self, total_weight: int) -> bool:
         """Returns whether it has unread events from before the feed had read this total weight."""
-        return self._link.next is not None and self._link.fed < fed
+        return self._link.next is not None and self._link.total_weight < total_weight
 
     def take(self) -> ObjectBatch | None:
         """Returns the next batch and advances the cursor. Returns None if there is no event or bookmark."""
@@ -167,87 +169,87 @@ class Cursor:
             self.dropped = True
             self.bookmark_due = False
             self._link = _Link()
-            self._feed.leave(self, self._audience)
+            self._feed.leave(self, self._group)
 
 
-class Feed:
+class KindFeed:
     """Reads and distributes the changes of one kind. Those up to `revision` have been distributed."""
 
-    def __init__(self, feeds: "Feeds", kind: Kind) -> None:
+    def __init__(self, cache: "WatchCache", kind: Kind) -> None:
         self.kind = kind
-        self.revision = feeds.store.revision
-        self._feeds = feeds
-        self._audiences: Audiences[_Audience] = Audiences(kind, feeds.events.decoder)
+        self.revision = cache.store.revision
+        self._feeds = cache
+        self._groups: WatcherIndex[_WatcherGroup] = WatcherIndex(kind, cache.events.decoder)
         # Every change of the kind after `_recent_since` is in `_recent`.
         self._recent: deque[Event] = deque()
         self._recent_since = self.revision
         self._recent_bytes = 0
         # The weight of all changes read so far, and its value at the last search for lagging cursors.
-        self._fed = self._swept = 0
+        self._total_weight = self._weight_at_sweep = 0
         # The revision and the event loop time of the last bookmark for all watchers.
-        self._bookmarked = self.revision
+        self._bookmark_revision = self.revision
         self._bookmarked_at = -math.inf
         # An ordered set of the cursors that have requested a bookmark.
-        self._asking: dict[Cursor, None] = {}
-        self._source = feeds.store.watch(*Filter(kind).keys(), start_revision=self.revision + 1, prev_kv=True)
+        self._bookmark_requesters: dict[Cursor, None] = {}
+        self._source = cache.store.watch(*Filter(kind).keys(), start_revision=self.revision + 1, prev_kv=True)
         self._loop = asyncio.get_running_loop()
-        self._end = self._loop.call_later(LINGER_SECONDS, self._stop)
+        self._linger_timer = self._loop.call_later(LINGER_SECONDS, self._stop)
         # The task serves all watchers, so it must not inherit the context variables of the first request.
         self._task = self._loop.create_task(
             self._run(), name=f"feed/{kind.plural}", context=contextvars.Context()
         )
 
-    def join(self, wanted: Filter, revision: int) -> Cursor | None:
+    def join(self, object_filter: Filter, revision: int) -> Cursor | None:
         """Returns a cursor for the events after a revision, or None if the feed no longer has them all."""
         if revision < self._recent_since:
             return None
-        missed = self._since(revision, wanted) if revision < self.revision else []
-        self._end.cancel()
-        audience = self._audiences.of.get(wanted)
-        if audience is None:
-            audience = _Audience(wanted)
-            self._audiences.add(wanted, audience)
-        link = audience.last
+        missed = self._recent_events_after(revision, object_filter) if revision < self.revision else []
+        self._linger_timer.cancel()
+        group = self._groups.by_filter.get(object_filter)
+        if group is None:
+            group = _WatcherGroup(object_filter)
+            self._groups.add(object_filter, group)
+        link = group.last
         if missed:
             # A private link with the missed events, which leads into the group's shared list.
             link = _Link()
-            link.fill(missed, self.revision, self._fed, audience.last)
-        cursor = Cursor(self, audience, link, revision)
-        audience.cursors[cursor] = None
+            link.fill(missed, self.revision, self._total_weight, group.last)
+        cursor = Cursor(self, group, link, revision)
+        group.cursors[cursor] = None
         return cursor
 
-    def _since(self, revision: int, wanted: Filter) -> list[ObjectEvent]:
-        keys = wanted.keys()
+    def _recent_events_after(self, revision: int, object_filter: Filter) -> list[ObjectEvent]:
+        keys = object_filter.keys()
         event_of = self._feeds.events.of
         changes = [c for c in self._recent if c.kv.mod_revision > revision and in_range(c.kv.key, *keys)]
-        return [event for change in changes if (event := event_of(change, wanted)) is not None]
+        return [event for change in changes if (event := event_of(change, object_filter)) is not None]
 
-    def leave(self, cursor: Cursor, audience: _Audience) -> None:
+    def leave(self, cursor: Cursor, group: _WatcherGroup) -> None:
         """Forgets a cursor."""
-        del audience.cursors[cursor]
-        self._asking.pop(cursor, None)
-        if not audience.cursors:
-            self._audiences.remove(audience.wanted)
-            if not self._audiences.of and self._feeds.has(self):
-                self._end = self._loop.call_later(LINGER_SECONDS, self._stop)
+        del group.cursors[cursor]
+        self._bookmark_requesters.pop(cursor, None)
+        if not group.cursors:
+            self._groups.remove(group.object_filter)
+            if not self._groups.by_filter and self._feeds.has(self):
+                self._linger_timer = self._loop.call_later(LINGER_SECONDS, self._stop)
 
     def request_progress(self, cursor: Cursor) -> None:
         """Gives the cursor a bookmark after the store's next batch, and asks for one."""
-        self._asking[cursor] = None
+        self._bookmark_requesters[cursor] = None
         self._source.request_progress()
 
     def _stop(self) -> None:
         self._feeds.forget(self)
-        self._end.cancel()
+        self._linger_timer.cancel()
         self._source.close()
 
     async def _run(self) -> None:
         try:
-            with mapped():
+            with as_api_errors():
                 async for batch in self._source:
-                    asking, self._asking = self._asking, {}
-                    await self._hand_out(batch)
-                    await self._bookmark(asking)
+                    requesters, self._bookmark_requesters = self._bookmark_requesters, {}
+                    await self._distribute(batch)
+                    await self._bookmark(requesters)
         except ApiError as error:
             # Each watcher now reads the store itself, and gets the error there if it still applies.
             log.debug("a feed has ended", kind=self.kind.plural, why=error)
@@ -257,33 +259,35 @@ class Feed:
                 cursor.drop()
                 cursor.wake()
 
-    async def _hand_out(self, batch: WatchBatch) -> None:
+    async def _distribute(self, batch: WatchBatch) -> None:
         """Distributes a batch to the groups.
 
         It yields to the event loop at times, but only between revisions.
         """
         event_of = self._feeds.events.of
-        told: dict[_Audience, list[ObjectEvent]] = {}
-        revision = weight = tried = 0
+        new_events: dict[_WatcherGroup, list[ObjectEvent]] = {}
+        revision = weight = filters_evaluated = 0
         for change in batch.events:
-            if change.kv.mod_revision != revision and (weight >= BATCH_BYTES or tried >= _TURN_FILTERS):
-                await self._publish(told, revision)
+            if change.kv.mod_revision != revision and (
+                weight >= BATCH_BYTES or filters_evaluated >= _ITERATION_FILTERS
+            ):
+                await self._publish(new_events, revision)
                 await asyncio.sleep(0)
-                told = {}
+                new_events = {}
                 weight = 0
-                tried = 0
+                filters_evaluated = 0
             revision = change.kv.mod_revision
-            weight += self._keep(change)
-            for audience in self._audiences.concerned(change):
-                tried += 1
-                if (event := event_of(change, audience.wanted)) is not None:
-                    told.setdefault(audience, []).append(event)
-        await self._publish(told, batch.revision)
+            weight += self._add_recent(change)
+            for group in self._groups.candidates(change):
+                filters_evaluated += 1
+                if (event := event_of(change, group.object_filter)) is not None:
+                    new_events.setdefault(group, []).append(event)
+        await self._publish(new_events, batch.revision)
 
-    def _keep(self, change: Event) -> int:
+    def _add_recent(self, change: Event) -> int:
         """Adds a change to the recent ones, and returns its weight."""
         weight = weight_of(change)
-        self._fed += weight
+        self._total_weight += weight
         self._recent.append(change)
         self._recent_bytes += weight
         while self._recent_bytes > RECENT_BYTES:
@@ -292,38 +296,38 @@ class Feed:
             self._recent_since = oldest.kv.mod_revision
         return weight
 
-    async def _publish(self, told: dict[_Audience, list[ObjectEvent]], revision: int) -> None:
+    async def _publish(self, new_events: dict[_WatcherGroup, list[ObjectEvent]], revision: int) -> None:
         """Appends each group's new events to its list, drops lagging cursors, and wakes the watchers."""
         self.revision = revision
         woken: list[Cursor] = []
-        for audience, events in told.items():
-            link = audience.last
-            audience.last = _Link()
-            link.fill(events, revision, self._fed, audience.last)
-            woken += audience.cursors
-        if self._fed - self._swept >= BEHIND_BYTES // 4:
-            self._swept = self._fed
+        for group, events in new_events.items():
+            link = group.last
+            group.last = _Link()
+            link.fill(events, revision, self._total_weight, group.last)
+            woken += group.cursors
+        if self._total_weight - self._weight_at_sweep >= MAX_LAG_BYTES // 4:
+            self._weight_at_sweep = self._total_weight
             for cursor in self._cursors():
-                if cursor.is_before(self._fed - BEHIND_BYTES):
+                if cursor.is_before(self._total_weight - MAX_LAG_BYTES):
                     cursor.drop()
                     woken.append(cursor)
         await _wake(woken)
 
-    async def _bookmark(self, asking: Iterable[Cursor]) -> None:
+    async def _bookmark(self, requesters: Iterable[Cursor]) -> None:
         """Sends a bookmark to the cursors that requested one, or to all if the periodic bookmark is due."""
         if (
-            self.revision - self._bookmarked >= BOOKMARK_EVENTS
+            self.revision - self._bookmark_revision >= BOOKMARK_EVENTS
             and self._loop.time() - self._bookmarked_at >= BOOKMARK_SECONDS
         ):
-            self._bookmarked = self.revision
+            self._bookmark_revision = self.revision
             self._bookmarked_at = self._loop.time()
-            asking = self._cursors()
-        for cursor in asking:
+            requesters = self._cursors()
+        for cursor in requesters:
             cursor.bookmark_due = not cursor.dropped
-        await _wake(asking)
+        await _wake(requesters)
 
     def _cursors(self) -> list[Cursor]:
-        return [cursor for audience in self._audiences.of.values() for cursor in audience.cursors]
+        return [cursor for group in self._groups.by_filter.values() for cursor in group.cursors]
 
 
 async def _wake(cursors: Iterable[Cursor]) -> None:
@@ -333,41 +337,41 @@ async def _wake(cursors: Iterable[Cursor]) -> None:
     """
     weight = 0
     for cursor in cursors:
-        if weight >= _TURN_BYTES:
+        if weight >= _ITERATION_BYTES:
             await asyncio.sleep(0)
             weight = 0
         if cursor.wake():
-            weight += cursor.unread + _WAKE_BYTES
+            weight += cursor.next_link_weight + _WAKE_BYTES
 
 
-class Feeds:
+class WatchCache:
     """The watch cache of one store. It has a feed for each kind that is being watched."""
 
-    def __init__(self, store: Store, decoder: Decoder) -> None:
+    def __init__(self, store: Store, decoder: ObjectDecoder) -> None:
         self.store = store
-        self.events = SharedEvents(decoder)
-        self._feeds: dict[Kind, Feed] = {}
-        self._turns = asyncio.Lock()
+        self.events = CachingEventFactory(decoder)
+        self._feeds: dict[Kind, KindFeed] = {}
+        self._catch_up_lock = asyncio.Lock()
 
-    def join(self, wanted: Filter, revision: int) -> Cursor | None:
+    def join(self, object_filter: Filter, revision: int) -> Cursor | None:
         """Returns a cursor for the events after a revision, or None if the cache lacks some of them."""
-        feed = self._feeds.get(wanted.kind)
+        feed = self._feeds.get(object_filter.kind)
         if feed is None:
-            feed = self._feeds[wanted.kind] = Feed(self, wanted.kind)
-        return feed.join(wanted, revision)
+            feed = self._feeds[object_filter.kind] = KindFeed(self, object_filter.kind)
+        return feed.join(object_filter, revision)
 
-    def has(self, feed: Feed) -> bool:
+    def has(self, feed: KindFeed) -> bool:
         """Returns whether the feed still accepts watchers."""
         return self._feeds.get(feed.kind) is feed
 
-    def forget(self, feed: Feed) -> None:
+    def forget(self, feed: KindFeed) -> None:
         """Forgets a feed that ends."""
         if self.has(feed):
             del self._feeds[feed.kind]
             if not self._feeds:
                 self.events.clear()
 
-    async def turn(self) -> None:
+    async def throttle(self) -> None:
         """Lets one caller proceed in each event loop iteration, so that catching up does not starve Raft."""
-        async with self._turns:
+        async with self._catch_up_lock:
             await asyncio.sleep(0)

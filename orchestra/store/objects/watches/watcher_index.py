@@ -12,11 +12,11 @@ from typing import Any, Final, Generic, TypeVar
 from orchestra.objects.kinds import Kind
 from orchestra.store.mvcc.keyindex import in_range
 from orchestra.store.mvcc.model import Event, EventType
-from orchestra.store.objects.encoding import Decoder
+from orchestra.store.objects.encoding import ObjectDecoder
 from orchestra.store.objects.lists.filters import Filter
-from orchestra.store.objects.watches.events import is_blind
+from orchestra.store.objects.watches.events import lacks_previous_state
 
-Audience = TypeVar("Audience")
+GroupT = TypeVar("GroupT")
 # One of (_NAME, name), (_NODE, node), (_LABEL, key, value), or (_ANY,) for a filter that requires none of
 # them.
 Term = tuple[str, ...]
@@ -26,54 +26,58 @@ _LABEL: Final = "label"
 _ANY: Final = "any"
 
 
-def _term(wanted: Filter) -> Term:
+def _index_term(object_filter: Filter) -> Term:
     """Returns the most selective term that a filter requires."""
     for path in (_NAME, _NODE):
-        if (value := wanted.exact(path)) is not None:
+        if (value := object_filter.exact(path)) is not None:
             return path, value
-    if wanted.labels is not None:
-        labels = wanted.labels.exact()
+    if object_filter.labels is not None:
+        labels = object_filter.labels.exact()
         if labels:
             return _LABEL, *next(iter(labels.items()))
     return (_ANY,)
 
 
-class Audiences(Generic[Audience]):
+class WatcherIndex(Generic[GroupT]):
     """Holds one group of watchers for each filter."""
 
-    def __init__(self, kind: Kind, decoder: Decoder) -> None:
+    def __init__(self, kind: Kind, decoder: ObjectDecoder) -> None:
         self._kind = kind
         self._decoder = decoder
-        self.of: dict[Filter, Audience] = {}
+        self.by_filter: dict[Filter, GroupT] = {}
         # The groups by namespace ("" for all), then by term, then by filter.
-        self._index: dict[str, dict[Term, dict[Filter, Audience]]] = {}
+        self._index: dict[str, dict[Term, dict[Filter, GroupT]]] = {}
         # The number of filters for each type of term. Objects are decoded only if a node or a label is
         # needed.
-        self._terms: Counter[str] = Counter()
+        self._term_counts: Counter[str] = Counter()
 
-    def add(self, wanted: Filter, audience: Audience) -> None:
+    def add(self, object_filter: Filter, group: GroupT) -> None:
         """Adds the group for a filter that has none yet."""
-        term = _term(wanted)
-        self.of[wanted] = audience
-        self._index.setdefault(wanted.scope, {}).setdefault(term, {})[wanted] = audience
-        self._terms[term[0]] += 1
+        term = _index_term(object_filter)
+        self.by_filter[object_filter] = group
+        self._index.setdefault(object_filter.scope, {}).setdefault(term, {})[object_filter] = group
+        self._term_counts[term[0]] += 1
 
-    def remove(self, wanted: Filter) -> None:
+    def remove(self, object_filter: Filter) -> None:
         """Removes the group of a filter."""
-        term = _term(wanted)
-        terms = self._index[wanted.scope]
-        del self.of[wanted], terms[term][wanted]
-        self._terms[term[0]] -= 1
+        term = _index_term(object_filter)
+        terms = self._index[object_filter.scope]
+        del self.by_filter[object_filter], terms[term][object_filter]
+        self._term_counts[term[0]] -= 1
         if not terms[term]:
             del terms[term]
         if not terms:
-            del self._index[wanted.scope]
+            del self._index[object_filter.scope]
 
-    def concerned(self, change: Event) -> Iterator[Audience]:
+    def candidates(self, change: Event) -> Iterator[GroupT]:
         """Yields each group whose filter may match the object before or after a change, once."""
         key = change.kv.key
-        if is_blind(change):
-            yield from (audience for wanted, audience in self.of.items() if in_range(key, *wanted.keys()))
+        if lacks_previous_state(change):
+            yield from (
+                group
+                for object_filter, group in self.by_filter.items()
+                if in_range(key, *object_filter.keys())
+            )
             return
         namespace, _, name = key.decode(errors="replace").removeprefix(self._kind.prefix).rpartition("/")
         scopes = [
@@ -88,8 +92,8 @@ class Audiences(Generic[Audience]):
     def _terms_of(self, change: Event, name: str) -> dict[Term, None]:
         """Returns the terms of the object before and after a change, as an ordered set."""
         terms: dict[Term, None] = {(_ANY,): None, (_NAME, name): None}
-        by_node = self._terms[_NODE]
-        by_label = self._terms[_LABEL]
+        by_node = self._term_counts[_NODE]
+        by_label = self._term_counts[_LABEL]
         if by_node or by_label:
             for kv in (change.prev_kv, change.kv if change.type == EventType.PUT else None):
                 if kv is not None:

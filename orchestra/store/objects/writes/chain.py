@@ -54,87 +54,87 @@ from orchestra.store.objects.admission.contract import (
     UPDATE,
     Operation,
     Plugin,
-    has_many_values,
-    run_for,
+    is_crd_or_custom,
+    run_pure_for_kind,
 )
-from orchestra.store.objects.admission.lookups import Facts
-from orchestra.store.objects.admission.reviewing import Outdated, Reviewing
+from orchestra.store.objects.admission.lookups import LookupCache
+from orchestra.store.objects.admission.reviewing import PreconditionsOutdated, ReviewDispatcher
 from orchestra.store.objects.defined_kinds import DefinedKinds
-from orchestra.store.objects.encoding import Decoder, UnreadableObject
+from orchestra.store.objects.encoding import ObjectDecoder, UnreadableObject
 from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.options import WriteOptions
 from orchestra.store.objects.writes.commit import (
     Committer,
-    Pipeline,
     WriteConflict,
+    WritePipeline,
     Written,
-    is_expected,
-    modified,
+    conflict_error,
+    is_pending,
 )
-from orchestra.store.objects.writes.operations import Create, Update, Write
+from orchestra.store.objects.writes.operations import CreateWrite, UpdateWrite, WriteRequest
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
 
 # Builds the request for one attempt from the stored object. It returns None if there is nothing to write.
-Attempt = Callable[[ObjectT], Awaitable[Write | None]]
+Attempt = Callable[[ObjectT], Awaitable[WriteRequest | None]]
 
 # A create is retried when a generated name, port or address is taken, or a precondition of admission fails.
 CREATE_TRIES = 16
 # Each conflict means that another writer succeeded. After this many, the caller gets a Conflict error.
 WRITE_TRIES = 64
 # Conflicts before a writer begins to back off.
-WRITE_TRIES_AT_ONCE = 3
+WRITE_TRIES_WITHOUT_BACKOFF = 3
 # Decoding a larger object takes a noticeable part of an event loop iteration.
 _LARGE_BYTES = 64 << 10
 
 # The writes that change managed fields.
-_RECORDED = (Create, Update)
+_CHANGES_MANAGED_FIELDS = (CreateWrite, UpdateWrite)
 
 # The size limit, for each kind, of the cache of plugins by operation and subresource.
-_CHOICES_KEPT: Final = 64
+_PLUGIN_CACHE_MAX: Final = 64
 # A stored object that is over the limit of values may gain this many in one write, such as a few labels.
 _GROWTH_OVER_LIMIT: Final = 100
 # Counting the values of a stored object stops here. No object that fits into the store has this many.
 _STORED_VALUES_MAX: Final = 10_000_000
 
 
-class Managers:
+class FieldManagers:
     """The step that records metadata.managedFields. The rules are in `orchestra.objects.ownership`."""
 
     def __init__(self, kinds: Registry, clock: Clock) -> None:
         self._kinds = kinds
         self._clock = clock
 
-    def record(self, request: Write) -> None:
+    def record(self, request: WriteRequest) -> None:
         """Computes `request.packed_managed_fields`, after defaulting and before mutating admission.
 
         A server-side apply has computed them already. Deletes, bindings and allocations do not change them.
         """
-        how = request.how
-        if how.keeps_managers:
-            request.managers = packing.pack_of(request.existing.metadata)
-        elif request.managers is None and isinstance(request, _RECORDED):
-            if request.subresource == "status" and not how.manager:
+        write_options = request.write_options
+        if write_options.keeps_managers:
+            request.packed_managed_fields = packing.pack_of(request.existing.metadata)
+        elif request.packed_managed_fields is None and isinstance(request, _CHANGES_MANAGED_FIELDS):
+            if request.subresource == "status" and not write_options.manager:
                 # A fast path for the most common write: a status update by one of Orchestra's controllers.
-                request.managers = recording.pack_kept_by_own_status(request.old)
-                if request.managers is not None:
+                request.packed_managed_fields = recording.pack_kept_by_own_status(request.old)
+                if request.packed_managed_fields is not None:
                     return
-            scope = self.scope(request.kind, request.subresource, how)
-            request.managers = recording.pack_after(scope, request.obj, request.old)
+            scope = self.scope(request.kind, request.subresource, write_options)
+            request.packed_managed_fields = recording.pack_after(scope, request.obj, request.old)
 
-    def scope(self, kind: Kind, subresource: str, how: WriteOptions) -> Scope:
+    def scope(self, kind: Kind, subresource: str, write_options: WriteOptions) -> Scope:
         """Returns the context for recording a write: its field manager, API version, subresource and time."""
         return Scope(
-            how.manager,
-            how.view or self.form(kind, kind.api_version) or Resource(kind),
+            write_options.manager,
+            write_options.view or self.form_in_version(kind, kind.api_version) or Resource(kind),
             subresource,
             self._clock.wall_ns() // NS_PER_SECOND,
-            lambda api_version: self.form(kind, api_version),
-            writes_metadata=how.strict or subresource in ("", "scale"),
+            lambda api_version: self.form_in_version(kind, api_version),
+            writes_metadata=write_options.strict or subresource in ("", "scale"),
         )
 
-    def form(self, kind: Kind, api_version: str) -> Resource | None:
+    def form_in_version(self, kind: Kind, api_version: str) -> Resource | None:
         """Returns the kind's Resource in an API version, or None. It also finds unserved versions of CRDs."""
         if (defined := self._kinds.definition(kind)) is not None:
             return defined.versions.get(api_version)
@@ -143,99 +143,103 @@ class Managers:
         return found if found is not None and found.stored is kind else None
 
 
-class _Chosen(NamedTuple):
+class _PluginsByStep(NamedTuple):
     """The admission plugins for one kind, operation and subresource, by the method that they override."""
 
     mutating: Sequence[Plugin[Any]]
     admitting: Sequence[Plugin[Any]]
-    told: Sequence[Plugin[Any]]
+    notified: Sequence[Plugin[Any]]
 
 
-class Chain:
+class WriteChain:
     """Runs one attempt of a write, from the desired object to the committed transaction."""
 
     def __init__(
         self,
         plugins: Sequence[Plugin[Any]],
-        managers: Managers,
-        facts: Facts,
+        managers: FieldManagers,
+        lookups: LookupCache,
         committer: Committer,
         store: GuardedStore,
         clock: Clock,
-        reviewing: Reviewing,
+        review_dispatcher: ReviewDispatcher,
         defined: DefinedKinds,
     ) -> None:
         self._managers = managers
-        self._facts = facts
+        self._lookups = lookups
         self._committer = committer
         self._store = store
         self._clock = clock
-        self._reviewing = reviewing
+        self._review_dispatcher = review_dispatcher
         self._defined = defined
         self._plugins = plugins
         # Caches the plugins by kind, and then by (operation, subresource). The keys are weak, so that the
         # kind of a deleted CustomResourceDefinition is freed.
-        self._choices: WeakKeyDictionary[Kind, dict[tuple[Operation, str], _Chosen]] = WeakKeyDictionary()
+        self._plugin_cache: WeakKeyDictionary[Kind, dict[tuple[Operation, str], _PluginsByStep]] = (
+            WeakKeyDictionary()
+        )
 
-    def _chosen(self, kind: Kind, operation: Operation, subresource: str) -> _Chosen:
-        choices = self._choices.get(kind)
-        if choices is None or len(choices) > _CHOICES_KEPT:
-            choices = self._choices[kind] = {}
-        found = choices.get((operation, subresource))
+    def _plugins_for(self, kind: Kind, operation: Operation, subresource: str) -> _PluginsByStep:
+        cached = self._plugin_cache.get(kind)
+        if cached is None or len(cached) > _PLUGIN_CACHE_MAX:
+            cached = self._plugin_cache[kind] = {}
+        found = cached.get((operation, subresource))
         if found is None:
-            wanting = [each for each in self._plugins if each.wants(kind, operation, subresource)]
-            found = choices[operation, subresource] = _Chosen(
-                [each for each in wanting if type(each).mutate is not Plugin.mutate],
-                [each for each in wanting if type(each).admit is not Plugin.admit],
-                [each for each in wanting if type(each).stored is not Plugin.stored],
+            matching = [each for each in self._plugins if each.wants(kind, operation, subresource)]
+            found = cached[operation, subresource] = _PluginsByStep(
+                [each for each in matching if type(each).mutate is not Plugin.mutate],
+                [each for each in matching if type(each).admit is not Plugin.admit],
+                [each for each in matching if type(each).after_commit is not Plugin.after_commit],
             )
         return found
 
-    async def write(self, request: Write, kv: KeyValue | None = None) -> Written[Any] | WriteConflict:
+    async def write(self, request: WriteRequest, kv: KeyValue | None = None) -> Written[Any] | WriteConflict:
         """Writes the request's object over the stored entry `kv`, which is None for a create.
 
         After a WriteConflict, the caller should try again with a new request. Raises: ApiError.
         """
         try:
             written = await (
-                request.commit(self._committer, kv) if request.is_admitted else self._steps(request, kv)
+                request.commit(self._committer, kv)
+                if request.is_preadmitted
+                else self._run_steps(request, kv)
             )
-        except Outdated:
+        except PreconditionsOutdated:
             written = WriteConflict(kv)
         except (BadRequest, Forbidden, Invalid, NotFound):
             # The refusal may be based on a cached namespace, class or policy that has changed since.
-            if not request.premises or await self._store.holds(request.assumed):
+            if not request.preconditions or await self._store.holds(request.precondition_comparisons):
                 raise
             written = WriteConflict(kv)
         if isinstance(written, WriteConflict):
-            self._facts.forget(request)
+            self._lookups.forget(request)
             if written.kv == kv:
                 # The object itself is unchanged, so a precondition has failed. Refresh the other caches too.
-                await self._reviewing.configurations.refresh()
+                await self._review_dispatcher.configurations.refresh()
                 if not request.kind.is_built_in:
                     await self._defined.catch_up()
         return written
 
-    async def _steps(self, request: Write, kv: KeyValue | None) -> Written | WriteConflict:
-        plugins = self._chosen(request.kind, request.operation, request.subresource)
+    async def _run_steps(self, request: WriteRequest, kv: KeyValue | None) -> Written | WriteConflict:
+        plugins = self._plugins_for(request.kind, request.operation, request.subresource)
         if request.dry_run:
             # A dry run has no transaction that would detect outdated webhook and policy configurations.
-            await self._reviewing.configurations.refresh()
+            await self._review_dispatcher.configurations.refresh()
         if not request.kind.is_built_in:
             await self._defined.admit(request)
-        review = self._reviewing.begin(request)
-        if review is not None and kv is not None and is_expected(kv.mod_revision):
+        review = self._review_dispatcher.begin(request)
+        if review is not None and kv is not None and is_pending(kv.mod_revision):
             # `kv` comes from a pending write. A reviewer must not see an object that may never be stored.
             return WriteConflict(kv)
-        if request.how.hidden_annotations and request.operation is UPDATE:
+        if request.write_options.hidden_annotations and request.operation is UPDATE:
             _keep_hidden_annotations(request)
         is_large = (kv is not None and len(kv.value) > LONG_BYTES) or request.is_large
         if is_large:
-            await run_for(request.kind, True, partial(self._default_large, request))
+            await run_pure_for_kind(request.kind, True, partial(self._default_large, request))
         else:
             request.set_defaults()
             self._managers.record(request)
-        if review is not None and not request.how.manager and request.is_idle:
+        if review is not None and not request.write_options.manager and request.changes_nothing:
             # An update by Orchestra's own controllers that changes nothing is not worth calling a webhook.
             review = None
         for plugin in plugins.mutating:
@@ -250,24 +254,24 @@ class Chain:
             is_large = request.is_large
         prepare = partial(request.prepare, now)
         if is_large:
-            is_changed = await run_for(request.kind, True, prepare)
+            is_changed = await run_pure_for_kind(request.kind, True, prepare)
         else:
-            is_changed = prepare() if request.kind.is_built_in else await request.aside(prepare)
+            is_changed = prepare() if request.kind.is_built_in else await request.run_pure_step(prepare)
         if not is_changed:
             # As in Kubernetes, an API request gets its warnings and is reviewed even if it changes nothing.
-            if request.how.strict and not has_many_values(request.kind):
-                for warning in await run_for(request.kind, is_large, request.warnings):
-                    request.how.warn(str(warning))
-            if request.how.manager:
+            if request.write_options.strict and not is_crd_or_custom(request.kind):
+                for warning in await run_pure_for_kind(request.kind, is_large, request.warnings):
+                    request.write_options.warn(str(warning))
+            if request.write_options.manager:
                 if review is not None:
                     await review.validate()
-                if not await self._store.holds(request.assumed):
+                if not await self._store.holds(request.precondition_comparisons):
                     return WriteConflict(kv)
             return Written(request.existing)
         # `quickly` limits the cost of validation, and raises NeedsTime if it has to be repeated in a thread.
         try:
             if is_large:
-                await run_for(request.kind, True, partial(quickly, _validate, request))
+                await run_pure_for_kind(request.kind, True, partial(quickly, _validate, request))
             else:
                 quickly(_validate, request)
         except NeedsTime:
@@ -282,21 +286,21 @@ class Chain:
         if is_large:
             await yield_if_due(for_response=True)
         if (error := request.storage_error()) is not None:
-            if not await self._store.holds(request.assumed):
-                raise Outdated
+            if not await self._store.holds(request.precondition_comparisons):
+                raise PreconditionsOutdated
             raise error
         written = await request.commit(self._committer, kv)
-        if plugins.told and isinstance(written, Written) and not request.dry_run:
-            for plugin in plugins.told:
-                plugin.stored(request, written.obj)
+        if plugins.notified and isinstance(written, Written) and not request.dry_run:
+            for plugin in plugins.notified:
+                plugin.after_commit(request, written.obj)
         return written
 
-    def _default_large(self, request: Write) -> None:
+    def _default_large(self, request: WriteRequest) -> None:
         """Sets the defaults and the field managers of a large object. Defaults can multiply its values."""
-        check_values(request)
+        check_size_limits(request)
         request.set_defaults()
-        if not has_many_values(request.kind):
-            check_values(request)
+        if not is_crd_or_custom(request.kind):
+            check_size_limits(request)
         self._managers.record(request)
 
 
@@ -304,7 +308,12 @@ class Retrier:
     """Repeats the write of one object until no other writer comes between its reads and its transaction."""
 
     def __init__(
-        self, store: GuardedStore, decoder: Decoder, chain: Chain, pipeline: Pipeline, rng: random.Random
+        self,
+        store: GuardedStore,
+        decoder: ObjectDecoder,
+        chain: WriteChain,
+        pipeline: WritePipeline,
+        rng: random.Random,
     ) -> None:
         self._store = store
         self._decoder = decoder
@@ -322,12 +331,12 @@ class Retrier:
             raise not_found(kind.resource, name)
         return kv
 
-    async def create(self, attempt: Callable[[], Awaitable[Create[ObjectT]]]) -> ObjectT:
+    async def create(self, attempt: Callable[[], Awaitable[CreateWrite[ObjectT]]]) -> ObjectT:
         """Creates an object. Raises: AlreadyExists, Conflict, and what the chain raises."""
         for _ in range(CREATE_TRIES):
             request = await attempt()
             # Whether the name comes from generateName, so that another attempt gets a different one.
-            is_generated = request.is_admitted or not request.obj.metadata.name
+            is_generated = request.is_preadmitted or not request.obj.metadata.name
             written: Written[ObjectT] | WriteConflict = await self._chain.write(request)
             if isinstance(written, Written):
                 return written.obj
@@ -337,7 +346,7 @@ class Retrier:
         kind = request.kind
         name = request.name
         if existing is None:
-            raise modified(kind, name)
+            raise conflict_error(kind, name)
         message = f'{kind.resource} "{name}" already exists'
         if is_generated:
             message += ", the server was not able to generate a unique name for the object"
@@ -370,18 +379,18 @@ class Retrier:
         for conflicts in range(WRITE_TRIES):
             if kv is None:
                 raise not_found(kind.resource, name)
-            written = await self._after_pending(kind, kv.key, attempt) if pipelined else None
-            written = written or await self._once(kind, kv, attempt)
+            written = await self._attempt_on_pending(kind, kv.key, attempt) if pipelined else None
+            written = written or await self._attempt_once(kind, kv, attempt)
             if isinstance(written, Written):
                 return written
             kv = written.kv
-            if conflicts >= WRITE_TRIES_AT_ONCE:
+            if conflicts >= WRITE_TRIES_WITHOUT_BACKOFF:
                 backoff = backoff or Backoff(1, 100, rng=self._rng)
                 await asyncio.sleep(backoff.next_ms() / 1000)
                 kv = await self._store.get(read.key)
-        raise modified(kind, name)
+        raise conflict_error(kind, name)
 
-    async def run_hopefully(
+    async def run_optimistically(
         self, kind: Kind[ObjectT], namespace: str, name: str, attempt: Attempt[ObjectT]
     ) -> Written[ObjectT]:
         """Like `run`, for an object that is probably current in this master's local copy of the store.
@@ -393,7 +402,7 @@ class Retrier:
         key = kind.key(namespace, name).encode()
         if (kv := await self._store.get(key, serializable=True)) is not None:
             try:
-                written = await self._once(kind, kv, attempt)
+                written = await self._attempt_once(kind, kv, attempt)
             except (BadRequest, Conflict, Forbidden, Invalid):
                 if await self._store.get(key) == kv:
                     raise
@@ -405,7 +414,7 @@ class Retrier:
                     return written
         return await self.run(kind, namespace, name, attempt)
 
-    async def _once(
+    async def _attempt_once(
         self, kind: Kind[ObjectT], kv: KeyValue, attempt: Attempt[ObjectT]
     ) -> Written[ObjectT] | WriteConflict:
         is_large = len(kv.value) > _LARGE_BYTES
@@ -417,7 +426,7 @@ class Retrier:
         request = await attempt(old)
         return Written(old) if request is None else await self._chain.write(request, kv)
 
-    async def _after_pending(
+    async def _attempt_on_pending(
         self, kind: Kind[ObjectT], key: bytes, attempt: Attempt[ObjectT]
     ) -> Written[ObjectT] | WriteConflict | None:
         """Makes an attempt that builds on a pending write of the same object.
@@ -425,44 +434,46 @@ class Retrier:
         Returns None if no write is pending, or if the attempt ended without a transaction. An error, or the
         result that nothing changes, is only valid for an object that is really stored.
         """
-        expected = self._pipeline.expected(key)
-        if expected is None:
+        pending = self._pipeline.pending_entry(key)
+        if pending is None:
             return None
         try:
-            written = await self._once(kind, expected, attempt)
+            written = await self._attempt_once(kind, pending, attempt)
         except (BadRequest, Conflict, Forbidden, Invalid):
             return None
         if isinstance(written, WriteConflict):
-            return None if written.kv is expected else written
-        return None if is_expected(int(written.obj.metadata.resourceVersion)) else written
+            return None if written.kv is pending else written
+        return None if is_pending(int(written.obj.metadata.resourceVersion)) else written
 
 
-def _keep_hidden_annotations(request: Write) -> None:
+def _keep_hidden_annotations(request: WriteRequest) -> None:
     """Restores the annotations that an update lacks because the API has hidden them from this client."""
     from orchestra.objects.ownership.hidden_annotations import hidden_from
 
     stored = request.existing.metadata.annotations
-    for key in hidden_from(request.how.manager, request.how.hidden_annotations, request.existing):
+    for key in hidden_from(
+        request.write_options.manager, request.write_options.hidden_annotations, request.existing
+    ):
         request.obj.metadata.annotations.setdefault(key, stored[key])
 
 
-async def _mutate_again(plugins: Sequence[Plugin[Any]], request: Write) -> None:
+async def _mutate_again(plugins: Sequence[Plugin[Any]], request: WriteRequest) -> None:
     for plugin in plugins:
         await plugin.mutate_again(request)
 
 
-def check_values(request: Write) -> None:
+def check_size_limits(request: WriteRequest) -> None:
     """Refuses an API request that takes an object over its limit on values or on sizes. Raises: ApiError."""
     kind = request.kind
     new = request.obj
     old = request.old
-    if not (request.how.strict or request.how.manager) or request.operation is DELETE:
+    if not (request.write_options.strict or request.write_options.manager) or request.operation is DELETE:
         return
     subject = f'{kind.singular} "{request.name}"'
     limit = strategy_of(kind).values_max
     # CustomResourceDefinitions and custom objects have a higher limit, because schemas and custom content are
     # cheap to process. Their metadata is not, so it has the default limit.
-    if has_many_values(kind) and _grows_over(new.metadata, old and old.metadata, Strategy.values_max):
+    if is_crd_or_custom(kind) and _grows_over(new.metadata, old and old.metadata, Strategy.values_max):
         raise too_many_values(f"the metadata of {subject}", Strategy.values_max)
     if _grows_over(new, old, limit):
         raise too_many_values(subject, limit)
@@ -490,15 +501,15 @@ def _grows_over(new: "Message", old: "Message | None", limit: int) -> bool:
     return before <= limit or count(new, allowed) > allowed
 
 
-def _validate(request: Write) -> None:
+def _validate(request: WriteRequest) -> None:
     """Validates a write. Raises Invalid for violations that refuse it, and sends the others as warnings."""
-    how = request.how
+    write_options = request.write_options
     found = request.violations()
     # A lenient violation is one that Orchestra 0.4.0 accepted. It refuses only strict writes.
-    refusing = [each for each in found if how.strict or not each.lenient] if found else found
+    refusing = [each for each in found if write_options.strict or not each.lenient] if found else found
     if refusing:
         kind = request.kind.kind
-        if how.strict:
+        if write_options.strict:
             # Convert the violations to Kubernetes' wording. Those from a custom kind's schema have it
             # already.
             prefix = "" if request.kind.is_built_in else "metadata"
@@ -508,10 +519,10 @@ def _validate(request: Write) -> None:
         raise invalid(kind, request.name, refusing)
     # Non-strict writes do not get the strategy's warnings, because Orchestra's command line computes those
     # itself, with their line numbers in the manifest.
-    for each in request.warnings() if how.strict else found:
-        how.warn(str(each))
+    for each in request.warnings() if write_options.strict else found:
+        write_options.warn(str(each))
     if not request.subresource and request.operation is not DELETE:
         # Some kinds are stored but have no effect in Orchestra. Each write of such an object gets a warning.
         no_effect_warning = strategy_of(request.kind).unheeded
         if no_effect_warning:
-            how.warn(no_effect_warning)
+            write_options.warn(no_effect_warning)

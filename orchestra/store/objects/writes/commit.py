@@ -27,18 +27,18 @@ from orchestra.store.mvcc.checks import MAX_VALUE_BYTES
 from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Op, Put, Result, Target
 from orchestra.store.objects.admission.contract import Request
 from orchestra.store.objects.admission.plugins.quotas import Quotas
-from orchestra.store.objects.encoding import Decoder, stored
-from orchestra.store.objects.guarded_store import Commit, GuardedStore
-from orchestra.store.objects.lists.lister import Lister
-from orchestra.store.objects.reservations import Claims
+from orchestra.store.objects.encoding import ObjectDecoder, encode_for_storage
+from orchestra.store.objects.guarded_store import CommitResult, GuardedStore
+from orchestra.store.objects.lists.lister import ObjectLister
+from orchestra.store.objects.reservations import ReservationSet
 
 # Negative placeholder revisions for pending writes. The counter is global so that each is used only once,
 # because all stores of a process share the decoder's cache, which is keyed by revision.
-_REVISIONS: Final = count(-1, -1)
+_PLACEHOLDER_REVISIONS: Final = count(-1, -1)
 
 # An Event is kept for EVENT_TTL_SECONDS, and up to LEASE_SHARING_SECONDS longer.
 EVENT_TTL_SECONDS = 3600
-SLICE_SECONDS = 300
+LEASE_SHARING_SECONDS = 300
 # The limit of Events on one lease, as in kube-apiserver. The store deletes all keys of an expired lease in
 # one step, which must stay short.
 EVENTS_MAX = 1000
@@ -55,14 +55,14 @@ class PendingWrites:
     last: KeyValue
 
 
-def is_expected(revision: int) -> bool:
+def is_pending(revision: int) -> bool:
     """Returns whether a revision is the placeholder of a write that is not committed yet."""
     return revision < 0
 
 
-def unchanged(kv: KeyValue) -> list[Compare]:
+def unchanged_comparisons(kv: KeyValue) -> list[Compare]:
     """Returns comparisons that hold while the store has `kv`. A pending entry is compared by its value."""
-    if not is_expected(kv.mod_revision):
+    if not is_pending(kv.mod_revision):
         return [Compare(kv.key, Target.MOD, Result.EQUAL, kv.mod_revision)]
     return [
         Compare(kv.key, Target.VALUE, Result.EQUAL, kv.value),
@@ -70,7 +70,7 @@ def unchanged(kv: KeyValue) -> list[Compare]:
     ]
 
 
-class Pipeline:
+class WritePipeline:
     """Lets a patch build on a write of the same object that is not committed yet.
 
     Otherwise concurrent patches of one object would conflict and be committed one after another, and on a
@@ -81,12 +81,12 @@ class Pipeline:
     """
 
     def __init__(self) -> None:
-        self._chains: dict[bytes, PendingWrites] = {}
+        self._pending: dict[bytes, PendingWrites] = {}
 
-    def expected(self, key: bytes) -> KeyValue | None:
+    def pending_entry(self, key: bytes) -> KeyValue | None:
         """Returns the entry that the pending writes of a key will store, or None if no write is pending."""
-        chain = self._chains.get(key)
-        return None if chain is None else chain.last
+        pending = self._pending.get(key)
+        return None if pending is None else pending.last
 
     def begin(self, kv: KeyValue, value: bytes) -> tuple[PendingWrites, KeyValue] | None:
         """Registers a write of `value` over `kv` that is about to be sent. Pass the result to `end`.
@@ -94,20 +94,22 @@ class Pipeline:
         Returns the sequence and this write's entry in it, or None if the write competes with the pending
         sequence instead of extending it.
         """
-        chain = self._chains.get(kv.key)
-        if chain is not None and chain.last is not kv:
+        pending = self._pending.get(kv.key)
+        if pending is not None and pending.last is not kv:
             return None
-        last = KeyValue(kv.key, value, kv.create_revision, next(_REVISIONS), kv.version + 1, kv.lease)
-        chain = self._chains[kv.key] = chain or PendingWrites(last)
-        chain.last = last
-        return chain, last
+        last = KeyValue(
+            kv.key, value, kv.create_revision, next(_PLACEHOLDER_REVISIONS), kv.version + 1, kv.lease
+        )
+        pending = self._pending[kv.key] = pending or PendingWrites(last)
+        pending.last = last
+        return pending, last
 
-    def end(self, begun: tuple[PendingWrites, KeyValue] | None, *, succeeded: bool) -> None:
+    def end(self, pending_write: tuple[PendingWrites, KeyValue] | None, *, succeeded: bool) -> None:
         """Unregisters a write. If it failed, later patches build neither on it nor on its successors."""
-        if begun is not None:
-            chain, own = begun
-            if self._chains.get(own.key) is chain and (chain.last is own or not succeeded):
-                del self._chains[own.key]
+        if pending_write is not None:
+            pending, own = pending_write
+            if self._pending.get(own.key) is pending and (pending.last is own or not succeeded):
+                del self._pending[own.key]
 
 
 class EventLease:
@@ -133,13 +135,13 @@ class EventLease:
         """
         now_ns = self._clock.monotonic_ns()
         if not self._lease or now_ns >= self._ends_ns or self._events + events > EVENTS_MAX:
-            self._lease = await self._store.lease_grant(EVENT_TTL_SECONDS + SLICE_SECONDS)
-            self._ends_ns = now_ns + SLICE_SECONDS * NS_PER_SECOND
+            self._lease = await self._store.lease_grant(EVENT_TTL_SECONDS + LEASE_SHARING_SECONDS)
+            self._ends_ns = now_ns + LEASE_SHARING_SECONDS * NS_PER_SECOND
             self._events = 0
         self._events += events
         return self._lease
 
-    def failed(self, error: ApiError) -> None:
+    def forget_if_expired(self, error: ApiError) -> None:
         """Drops the lease if a write has failed because it expired."""
         if isinstance(error.__cause__, LeaseNotFound):
             self._lease = 0
@@ -165,12 +167,12 @@ class Written(Generic[ObjectT_co]):
 class Committer:
     """Commits the writes of one `WriteChain`."""
 
-    def __init__(self, store: GuardedStore, decoder: Decoder, clock: Clock, rng: random.Random) -> None:
-        self.pipeline = Pipeline()
+    def __init__(self, store: GuardedStore, decoder: ObjectDecoder, clock: Clock, rng: random.Random) -> None:
+        self.pipeline = WritePipeline()
         self._store = store
         self._decoder = decoder
         self._rng = rng
-        self._quotas = Quotas(Lister(store, decoder), clock)
+        self._quotas = Quotas(ObjectLister(store, decoder), clock)
         self._event_lease = EventLease(store, clock)
 
     async def commit(self, request: Request, kv: KeyValue | None) -> Written | WriteConflict:
@@ -181,70 +183,78 @@ class Committer:
         Raises: Forbidden (a quota), Invalid (a port or an address is taken), TooLarge, Conflict, Unavailable.
         """
         if not self._quotas.wants(request):
-            return await self._try(request, kv, request.claims)
+            return await self._commit_once(request, kv, request.reservations)
         namespace = request.namespace
         backoff = None
         for _ in range(TRIES_UNDER_QUOTA):
-            async with self._quotas.turn(namespace):
+            async with self._quotas.lock_for(namespace):
                 charged = await self._quotas.charge(request)
-                written = await self._try(request, kv, request.claims + charged)
+                written = await self._commit_once(request, kv, request.reservations + charged)
             if isinstance(written, Written) or _revision(written.kv) != _revision(kv):
                 return written
-            if not await self._store.holds([*request.assumed, *request.claims.compare]):
+            if not await self._store.holds(
+                [*request.precondition_comparisons, *request.reservations.compare]
+            ):
                 return written
             # The object and all other comparisons are unchanged, so the conflict was on a quota.
-            self._quotas.suspect(namespace)
-            if charged.taken:
+            self._quotas.expect_quota(namespace)
+            if charged.acquired:
                 backoff = backoff or Backoff(1, 100, rng=self._rng)
                 await asyncio.sleep(backoff.next_ms() / 1000)
-        raise modified(request.kind, request.name)
+        raise conflict_error(request.kind, request.name)
 
-    async def _try(self, request: Request, kv: KeyValue | None, claims: Claims) -> Written | WriteConflict:
+    async def _commit_once(
+        self, request: Request, kv: KeyValue | None, reservations: ReservationSet
+    ) -> Written | WriteConflict:
         key = request.kind.key(request.namespace, request.name).encode() if kv is None else kv.key
-        data = b"" if request.removes else _encoded(request)
+        data = b"" if request.removes else _encode_within_limit(request)
         if request.dry_run:
-            return await self._rehearse(request, key, claims)
-        compare = [Compare(key, Target.VERSION, Result.EQUAL, 0)] if kv is None else unchanged(kv)
-        for comparisons in request.premises.values():
+            return await self._dry_run(request, key, reservations)
+        compare = [Compare(key, Target.VERSION, Result.EQUAL, 0)] if kv is None else unchanged_comparisons(kv)
+        for comparisons in request.preconditions.values():
             compare += comparisons
-        look = [key]
-        more = claims.released
+        read_on_failure = [key]
+        extra_ops = reservations.released
         # The two branches are equivalent if nothing is acquired. The second is a fast path for that case.
-        if claims.taken:
-            look += claims.keys
-            compare += claims.compare
-            more = claims.ops
+        if reservations.acquired:
+            read_on_failure += reservations.keys
+            compare += reservations.compare
+            extra_ops = reservations.ops
         else:
-            compare += claims.unchanged
+            compare += reservations.preconditions
         if request.removes:
-            commit = await self._store.commit(compare, [DeleteRange(key), *more], look)
+            commit = await self._store.commit(compare, [DeleteRange(key), *extra_ops], read_on_failure)
         elif kv is None:
-            commit = await self.put_new(request.kind, {key: data}, compare, more, look)
+            commit = await self.put_new(request.kind, {key: data}, compare, extra_ops, read_on_failure)
         else:
-            begun = self.pipeline.begin(kv, data)
+            pending_write = self.pipeline.begin(kv, data)
             succeeded = False
             try:
-                commit = await self._store.commit(compare, [Put(key, data, kv.lease), *more], look)
+                commit = await self._store.commit(
+                    compare, [Put(key, data, kv.lease), *extra_ops], read_on_failure
+                )
                 succeeded = commit.succeeded
             finally:
-                self.pipeline.end(begun, succeeded=succeeded)
+                self.pipeline.end(pending_write, succeeded=succeeded)
         if not commit.succeeded:
-            if _revision(commit.seen[0]) == _revision(kv):
-                claims.check(commit.seen[1:])
-            return WriteConflict(commit.seen[0])
+            if _revision(commit.current_kvs[0]) == _revision(kv):
+                reservations.raise_if_taken(commit.current_kvs[1:])
+            return WriteConflict(commit.current_kvs[0])
         if request.removes:
             gone = copy_of(request.obj)
             gone.metadata.resourceVersion = str(commit.revision)
             return Written(gone, removed=True)
         return Written(self._decoder.remember(request.obj, key, len(data), commit.revision))
 
-    async def _rehearse(self, request: Request, key: bytes, claims: Claims) -> Written | WriteConflict:
+    async def _dry_run(
+        self, request: Request, key: bytes, reservations: ReservationSet
+    ) -> Written | WriteConflict:
         """Simulates the transaction of a dry run with reads."""
         if request.old is not None:
             request.obj.metadata.resourceVersion = request.old.metadata.resourceVersion
         elif (existing := await self._store.get(key)) is not None:
             return WriteConflict(existing)
-        claims.check([await self._store.get(each) for each in claims.keys])
+        reservations.raise_if_taken([await self._store.get(each) for each in reservations.keys])
         return Written(request.obj, request.removes)
 
     async def put_new(
@@ -252,9 +262,9 @@ class Committer:
         kind: Kind,
         values: dict[bytes, bytes],
         compare: Sequence[Compare],
-        more: Sequence[Op] = (),
-        look: Sequence[bytes] = (),
-    ) -> Commit:
+        extra_ops: Sequence[Op] = (),
+        read_on_failure: Sequence[bytes] = (),
+    ) -> CommitResult:
         """Commits encoded objects, which `values` has by their keys.
 
         Events get a lease, so that they expire.
@@ -262,14 +272,14 @@ class Committer:
         lease = await self._event_lease.current(len(values)) if strategy_of(kind).expires else 0
         puts = [Put(key, data, lease=lease) for key, data in values.items()]
         try:
-            return await self._store.commit(compare, [*puts, *more], look)
+            return await self._store.commit(compare, [*puts, *extra_ops], read_on_failure)
         except Unavailable as error:
-            self._event_lease.failed(error)
+            self._event_lease.forget_if_expired(error)
             raise
 
 
-def _encoded(request: Request) -> bytes:
-    data = stored(request.obj)
+def _encode_within_limit(request: Request) -> bytes:
+    data = encode_for_storage(request.obj)
     if len(data) > MAX_VALUE_BYTES:
         raise TooLarge(
             f'{request.kind.resource} "{request.name}" is too large to be stored: it has {len(data)} bytes, '
@@ -284,7 +294,7 @@ def _revision(kv: KeyValue | None) -> int:
     return 0 if kv is None else kv.mod_revision
 
 
-def modified(kind: Kind, name: str) -> Conflict:
+def conflict_error(kind: Kind, name: str) -> Conflict:
     """Returns the error for a write that has run out of retries."""
     return Conflict(
         f'Operation cannot be fulfilled on {kind.resource} "{name}": the object has been modified; '

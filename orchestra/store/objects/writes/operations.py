@@ -33,13 +33,13 @@ from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, R
 from orchestra.store.objects.writes.commit import Committer, WriteConflict, Written
 
 
-class Write(Request[ObjectT_co]):
+class WriteRequest(Request[ObjectT_co]):
     """An admission request, extended with the steps of a write that do not depend on other objects."""
 
     __slots__ = ()
 
     @property
-    def is_idle(self) -> bool:
+    def changes_nothing(self) -> bool:
         """Whether this is an update that changes nothing."""
         return self.operation is UPDATE and bool(self.obj == self.old)
 
@@ -71,32 +71,32 @@ class Write(Request[ObjectT_co]):
         if not self.kind.namespaced:
             self.obj.metadata.ClearField("namespace")
 
-    def _default_whole(self) -> None:
+    def _check_and_default(self) -> None:
         """Runs the checks that need the object as the user wrote it, and then sets its defaults."""
         self._drop_misplaced_namespace()
         if not self.subresource:
             for each in validate_written(self.obj, self.old):
-                if self.how.strict:
+                if self.write_options.strict:
                     raise invalid(self.kind.kind, self.name, [as_in_kubernetes(each)])
-                self.how.warn(str(each))
+                self.write_options.warn(str(each))
         set_defaults(self.obj)
         self._drop_repeated_owners()
 
     def _drop_repeated_owners(self) -> None:
         """Removes duplicate ownerReferences from a strict write with a warning, as Kubernetes does."""
-        if self.how.strict:
+        if self.write_options.strict:
             warning = strict.drop_repeated_owners(self.obj.metadata)
             if warning:
-                self.how.warn(warning)
+                self.write_options.warn(warning)
 
     def _view_violations(self) -> list[Violation]:
         """Returns the violations that apply only in the request's API version, such as events.k8s.io/v1."""
-        form = self.how.view
+        form = self.write_options.view
         return [] if form is None or form.view is None else form.view.violations(self.obj, self.old)
 
 
 @dataclass(slots=True)
-class Create(Write[ObjectT_co]):
+class CreateWrite(WriteRequest[ObjectT_co]):
     """Stores a new object. `name_suffix` is the random text that is appended to a generateName."""
 
     operation = CREATE
@@ -104,20 +104,20 @@ class Create(Write[ObjectT_co]):
     uid: str = ""
     name_suffix: str = ""
     # Whether the request's object had a resourceVersion after mutating admission. `prepare` sets this.
-    has_version: bool = False
+    has_resource_version: bool = False
 
     def set_defaults(self) -> None:
         metadata = self.obj.metadata
         if self.kind.namespaced and not metadata.namespace:
             metadata.namespace = lifecycle.NAMESPACE_DEFAULT
-        self._default_whole()
+        self._check_and_default()
 
     def prepare(self, now_ns: int) -> bool:
-        self.has_version = self.obj.metadata.resourceVersion not in ("", "0")
+        self.has_resource_version = self.obj.metadata.resourceVersion not in ("", "0")
         self.obj = lifecycle.prepare_create(
             self.obj, now_ns=now_ns, uid=self.uid, name_suffix=self.name_suffix
         )
-        recording.settle(self.obj, None, self.managers or b"")
+        recording.settle(self.obj, None, self.packed_managed_fields or b"")
         return True
 
     def violations(self) -> list[Violation]:
@@ -127,13 +127,13 @@ class Create(Write[ObjectT_co]):
         return warnings_of(self.obj)
 
     def storage_error(self) -> ApiError | None:
-        if self.has_version and self.how.strict and not self.dry_run:
+        if self.has_resource_version and self.write_options.strict and not self.dry_run:
             # Kubernetes also responds with a status 500 here.
             return InternalError("resourceVersion should not be set on objects to be created")
         return None
 
 
-class Update(Write[ObjectT_co]):
+class UpdateWrite(WriteRequest[ObjectT_co]):
     """Replaces an object or its subresource. Removing a terminating object's last finalizer deletes it."""
 
     __slots__ = ()
@@ -141,24 +141,24 @@ class Update(Write[ObjectT_co]):
     old: ObjectT_co
 
     @property
-    def _part(self) -> str:
+    def _strategy_subresource(self) -> str:
         """The subresource to pass to the kind's strategy, which treats a scale as an update of the object."""
         return "" if self.subresource == "scale" else self.subresource
 
     def set_defaults(self) -> None:
-        if self.subresource != "status" or self.how.strict:
-            self._default_whole()
+        if self.subresource != "status" or self.write_options.strict:
+            self._check_and_default()
 
     def prepare(self, now_ns: int) -> bool:
         wanted = self.obj
         old = self.old
-        part = self._part
-        if self.how.strict:
-            strict.check_update(wanted, old, part)
-        self.obj = lifecycle.prepare_update(wanted, old, subresource=part, now_ns=now_ns)
-        if part and self.how.strict:
-            strict.write_metadata(self.obj, wanted.metadata, part)
-        recording.settle(self.obj, old, self.managers or b"")
+        subresource = self._strategy_subresource
+        if self.write_options.strict:
+            strict.check_update(wanted, old, subresource)
+        self.obj = lifecycle.prepare_update(wanted, old, subresource=subresource, now_ns=now_ns)
+        if subresource and self.write_options.strict:
+            strict.write_metadata(self.obj, wanted.metadata, subresource)
+        recording.settle(self.obj, old, self.packed_managed_fields or b"")
         self.removes = lifecycle.finalizers_done(self.obj)
         return bool(self.obj != old)
 
@@ -166,18 +166,18 @@ class Update(Write[ObjectT_co]):
         new = self.obj
         old = self.old
         if self.subresource != "status":
-            return validate_update(new, old, self._part) + self._view_violations()
+            return validate_update(new, old, self._strategy_subresource) + self._view_violations()
         found = validate_status_update(new, old)
-        return found + strict.metadata_violations(new, old) if self.how.strict else found
+        return found + strict.metadata_violations(new, old) if self.write_options.strict else found
 
     def warnings(self) -> list[Violation]:
         if self.subresource == "status":
             return status_warnings_of(self.obj)
         # Kubernetes writes a scale as an update of the whole object.
-        return [] if self._part else warnings_of(self.obj, self.old)
+        return [] if self._strategy_subresource else warnings_of(self.obj, self.old)
 
 
-class NewPhase(Update[ObjectT_co]):
+class PhaseChangeWrite(UpdateWrite[ObjectT_co]):
     """Orchestra's own status update that changes a pod's phase. `obj` is a copy of `old` with the new status.
 
     This is a fast path. The pod is known to have changed, so it need not be compared or copied again.
@@ -189,13 +189,13 @@ class NewPhase(Update[ObjectT_co]):
         if self.is_mutated:
             return super().prepare(now_ns)
         strategy_of(self.kind).prepare_status_update(self.obj, self.old)
-        if self.managers != packing.pack_of(self.old.metadata):
-            recording.settle(self.obj, self.old, self.managers or b"")
+        if self.packed_managed_fields != packing.pack_of(self.old.metadata):
+            recording.settle(self.obj, self.old, self.packed_managed_fields or b"")
         self.removes = lifecycle.finalizers_done(self.obj)
         return True
 
 
-class Bind(Write[ObjectT_co]):
+class BindWrite(WriteRequest[ObjectT_co]):
     """Places a pod on a node: `obj` is the pod as `lifecycle.prepare_binding` returns it."""
 
     __slots__ = ()
@@ -206,7 +206,7 @@ class Bind(Write[ObjectT_co]):
         return strict.metadata_violations(self.obj, self.old)
 
 
-class Allocate(Write[ObjectT_co]):
+class AllocateWrite(WriteRequest[ObjectT_co]):
     """Stores what a master has allocated to an object, such as a Node's pod CIDR, with the reservations.
 
     It skips validation, because it sets fields that users may not change, and because it must also work on
@@ -218,10 +218,10 @@ class Allocate(Write[ObjectT_co]):
     old: ObjectT_co
 
     def prepare(self, now_ns: int) -> bool:
-        return bool(self.claims.taken) or self.obj != self.old
+        return bool(self.reservations.acquired) or self.obj != self.old
 
 
-class Delete(Write[ObjectT_co]):
+class DeleteWrite(WriteRequest[ObjectT_co]):
     """Removes an object, or marks it as terminating if it has a grace period or finalizers."""
 
     __slots__ = ()
@@ -229,9 +229,9 @@ class Delete(Write[ObjectT_co]):
     old: ObjectT_co
 
     def prepare(self, now_ns: int) -> bool:
-        options = self.options
-        if self.how.strict:
-            options = strict.delete_options(self.old, options, self.how.warn)
+        options = self.delete_options
+        if self.write_options.strict:
+            options = strict.delete_options(self.old, options, self.write_options.warn)
         plan = lifecycle.plan_delete(self.obj, options, now_ns)
         self.removes = plan.remove
         self.obj = plan.updated or self.obj

@@ -22,7 +22,7 @@ from orchestra.objects.trimmed_objects import cut_for_outline, outline_of
 from orchestra.pb import core
 from orchestra.store.mvcc.model import Put, Txn
 from orchestra.store.objects import WriteOptions
-from orchestra.store.objects.encoding import stored
+from orchestra.store.objects.encoding import encode_for_storage
 from scripts.cost_fuzzer.extensions import EXTENSIONS
 from scripts.cost_fuzzer.growing import base_object, grow, growth_points
 from scripts.cost_fuzzer.sending import Sent
@@ -90,11 +90,11 @@ async def test_a_large_object_is_written_beside_the_loop(rest, form):
 
 
 async def test_so_is_one_of_grpc_and_of_a_controller(rest):
-    await rest.objects.create(pod("small"), how=GRPC)
+    await rest.objects.create(pod("small"), write_options=GRPC)
     obj = large_pod()
     with few_calls_on_the_loop():
         await rest.objects.create(obj, dry_run=True)
-        await rest.objects.apply(obj, how=GRPC)
+        await rest.objects.apply(obj, write_options=GRPC)
 
 
 @pytest.mark.parametrize(
@@ -152,7 +152,7 @@ async def test_a_watch_encodes_a_large_object_beside_the_loop(rest):
 )
 async def test_what_would_pause_the_controllers_is_refused(rest, point, count, said):
     with pytest.raises(TooLarge, match=said):
-        await rest.objects.create(grown(point, count), how=GRPC)
+        await rest.objects.create(grown(point, count), write_options=GRPC)
 
 
 @pytest.mark.parametrize(
@@ -160,13 +160,13 @@ async def test_what_would_pause_the_controllers_is_refused(rest, point, count, s
 )
 async def test_what_is_stored_beyond_a_limit_can_change_but_not_grow(rest, point, count):
     key = kinds.CONFIG_MAP.key("default", "p").encode()
-    await rest.objects.store.txn(Txn(success=[Put(key, stored(grown(point, count)))]))
+    await rest.objects.store.txn(Txn(success=[Put(key, encode_for_storage(grown(point, count)))]))
     changed = grown(point, count)
     changed.metadata.annotations["a"] = "b"
-    await rest.objects.update(changed, how=GRPC)
+    await rest.objects.update(changed, write_options=GRPC)
     with pytest.raises(TooLarge):
-        await rest.objects.update(grown(point, count + 200), how=GRPC)
-    assert (await rest.objects.delete(kinds.CONFIG_MAP, "default", "p", how=GRPC))[1]
+        await rest.objects.update(grown(point, count + 200), write_options=GRPC)
+    assert (await rest.objects.delete(kinds.CONFIG_MAP, "default", "p", write_options=GRPC))[1]
 
 
 async def test_large_real_objects_are_accepted(rest):
@@ -184,7 +184,7 @@ async def test_large_real_objects_are_accepted(rest):
         grown("Endpoints:subsets.addresses", 1000),
         grown("ClusterRole:rules", 2000),
     ):
-        await rest.objects.create(obj, how=GRPC)
+        await rest.objects.create(obj, write_options=GRPC)
 
 
 async def test_limit_ranges_cannot_multiply_a_pod(rest):
@@ -194,11 +194,11 @@ async def test_limit_ranges_cannot_multiply_a_pod(rest):
         amounts[f"example.com/r{number}"].string = "1"
     await rest.objects.create(ranges)
     with pytest.raises(Forbidden, match="at most 20000 are allowed"):
-        await rest.objects.create(large_pod(), how=GRPC)
-    await rest.objects.create(pod("small"), how=GRPC)
+        await rest.objects.create(large_pod(), write_options=GRPC)
+    await rest.objects.create(pod("small"), write_options=GRPC)
     obj = grown("Pod:spec.containers", 20)
     with few_calls_on_the_loop():
-        created = await rest.objects.create(obj, how=GRPC)
+        created = await rest.objects.create(obj, write_options=GRPC)
     assert len(created.spec.containers[19].resources.limits) == 30
 
 
@@ -210,10 +210,10 @@ async def test_a_selector_decodes_only_the_metadata_of_a_large_object(rest):
     await rest.objects.create(
         core.Secret(metadata=metadata("evicts-the-cache"), data={"a": bytes(1_040_000)})
     )
-    decoded = rest.objects.decoder.decoded
+    decoded = rest.objects.decoder.decode_count
     answer = await rest.ask("GET", "/api/v1/configmaps?labelSelector=!b&fieldSelector=metadata.name!=c")
     assert [each["metadata"]["name"] for each in answer.json["items"]] == ["a"]
-    assert rest.objects.decoder.decoded == decoded
+    assert rest.objects.decoder.decode_count == decoded
 
 
 def test_host_ports_and_the_ports_of_services_cost_their_sum_and_not_their_product():
@@ -250,7 +250,7 @@ def test_the_outline_of_a_large_definition_needs_no_schema_decoded():
     definition = Sent(EXTENSIONS["schema:properties"]("a", 1500)[0]).message
     definition.spec.versions.add(name="v2", served=False).subresources.status.SetInParent()
     definition.status.storedVersions.append("v1")
-    cut = cut_for_outline(kind, stored(definition))
+    cut = cut_for_outline(kind, encode_for_storage(definition))
     assert len(cut) < 200
     assert kind.message.FromString(cut) == outline_of(kind)(definition)
     assert cut_for_outline(kind, b"\xff" * 100_000) == b"\xff" * 100_000

@@ -16,10 +16,10 @@ async def test_a_pod_with_stored_zeros_is_written_back_and_relabelled(objects: O
     body = with_zeros(stored)
     clear_zeros(body)
     assert body.spec != stored.spec
-    assert await objects.update(body, how=REST) == stored
-    assert await objects.update(body, subresource="status", how=REST) == stored
+    assert await objects.update(body, write_options=REST) == stored
+    assert await objects.update(body, subresource="status", write_options=REST) == stored
     body.metadata.labels["tier"] = "front"
-    updated = await objects.update(body, how=REST)
+    updated = await objects.update(body, write_options=REST)
     assert (updated.spec, updated.metadata.generation) == (stored.spec, 1)
     assert updated.metadata.resourceVersion != stored.metadata.resourceVersion
 
@@ -28,7 +28,7 @@ async def test_a_patch_of_the_labels_leaves_the_rest(objects: ObjectStore) -> No
     stored = await objects.create(with_zeros(samples.pod("a")))
     for patch_type in ("merge", "strategic"):
         patch = json.dumps({"metadata": {"labels": {patch_type: "yes"}}}).encode()
-        patched = await objects.patch(POD, "default", "a", patch_type, patch, how=REST)
+        patched = await objects.patch(POD, "default", "a", patch_type, patch, write_options=REST)
         assert (patched.spec, patched.status) == (stored.spec, stored.status)
         assert patch_type in patched.metadata.labels
 
@@ -36,5 +36,7 @@ async def test_a_patch_of_the_labels_leaves_the_rest(objects: ObjectStore) -> No
 async def test_a_json_patch_finds_the_empty_objects_that_rest_shows(objects: ObjectStore) -> None:
     await objects.create(samples.deployment("web"))
     add = {"op": "add", "path": "/spec/template/spec/containers/0/resources/limits", "value": {"cpu": 1}}
-    patched = await objects.patch(DEPLOYMENT, "default", "web", "json", json.dumps([add]).encode(), how=REST)
+    patched = await objects.patch(
+        DEPLOYMENT, "default", "web", "json", json.dumps([add]).encode(), write_options=REST
+    )
     assert patched.spec.template.spec.containers[0].resources.limits["cpu"].string == "1"

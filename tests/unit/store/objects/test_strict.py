@@ -25,33 +25,37 @@ from tests.unit.store.samples import pod, sample
 STRICT = WriteOptions(strict=True)
 
 
-async def patch(objects: ObjectStore, body: Any, how: WriteOptions = STRICT, subresource: str = "") -> Any:
+async def patch(
+    objects: ObjectStore, body: Any, write_options: WriteOptions = STRICT, subresource: str = ""
+) -> Any:
     text = body if isinstance(body, bytes) else json.dumps(body).encode()
-    return await objects.patch(POD, "default", "a", "merge", text, subresource=subresource, how=how)
+    return await objects.patch(
+        POD, "default", "a", "merge", text, subresource=subresource, write_options=write_options
+    )
 
 
 async def test_only_some_kinds_are_created_by_an_update(objects: ObjectStore) -> None:
     for kind in (LEASE, SERVICE):
         with pytest.raises(NotFound):
-            await objects.put(sample(kind, "a"), subresource="status", how=STRICT)
-        made, is_new = await objects.put(sample(kind, "a"), how=STRICT)
+            await objects.put(sample(kind, "a"), subresource="status", write_options=STRICT)
+        made, is_new = await objects.put(sample(kind, "a"), write_options=STRICT)
         assert is_new
-        assert await objects.put(made, how=STRICT) == (made, False)
+        assert await objects.put(made, write_options=STRICT) == (made, False)
         await objects.delete(kind, "default", "a")
         with pytest.raises(Conflict, match="Precondition failed: UID in precondition"):
-            await objects.put(made, how=STRICT)
+            await objects.put(made, write_options=STRICT)
     with pytest.raises(NotFound):
-        await objects.put(sample(CONFIG_MAP, "a"), how=STRICT)
+        await objects.put(sample(CONFIG_MAP, "a"), write_options=STRICT)
 
 
 async def test_resource_versions_of_creates_and_updates(objects: ObjectStore) -> None:
     made = await objects.create(sample(LEASE, "a"))
     with pytest.raises(Invalid, match="resourceVersion: Invalid value: 0: must be specified for an update"):
-        await objects.update(sample(LEASE, "a"), how=STRICT)
+        await objects.update(sample(LEASE, "a"), write_options=STRICT)
     assert await objects.update(sample(LEASE, "a")) == made
     await objects.delete(LEASE, "default", "a")
     with pytest.raises(InternalError, match="resourceVersion should not be set"):
-        await objects.create(made, how=STRICT)
+        await objects.create(made, write_options=STRICT)
     assert (await objects.create(made)).metadata.uid != made.metadata.uid
 
 
@@ -75,15 +79,17 @@ async def test_unknown_and_repeated_fields_of_a_patch(objects: ObjectStore) -> N
     await objects.create(pod("a"))
     body = b'{"metadata": {"labels": {"k": "1", "k": "2"}}, "spec": {"x": 1}}'
     remarks, warnings = ['duplicate field "metadata.labels.k"', 'unknown field "spec.x"'], list[str]()
-    how = WriteOptions(strict=True, warn=warnings.append)
+    write_options = WriteOptions(strict=True, warn=warnings.append)
     with pytest.raises(Invalid, match=f"strict decoding error: {', '.join(remarks)}"):
-        await patch(objects, body, how)
-    assert (await patch(objects, body, replace(how, unknown_fields="Ignore"))).metadata.labels["k"] == "2"
+        await patch(objects, body, write_options)
+    assert (await patch(objects, body, replace(write_options, unknown_fields="Ignore"))).metadata.labels[
+        "k"
+    ] == "2"
     assert [each for each in warnings if "field" in each] == []
-    await patch(objects, body, replace(how, unknown_fields="Warn"))
+    await patch(objects, body, replace(write_options, unknown_fields="Warn"))
     assert [each for each in warnings if "field" in each] == remarks
     with pytest.raises(Invalid, match=r"spec\.priority"):
-        await patch(objects, {"spec": {"priority": "high"}}, replace(how, unknown_fields="Ignore"))
+        await patch(objects, {"spec": {"priority": "high"}}, replace(write_options, unknown_fields="Ignore"))
 
 
 async def test_a_status_write_changes_metadata_but_gives_no_rights(objects: ObjectStore) -> None:
@@ -101,12 +107,12 @@ async def test_a_status_write_changes_metadata_but_gives_no_rights(objects: Obje
 
 async def test_finalize_by_update_removes_a_deleted_namespace(objects: ObjectStore) -> None:
     await objects.create(core.Namespace(metadata=meta.ObjectMeta(name="team")))
-    marked = copy_of((await objects.delete(NAMESPACE, "", "team", how=STRICT))[0])
+    marked = copy_of((await objects.delete(NAMESPACE, "", "team", write_options=STRICT))[0])
     with pytest.raises(AlreadyExists, match=r'^object is being deleted: namespaces "team" already exists'):
         await objects.create(core.Namespace(metadata=meta.ObjectMeta(name="team")))
     del marked.spec.finalizers[:]
-    await objects.update(marked, subresource="finalize", dry_run=True, how=STRICT)
-    await objects.update(marked, subresource="finalize", how=STRICT)
+    await objects.update(marked, subresource="finalize", dry_run=True, write_options=STRICT)
+    await objects.update(marked, subresource="finalize", write_options=STRICT)
     with pytest.raises(NotFound):
         await objects.get(NAMESPACE, "", "team")
 
@@ -129,10 +135,10 @@ async def test_deletes(objects: ObjectStore) -> None:
         await objects.create(sample(JOB, name))
     other = meta.DeleteOptions(preconditions=meta.Preconditions(uid="x"))
     with pytest.raises(Conflict, match=r'Job.batch "a": the UID in the precondition \(x\) does not match'):
-        await objects.delete(JOB, "default", "a", other, how=STRICT)
+        await objects.delete(JOB, "default", "a", other, write_options=STRICT)
     assert (await objects.delete(JOB, "default", "a"))[1]
     deleted: list[Any] = []
-    assert await objects.delete_collection(JOB, "default", how=STRICT, deleted=deleted.append) == 2
+    assert await objects.delete_collection(JOB, "default", write_options=STRICT, deleted=deleted.append) == 2
     assert [each.metadata.name for each in deleted] == ["b", "c"]
     assert (await objects.get(JOB, "default", "b")).metadata.finalizers == ["orphan"]
 
@@ -151,7 +157,7 @@ async def test_limits_hold_in_a_dry_run_too(objects: ObjectStore) -> None:
 async def test_an_apply_warns_of_an_object_that_is_being_deleted(objects: ObjectStore) -> None:
     wanted, warnings = sample(CONFIG_MAP, "a"), list[str]()
     wanted.metadata.finalizers.append("example.com/hold")
-    await objects.apply(wanted, how=WriteOptions(warn=warnings.append))
+    await objects.apply(wanted, write_options=WriteOptions(warn=warnings.append))
     await objects.delete(CONFIG_MAP, "default", "a")
-    assert (await objects.apply(wanted, how=WriteOptions(warn=warnings.append)))[1] == "unchanged"
+    assert (await objects.apply(wanted, write_options=WriteOptions(warn=warnings.append)))[1] == "unchanged"
     assert warnings == ['configmap "a" is being deleted: apply it again when it is gone']

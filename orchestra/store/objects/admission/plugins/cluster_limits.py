@@ -14,7 +14,7 @@ from orchestra.objects.kinds import Kind
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Range
 from orchestra.store.objects.admission.contract import CREATE, UPDATE, Operation, Plugin, Request
-from orchestra.store.objects.encoding import Decoder, UnreadableObject
+from orchestra.store.objects.encoding import ObjectDecoder, UnreadableObject
 from orchestra.store.objects.guarded_store import GuardedStore
 
 if TYPE_CHECKING:
@@ -22,35 +22,39 @@ if TYPE_CHECKING:
     from orchestra.pb import networking
 
 
-class Limit(NamedTuple):
+class ClusterLimit(NamedTuple):
     """The cluster-wide limit on the objects of a kind, or on some items within them."""
 
     most: int
     # What is counted, in the plural.
     unit: str
     # Returns the number of items in one object. If None, the objects themselves are counted.
-    held_by: Callable[[Any], int] | None = None
+    count_items: Callable[[Any], int] | None = None
 
 
-def _webhooks(configuration: "WebhookConfigurationLike") -> int:
+def _count_webhooks(configuration: "WebhookConfigurationLike") -> int:
     return len(configuration.webhooks)
 
 
-def _paths(ingress: "networking.Ingress") -> int:
+def _count_paths(ingress: "networking.Ingress") -> int:
     """An Ingress without paths counts as one, for its default backend."""
     return max(1, sum(len(rule.ingressRuleValue.http.paths) for rule in ingress.spec.rules))
 
 
 # By `Kind.resource`.
-LIMITS: Final[Mapping[str, Limit]] = {
-    kinds.CUSTOM_RESOURCE_DEFINITION.resource: Limit(5_000, "CustomResourceDefinitions"),
-    kinds.MUTATING_WEBHOOK_CONFIGURATION.resource: Limit(500, "mutating webhooks", _webhooks),
-    kinds.VALIDATING_WEBHOOK_CONFIGURATION.resource: Limit(500, "validating webhooks", _webhooks),
-    kinds.VALIDATING_ADMISSION_POLICY.resource: Limit(1_000, "ValidatingAdmissionPolicies"),
-    kinds.VALIDATING_ADMISSION_POLICY_BINDING.resource: Limit(2_000, "ValidatingAdmissionPolicyBindings"),
-    kinds.INGRESS.resource: Limit(50_000, "Ingress paths", _paths),
+LIMITS: Final[Mapping[str, ClusterLimit]] = {
+    kinds.CUSTOM_RESOURCE_DEFINITION.resource: ClusterLimit(5_000, "CustomResourceDefinitions"),
+    kinds.MUTATING_WEBHOOK_CONFIGURATION.resource: ClusterLimit(500, "mutating webhooks", _count_webhooks),
+    kinds.VALIDATING_WEBHOOK_CONFIGURATION.resource: ClusterLimit(
+        500, "validating webhooks", _count_webhooks
+    ),
+    kinds.VALIDATING_ADMISSION_POLICY.resource: ClusterLimit(1_000, "ValidatingAdmissionPolicies"),
+    kinds.VALIDATING_ADMISSION_POLICY_BINDING.resource: ClusterLimit(
+        2_000, "ValidatingAdmissionPolicyBindings"
+    ),
+    kinds.INGRESS.resource: ClusterLimit(50_000, "Ingress paths", _count_paths),
     **{
-        f"{kind.lower()}s.gateway.networking.k8s.io": Limit(10_000, f"{kind}s")
+        f"{kind.lower()}s.gateway.networking.k8s.io": ClusterLimit(10_000, f"{kind}s")
         for kind in ("HTTPRoute", "GRPCRoute", "TLSRoute", "TCPRoute", "UDPRoute")
     },
 }
@@ -59,7 +63,7 @@ LIMITS: Final[Mapping[str, Limit]] = {
 class ClusterLimits(Plugin):
     """Refuses an API request that takes the cluster over one of LIMITS."""
 
-    def __init__(self, store: GuardedStore, decoder: Decoder) -> None:
+    def __init__(self, store: GuardedStore, decoder: ObjectDecoder) -> None:
         self._store = store
         self._decoder = decoder
         # For each kind with `count_items`: the revision of the last count, and the count for each key then.
@@ -69,20 +73,22 @@ class ClusterLimits(Plugin):
         limit = LIMITS.get(kind.resource)
         if limit is None or subresource:
             return False
-        return operation is CREATE or (operation is UPDATE and limit.held_by is not None)
+        return operation is CREATE or (operation is UPDATE and limit.count_items is not None)
 
     async def admit(self, request: Request) -> None:
-        if not request.how.manager:
+        if not request.write_options.manager:
             # Orchestra's own writes, which have no field manager, are not limited.
             return
         kind = request.kind
         limit = LIMITS[kind.resource]
-        if limit.held_by is None:
+        if limit.count_items is None:
             added = 1
-            present = (await self._store.range(_all_of(kind, count_only=True))).count
+            present = (await self._store.range(_range_of(kind, count_only=True))).count
         else:
-            added = limit.held_by(request.obj) - (0 if request.old is None else limit.held_by(request.old))
-            present = await self._total(kind, limit.held_by) if added > 0 else 0
+            added = limit.count_items(request.obj) - (
+                0 if request.old is None else limit.count_items(request.old)
+            )
+            present = await self._total(kind, limit.count_items) if added > 0 else 0
         if added <= 0 or present + added <= limit.most:
             return
         # Tools that create an object and then update it rely on the error AlreadyExists.
@@ -99,7 +105,7 @@ class ClusterLimits(Plugin):
         It decodes only the objects that have changed.
         """
         revision, known = self._counted.get(kind, (0, {}))
-        changed = await self._store.range(_all_of(kind, after=revision))
+        changed = await self._store.range(_range_of(kind, after=revision))
         counts = dict(known)
         for kv in changed.kvs:
             await yield_if_due(for_response=True)
@@ -109,13 +115,13 @@ class ClusterLimits(Plugin):
                 counts[kv.key] = 0
         if len(counts) != changed.count:
             # Some of the counted objects have been deleted.
-            present = await self._store.range(_all_of(kind, revision=changed.revision))
+            present = await self._store.range(_range_of(kind, revision=changed.revision))
             counts = {kv.key: counts[kv.key] for kv in present.kvs}
         self._counted[kind] = changed.revision, counts
         return sum(counts.values())
 
 
-def _all_of(kind: Kind, *, count_only: bool = False, after: int = 0, revision: int = 0) -> Range:
+def _range_of(kind: Kind, *, count_only: bool = False, after: int = 0, revision: int = 0) -> Range:
     """Returns a range request for a kind's objects that changed after the revision `after`.
 
     The `count` in its result is still the number of all objects.

@@ -9,16 +9,16 @@ from orchestra.objects.pods.isolation import CONFINED, DEVICES, NODE_FILES
 from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.pb import core
 from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Operation, Request
-from orchestra.store.objects.admission.lookups import InformedPlugin
+from orchestra.store.objects.admission.lookups import LookupPlugin
 from orchestra.store.objects.authors import AUTHOR
 
 # These namespaces are created with the cluster, and cannot be deleted.
-PERMANENT = ("default", "kube-system")
+PERMANENT_NAMESPACES = ("default", "kube-system")
 # A controller creates this namespace. It cannot be deleted either.
-PUBLIC = "kube-public"
+PUBLIC_NAMESPACE = "kube-public"
 
 
-class NamespaceLifecycle(InformedPlugin):
+class NamespaceLifecycle(LookupPlugin):
     """Refuses creates in a missing or terminating namespace, and the deletion of the system's namespaces."""
 
     def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
@@ -26,11 +26,11 @@ class NamespaceLifecycle(InformedPlugin):
 
     async def mutate(self, request: Request) -> None:
         if request.operation is DELETE:
-            if request.name in (*PERMANENT, PUBLIC):
+            if request.name in (*PERMANENT_NAMESPACES, PUBLIC_NAMESPACE):
                 raise request.forbidden("this namespace may not be deleted")
             return
         name = request.namespace
-        namespace = await self._facts.one(request, NAMESPACE, name)
+        namespace = await self._lookups.get(request, NAMESPACE, name)
         if namespace is None:
             raise not_found(NAMESPACE.resource, name)
         if namespace.metadata.HasField("deletionTimestamp"):
@@ -42,7 +42,7 @@ class NamespaceLifecycle(InformedPlugin):
             )
 
 
-class PodSecurity(InformedPlugin[core.Pod]):
+class PodSecurity(LookupPlugin[core.Pod]):
     """Enforces the namespace's Pod Security level, and records the level in an annotation on the pod.
 
     An update is checked only if it adds a container, changes an image, or changes the annotations with which
@@ -55,27 +55,27 @@ class PodSecurity(InformedPlugin[core.Pod]):
 
     async def admit(self, request: Request[core.Pod]) -> None:
         pod = request.obj
-        if request.old is not None and _additions(pod) == _additions(request.old):
+        if request.old is not None and _security_relevant_parts(pod) == _security_relevant_parts(request.old):
             return
         if mirrored_hash(pod) and AUTHOR.get().is_exempt:
             # This is the mirror pod that Orchestra creates to show a node's own proxy. No agent runs a mirror
             # pod.
             return
-        namespace = await self._facts.one(request, NAMESPACE, request.namespace)
+        namespace = await self._lookups.get(request, NAMESPACE, request.namespace)
         level = PRIVILEGED if namespace is None else level_of(namespace.metadata.labels, "enforce")
         if level != PRIVILEGED:
-            if wrong := await request.aside(partial(violations, pod, level)):
-                raise request.forbidden(f"violates {wrong}")
+            if violated := await request.run_pure_step(partial(violations, pod, level)):
+                raise request.forbidden(f"violates {violated}")
             pod.metadata.annotations[CONFINED] = level
 
 
-def _additions(pod: core.Pod) -> tuple[int, list[str], dict[str, str]]:
+def _security_relevant_parts(pod: core.Pod) -> tuple[int, list[str], dict[str, str]]:
     """Returns the updatable parts of a pod that can gain privileges, or give them to another program."""
     spec = pod.spec
     annotations = pod.metadata.annotations
-    asked = {key: value for key, value in annotations.items() if key.startswith((DEVICES, NODE_FILES))}
+    requested = {key: value for key, value in annotations.items() if key.startswith((DEVICES, NODE_FILES))}
     return (
         len(spec.ephemeralContainers),
         [each.image for each in (*spec.initContainers, *spec.containers)],
-        asked,
+        requested,
     )

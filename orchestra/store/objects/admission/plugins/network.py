@@ -18,16 +18,16 @@ from orchestra.objects.network.ingress_classes import (
 )
 from orchestra.objects.network.ranges import KUBERNETES, conflict, ranges_of, service_networks
 from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Plugin, Request
-from orchestra.store.objects.admission.lookups import InformedPlugin
-from orchestra.store.objects.allocators.cluster_ips import ClusterIps
-from orchestra.store.objects.allocators.node_ports import NodePorts, release
-from orchestra.store.objects.reservations import Claims
+from orchestra.store.objects.admission.lookups import LookupPlugin
+from orchestra.store.objects.allocators.cluster_ips import ClusterIpAllocator
+from orchestra.store.objects.allocators.node_ports import NodePortAllocator, release_node_ports
+from orchestra.store.objects.reservations import ReservationSet
 
 if TYPE_CHECKING:
     from orchestra.pb import core, networking
 
 
-class ServiceRanges(InformedPlugin["networking.ServiceCIDR"]):
+class ServiceRanges(LookupPlugin["networking.ServiceCIDR"]):
     """Refuses conflicting address ranges, and the deletion of the ServiceCIDR `kubernetes`."""
 
     kinds = (SERVICE_CIDR,)
@@ -38,7 +38,7 @@ class ServiceRanges(InformedPlugin["networking.ServiceCIDR"]):
             if request.name == KUBERNETES:
                 raise request.forbidden("it holds the cluster's ranges: change them with `orchestra edit`")
             return
-        others = await self._facts.all(request, SERVICE_CIDR)
+        others = await self._lookups.get_all(request, SERVICE_CIDR)
         cidrs = {each.metadata.name: each for each in (*others, request.obj)}
         services = tuple(service_networks(cidrs.values()))
         if KUBERNETES in cidrs:
@@ -47,7 +47,7 @@ class ServiceRanges(InformedPlugin["networking.ServiceCIDR"]):
                 raise request.forbidden(why)
 
 
-class DefaultIngressClass(InformedPlugin["networking.Ingress"]):
+class DefaultIngressClass(LookupPlugin["networking.Ingress"]):
     """Gives the default IngressClass to a new Ingress that names no class. Of several, the newest wins."""
 
     kinds = (INGRESS,)
@@ -56,7 +56,7 @@ class DefaultIngressClass(InformedPlugin["networking.Ingress"]):
         ingress = request.obj
         if ingress.spec.HasField("ingressClassName") or CLASS_ANNOTATION in ingress.metadata.annotations:
             return
-        if defaults := await self._facts.all(request, INGRESS_CLASS, only=is_default):
+        if defaults := await self._lookups.get_all(request, INGRESS_CLASS, only=is_default):
             # Prefer a user's class: Orchestra's own class loses its default annotation soon after another
             # class gets one.
             others = [each for each in defaults if each.metadata.name != OWN_CLASS] or defaults
@@ -64,7 +64,7 @@ class DefaultIngressClass(InformedPlugin["networking.Ingress"]):
             ingress.spec.ingressClassName = newest.metadata.name
 
 
-class MissingIngressClass(InformedPlugin["networking.Ingress"]):
+class MissingIngressClass(LookupPlugin["networking.Ingress"]):
     """Warns if an Ingress names an IngressClass that does not exist.
 
     Many Helm charts name `nginx`. Their Ingress would otherwise get no address, and no Event to explain why.
@@ -79,24 +79,24 @@ class MissingIngressClass(InformedPlugin["networking.Ingress"]):
         # wrong.
         if request.dry_run or name in ("", OWN_CLASS, request.old and request.old.spec.ingressClassName):
             return
-        if await self._facts.current(INGRESS_CLASS, name) is not None:
+        if await self._lookups.get_uncached(INGRESS_CLASS, name) is not None:
             return
-        own = await self._facts.current(INGRESS_CLASS, OWN_CLASS)
+        own = await self._lookups.get_uncached(INGRESS_CLASS, OWN_CLASS)
         if own is not None and is_served(own):
-            request.how.warn(
+            request.write_options.warn(
                 f'The IngressClass "{name}" does not exist. To have Orchestra serve this Ingress, use the '
                 f'class "{OWN_CLASS}", or create "{name}" with the controller {CONTROLLER}'
             )
 
 
-class ServiceAddresses(Plugin["core.Service"]):
+class ServiceAllocation(Plugin["core.Service"]):
     """Allocates a Service's node ports and cluster IPs, and releases them in the write that removes it."""
 
     kinds = (SERVICE,)
     operations = (CREATE, UPDATE, DELETE)
     subresources = None
 
-    def __init__(self, ports: NodePorts, addresses: ClusterIps) -> None:
+    def __init__(self, ports: NodePortAllocator, addresses: ClusterIpAllocator) -> None:
         self._ports = ports
         self._addresses = addresses
 
@@ -105,10 +105,10 @@ class ServiceAddresses(Plugin["core.Service"]):
         old = request.old
         if request.removes:
             old = request.existing
-            request.claims += Claims(
-                released=release(old) + await self._addresses.release(old, addresses_of(old))
+            request.reservations += ReservationSet(
+                released=release_node_ports(old) + await self._addresses.release(old, addresses_of(old))
             )
         elif request.operation is not DELETE and not request.subresource:
             ports = await self._ports.plan(new, old)
-            addresses = await self._addresses.plan(new, old, strict=request.how.strict)
-            request.claims += ports + addresses
+            addresses = await self._addresses.plan(new, old, strict=request.write_options.strict)
+            request.reservations += ports + addresses

@@ -18,7 +18,7 @@ from orchestra.objects.pods.admission import default_tolerations, priorities, ru
 from orchestra.objects.pods.service_accounts import DEFAULT, account_of, wants_token
 from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Plugin, Request
-from orchestra.store.objects.admission.lookups import Facts, InformedPlugin
+from orchestra.store.objects.admission.lookups import LookupCache, LookupPlugin
 
 if TYPE_CHECKING:
     from orchestra.pb import core, scheduling
@@ -40,7 +40,7 @@ class DefaultTolerations(Plugin["core.Pod"]):
         default_tolerations.add_missing(request.obj, request.old)
 
 
-class PodAccount(InformedPlugin["core.Pod"]):
+class PodServiceAccount(LookupPlugin["core.Pod"]):
     """Sets a new pod's ServiceAccount, mounts its token, and copies its imagePullSecrets.
 
     `suffix` returns the random suffix for the name of the token volume.
@@ -49,30 +49,32 @@ class PodAccount(InformedPlugin["core.Pod"]):
     kinds = (POD,)
     operations = (CREATE, UPDATE)
 
-    def __init__(self, facts: Facts, suffix: Callable[[], str]) -> None:
-        super().__init__(facts)
+    def __init__(self, lookups: LookupCache, suffix: Callable[[], str]) -> None:
+        super().__init__(lookups)
         self._suffix = suffix
 
     async def mutate(self, request: "Request[core.Pod]") -> None:
         if request.old is None:
             if not mirrored_hash(request.obj):
-                await self._complete(request)
-        elif not request.how.strict:
+                await self._set_account(request)
+        elif not request.write_options.strict:
             _keep_account(request)
 
-    async def _complete(self, request: "Request[core.Pod]") -> None:
+    async def _set_account(self, request: "Request[core.Pod]") -> None:
         spec = request.obj.spec
         name = account_of(request.obj)
         namespace = request.namespace
         spec.serviceAccountName = spec.serviceAccount = name
-        account = await self._facts.one(request, SERVICE_ACCOUNT, name, namespace)
+        account = await self._lookups.get(request, SERVICE_ACCOUNT, name, namespace)
         # The first pod of a new namespace may arrive before the controller has created the default account.
         if account is None and name != DEFAULT:
             request.refuse_if_strict(
                 f'error looking up service account {namespace}/{name}: serviceaccount "{name}" not found'
             )
         if wants_token(spec, account):
-            await request.aside(partial(token_volume.mount, spec, token_volume.PREFIX + self._suffix()))
+            await request.run_pure_step(
+                partial(token_volume.mount, spec, token_volume.PREFIX + self._suffix())
+            )
         if account is not None and account.imagePullSecrets and not spec.imagePullSecrets:
             spec.imagePullSecrets.extend(each for each in account.imagePullSecrets if each.name)
 
@@ -92,7 +94,7 @@ def _keep_account(request: "Request[core.Pod]") -> None:
             token_volume.mount(spec, volume_name)
 
 
-class PodPriority(InformedPlugin["core.Pod"]):
+class PodPriority(LookupPlugin["core.Pod"]):
     """Gives a new pod the priority and the preemption policy of its class. An update keeps both."""
 
     kinds = (POD,)
@@ -104,16 +106,18 @@ class PodPriority(InformedPlugin["core.Pod"]):
             priorities.keep_on_update(spec, request.old.spec)
             return
         if name := spec.priorityClassName:
-            found = priorities.SYSTEM_CLASSES.get(name) or await self._facts.one(
+            found = priorities.SYSTEM_CLASSES.get(name) or await self._lookups.get(
                 request, PRIORITY_CLASS, name
             )
         else:
-            found = priorities.default_of(await self._facts.all(request, PRIORITY_CLASS, only=_IS_DEFAULT))
+            found = priorities.default_of(
+                await self._lookups.get_all(request, PRIORITY_CLASS, only=_IS_DEFAULT)
+            )
         if why := priorities.admit(request.obj, found):
             request.refuse_if_strict(why)
 
 
-class PriorityClassRules(InformedPlugin["scheduling.PriorityClass"]):
+class PriorityClassRules(LookupPlugin["scheduling.PriorityClass"]):
     """Refuses a second PriorityClass with globalDefault, and the deletion of a system PriorityClass."""
 
     kinds = (PRIORITY_CLASS,)
@@ -124,13 +128,15 @@ class PriorityClassRules(InformedPlugin["scheduling.PriorityClass"]):
             if request.name in priorities.SYSTEM_CLASSES:
                 request.refuse_if_strict("this is a system priority class and cannot be deleted")
         elif request.obj.globalDefault:
-            other = priorities.default_of(await self._facts.all(request, PRIORITY_CLASS, only=_IS_DEFAULT))
+            other = priorities.default_of(
+                await self._lookups.get_all(request, PRIORITY_CLASS, only=_IS_DEFAULT)
+            )
             if other is not None and other.metadata.name != request.name:
                 why = f"PriorityClass {other.metadata.name} is already marked as default"
                 raise request.forbidden(f"{why}. Only one default can exist")
 
 
-class PodRuntimeClass(InformedPlugin["core.Pod"]):
+class PodRuntimeClass(LookupPlugin["core.Pod"]):
     """Gives a new pod the overhead, the node selector and the tolerations of its RuntimeClass."""
 
     kinds = (POD,)
@@ -139,9 +145,9 @@ class PodRuntimeClass(InformedPlugin["core.Pod"]):
         pod = request.obj
         if runtime_classes.needs_admission(pod):
             name = pod.spec.runtimeClassName
-            found = await self._facts.one(request, RUNTIME_CLASS, name) if name else None
+            found = await self._lookups.get(request, RUNTIME_CLASS, name) if name else None
             runtime_classes.admit(pod, found)
             if found is not None:
                 warning = runtime_classes.handler_warning(found.handler)
                 if warning:
-                    request.how.warn(f"spec.runtimeClassName: {warning}")
+                    request.write_options.warn(f"spec.runtimeClassName: {warning}")

@@ -21,15 +21,15 @@ from orchestra.objects.kinds.families import ObjectWithSpec
 from orchestra.objects.policies import limit_ranges, quotas
 from orchestra.objects.policies.amounts import parsed
 from orchestra.pb import core
-from orchestra.store.objects.admission.contract import CREATE, UPDATE, Request, run_for
-from orchestra.store.objects.admission.lookups import InformedPlugin
-from orchestra.store.objects.lists.lister import Filter, Lister
-from orchestra.store.objects.reservations import Claim, Claims, rewriting
+from orchestra.store.objects.admission.contract import CREATE, UPDATE, Request, run_pure_for_kind
+from orchestra.store.objects.admission.lookups import LookupPlugin
+from orchestra.store.objects.lists.lister import Filter, ObjectLister
+from orchestra.store.objects.reservations import Reservation, ReservationSet, rewrite_reservation
 
 # How many namespaces are remembered as having a quota.
-GOVERNED_NAMESPACES: Final = 4096
+QUOTA_NAMESPACES_MAX: Final = 4096
 # The subresources through which an update can change an object's resource usage; "" is the object itself.
-_RESIZING: Final = ("", "resize")
+_USAGE_SUBRESOURCES: Final = ("", "resize")
 # The work of applying LimitRanges is the number of a pod's containers times the number of quantities in the
 # ranges. Above the first limit a new pod is refused, because each default makes it larger. Above the second,
 # the work is done in a thread. Ordinary pods and ranges have fewer than a hundred combinations.
@@ -38,28 +38,28 @@ _FEW_COMBINATIONS: Final = 500
 _VIOLATIONS_SHOWN: Final = 100
 
 
-class LimitRanger(InformedPlugin[ObjectWithSpec]):
+class LimitRanger(LookupPlugin[ObjectWithSpec]):
     """Applies a LimitRange's defaults to new pods, and enforces its limits on pods and volume claims."""
 
     kinds = limit_ranges.LIMITED
     operations = (CREATE, UPDATE)
-    subresources = _RESIZING
+    subresources = _USAGE_SUBRESOURCES
 
     async def mutate(self, request: Request[ObjectWithSpec]) -> None:
         if request.old is None:
-            ranges = await self._facts.all(request, LIMIT_RANGE, request.namespace)
+            ranges = await self._lookups.get_all(request, LIMIT_RANGE, request.namespace)
             if ranges:
-                complete = partial(limit_ranges.with_defaults, request.obj, ranges)
-                request.obj = await run_for(request.kind, _is_long(request, ranges), complete)
+                apply_defaults = partial(limit_ranges.with_defaults, request.obj, ranges)
+                request.obj = await run_pure_for_kind(request.kind, _is_long(request, ranges), apply_defaults)
 
     async def admit(self, request: Request[ObjectWithSpec]) -> None:
         new = request.obj
         old = request.old
         if old is not None and new.spec == old.spec:
             return
-        if ranges := await self._facts.all(request, LIMIT_RANGE, request.namespace):
+        if ranges := await self._lookups.get_all(request, LIMIT_RANGE, request.namespace):
             find = partial(_new_violations, new, old, ranges)
-            _forbid(request, await run_for(request.kind, _is_long(request, ranges), find))
+            _forbid(request, await run_pure_for_kind(request.kind, _is_long(request, ranges), find))
 
 
 def _is_long(request: Request[ObjectWithSpec], ranges: Sequence[core.LimitRange]) -> bool:
@@ -86,11 +86,11 @@ def _new_violations(
 class Quotas:
     """Charges writes to ResourceQuotas. This is the last admission step, and the only one under a lock."""
 
-    def __init__(self, lister: Lister, clock: Clock) -> None:
+    def __init__(self, lister: ObjectLister, clock: Clock) -> None:
         self._lister = lister
         self._clock = clock
         # A lock for each namespace that may have a quota. The oldest entries are evicted first.
-        self._governed: dict[str, asyncio.Lock] = {}
+        self._locks: dict[str, asyncio.Lock] = {}
 
     def wants(self, request: Request[Any]) -> bool:
         """Returns whether the write can increase the usage of a quota."""
@@ -98,50 +98,50 @@ class Quotas:
         if request.operation is CREATE:
             return kind.namespaced and kind is not EVENT
         return (
-            request.subresource in _RESIZING
+            request.subresource in _USAGE_SUBRESOURCES
             and kind in quotas.MEASURED
             and not request.removes
             and request.obj.spec != request.existing.spec
         )
 
-    def suspect(self, namespace: str) -> None:
+    def expect_quota(self, namespace: str) -> None:
         """Notes that the namespace may have a quota, so that the next write in it reads its quotas."""
-        if namespace not in self._governed:
-            if len(self._governed) >= GOVERNED_NAMESPACES:
-                del self._governed[next(iter(self._governed))]
-            self._governed[namespace] = asyncio.Lock()
+        if namespace not in self._locks:
+            if len(self._locks) >= QUOTA_NAMESPACES_MAX:
+                del self._locks[next(iter(self._locks))]
+            self._locks[namespace] = asyncio.Lock()
 
-    def turn(self, namespace: str) -> AbstractAsyncContextManager[None]:
+    def lock_for(self, namespace: str) -> AbstractAsyncContextManager[None]:
         """Returns the lock to hold while charging and committing a write in a namespace with a quota.
 
         Without it, all but one of several simultaneous transactions would fail.
         """
-        return self._governed.get(namespace) or nullcontext()
+        return self._locks.get(namespace) or nullcontext()
 
-    async def charge(self, request: Request) -> Claims:
+    async def charge(self, request: Request) -> ReservationSet:
         """Returns the reservations that add the write's usage to the quotas. Raises: Forbidden."""
         namespace = request.namespace
         # A dry run has no transaction that would check the assumption that there is no quota.
-        if namespace not in self._governed and not request.dry_run:
+        if namespace not in self._locks and not request.dry_run:
             return _without_quota(namespace)
-        found, same = await self._lister.current(Filter(RESOURCE_QUOTA, namespace))
+        found, no_new_quotas = await self._lister.current(Filter(RESOURCE_QUOTA, namespace))
         if not found:
-            self._governed.pop(namespace, None)
+            self._locks.pop(namespace, None)
         charges = [await self._charge(quota, request) for quota in found]
-        return Claims([each for each in charges if each is not None], unchanged=[same])
+        return ReservationSet([each for each in charges if each is not None], preconditions=[no_new_quotas])
 
-    async def _charge(self, quota: core.ResourceQuota, request: Request[Any]) -> Claim | None:
+    async def _charge(self, quota: core.ResourceQuota, request: Request[Any]) -> Reservation | None:
         kind = request.kind
         new = request.obj
         old = request.old
         if kind is POD and (old is None or not quotas.unspecified(quota, old)):
             _forbid(request, quotas.unspecified(quota, new))
         now_ns = self._clock.wall_ns()
-        more = quotas.growth(quota, new, old, now_ns)
-        if not more:
+        growth = quotas.growth(quota, new, old, now_ns)
+        if not growth:
             return None
         used = parsed(quota.status.used)
-        if not more.keys() <= used.keys() or quotas.excess(quota, used, more):
+        if not growth.keys() <= used.keys() or quotas.excess(quota, used, growth):
             # Count the objects before refusing. The quota controller may not have computed the usage yet, or
             # not since the last deletion.
             existing, _ = await self._lister.current(Filter(kind, request.namespace))
@@ -150,13 +150,15 @@ class Quotas:
                 # instead.
                 existing = [each for each in existing if each.metadata.name != new.metadata.name]
             used |= quotas.total(quota, kind, existing, now_ns)
-            _forbid(request, quotas.excess(quota, used, more))
-        return rewriting(quotas.with_use(quota, used | {name: used[name] + more[name] for name in more}))
+            _forbid(request, quotas.excess(quota, used, growth))
+        return rewrite_reservation(
+            quotas.with_use(quota, used | {name: used[name] + growth[name] for name in growth})
+        )
 
 
 @lru_cache(256)
-def _without_quota(namespace: str) -> Claims:
-    return Claims(unchanged=(Filter(RESOURCE_QUOTA, namespace).unwritten_since(0),))
+def _without_quota(namespace: str) -> ReservationSet:
+    return ReservationSet(preconditions=(Filter(RESOURCE_QUOTA, namespace).unwritten_since(0),))
 
 
 def _forbid(request: Request, why: str) -> None:

@@ -22,7 +22,7 @@ from orchestra.objects.volumes import (
 )
 from orchestra.objects.volumes.matching import default_class, lacks_class
 from orchestra.store.objects.admission.contract import UPDATE, Plugin, Request
-from orchestra.store.objects.admission.lookups import InformedPlugin
+from orchestra.store.objects.admission.lookups import LookupPlugin
 
 if TYPE_CHECKING:
     from orchestra.pb import storage
@@ -34,7 +34,7 @@ _PROTECTIONS: dict[Kind, str] = {
 }
 
 
-class DefaultStorageClass(InformedPlugin["storage.PersistentVolumeClaim"]):
+class DefaultStorageClass(LookupPlugin["storage.PersistentVolumeClaim"]):
     """Gives the default StorageClass to a new claim that names no class."""
 
     kinds = (PERSISTENT_VOLUME_CLAIM,)
@@ -42,7 +42,7 @@ class DefaultStorageClass(InformedPlugin["storage.PersistentVolumeClaim"]):
     async def mutate(self, request: "Request[storage.PersistentVolumeClaim]") -> None:
         claim = request.obj
         if lacks_class(claim):
-            name = default_class(await self._facts.all(request, STORAGE_CLASS))
+            name = default_class(await self._lookups.get_all(request, STORAGE_CLASS))
             if name:
                 claim.spec.storageClassName = name
 
@@ -59,7 +59,7 @@ class StorageProtection(Plugin):
             request.obj.metadata.finalizers.append(finalizer)
 
 
-class ClaimGrowth(InformedPlugin["storage.PersistentVolumeClaim"]):
+class ClaimResize(LookupPlugin["storage.PersistentVolumeClaim"]):
     """Allows a claim to be expanded only if its StorageClass has allowVolumeExpansion."""
 
     kinds = (PERSISTENT_VOLUME_CLAIM,)
@@ -68,13 +68,13 @@ class ClaimGrowth(InformedPlugin["storage.PersistentVolumeClaim"]):
     async def admit(self, request: "Request[storage.PersistentVolumeClaim]") -> None:
         claim = request.obj
         old = request.existing
-        had = max(storage_bytes(old.spec.resources.requests), storage_bytes(old.status.capacity))
-        if storage_bytes(claim.spec.resources.requests) <= had:
+        current_bytes = max(storage_bytes(old.spec.resources.requests), storage_bytes(old.status.capacity))
+        if storage_bytes(claim.spec.resources.requests) <= current_bytes:
             return
         if old.status.phase != "Bound":
             request.refuse_if_strict("Only bound persistent volume claims can be expanded")
         name = class_of(claim)
-        storage_class = await self._facts.one(request, STORAGE_CLASS, name) if name else None
+        storage_class = await self._lookups.get(request, STORAGE_CLASS, name) if name else None
         if storage_class is None or not storage_class.allowVolumeExpansion:
             raise request.forbidden(
                 "only dynamically provisioned pvc can be resized and the storageclass that provisions the "

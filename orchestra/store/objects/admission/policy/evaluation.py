@@ -23,8 +23,8 @@ from orchestra.objects.kinds import (
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.selectors import selector_from
 from orchestra.store.objects.admission.attributes import Attributes, Json
-from orchestra.store.objects.admission.expressions import Expressions, programs_of
-from orchestra.store.objects.admission.policy.bindings import Binding, Parameters, Policy
+from orchestra.store.objects.admission.expressions import Expressions, compile_programs
+from orchestra.store.objects.admission.policy.bindings import BoundPolicy, ParameterSource, PolicyBinding
 
 if TYPE_CHECKING:
     from orchestra.pb import admissionregistration
@@ -35,21 +35,21 @@ _FAILURES_KEY: Final = "validation.policy.admission.k8s.io/validation_failure"
 _REPORTED_MAX: Final = 64
 # Each cached parameter object adds a comparison to the write's transaction, whose size is limited. Once a
 # write has this many preconditions, further parameters are read from the store instead.
-_PREMISES_MAX: Final = 32
+_PRECONDITIONS_MAX: Final = 32
 
 
 class _Misconfigured(Exception):
     """A binding cannot be evaluated. The policy's failure policy applies."""
 
 
-class Review:
+class PolicyReview:
     """The evaluation of all policies for one request.
 
     The first denial refuses the request, but only in `finish`, so that later policies can still warn and
     audit.
     """
 
-    def __init__(self, attributes: Attributes, objects: Parameters) -> None:
+    def __init__(self, attributes: Attributes, objects: ParameterSource) -> None:
         self._attributes = attributes
         self._objects = objects
         self._expressions = Expressions(attributes)
@@ -58,35 +58,39 @@ class Review:
         self._warnings: dict[str, None] = {}
         self._audited: list[Json] = []
 
-    async def apply(self, policy: Policy, form: Resource) -> None:
+    async def apply(self, policy: BoundPolicy, form: Resource) -> None:
         """Evaluates a policy that matches the request in a form. Raises: ApiError."""
         attributes = self._attributes
-        wanted = policy.spec.paramKind
-        if wanted.kind and attributes.kinds.named(wanted.apiVersion, wanted.kind) is None:
+        param_kind = policy.spec.paramKind
+        if param_kind.kind and attributes.kinds.named(param_kind.apiVersion, param_kind.kind) is None:
             # A master that has just started may not know the kind yet.
             await self._objects.defined.catch_up()
-        params_form = attributes.kinds.named(wanted.apiVersion, wanted.kind)
+        params_form = attributes.kinds.named(param_kind.apiVersion, param_kind.kind)
         if policy.spec.HasField("paramKind") and params_form is None:
-            kind = f"{'' if '/' in wanted.apiVersion else '/'}{wanted.apiVersion}, Kind={wanted.kind}"
+            # Go prints a GroupVersionKind of the core group with a leading slash.
+            slash = "" if "/" in param_kind.apiVersion else "/"
+            kind = f"{slash}{param_kind.apiVersion}, Kind={param_kind.kind}"
             why = f"failed to configure policy: failed to find resource referenced by paramKind: '{kind}'"
             self._fail(policy, None, why)
             return
         # For each key of the policy's auditAnnotations, the ordered set of its values.
         annotations: defaultdict[str, dict[str, None]] = defaultdict(dict)
-        judge = partial(Evaluation.verdict, spec=policy.spec)
+        evaluate = partial(Evaluation.verdict, spec=policy.spec)
         for binding in policy.bindings:
-            if not (binding.match.form(attributes) and await binding.match.selectors.select(attributes)):
+            if not (
+                binding.match.matching_form(attributes) and await binding.match.selectors.matches(attributes)
+            ):
                 continue
             try:
                 parameters = await self._parameters(params_form, binding.spec)
             except _Misconfigured as error:
                 self._fail(policy, binding, f"failed to configure binding: {error}")
                 continue
-            policy.programs = policy.programs or await programs_of(policy_source(policy.spec))
+            policy.programs = policy.programs or await compile_programs(policy_source(policy.spec))
             for each in parameters:
                 params = None if params_form is None or each is None else document_of(params_form, each)
-                verdict = await self._expressions.run(policy.programs, form, params, judge)
-                self._note(policy, binding, verdict)
+                verdict = await self._expressions.run(policy.programs, form, params, evaluate)
+                self._record_failures(policy, binding, verdict)
                 for key, value in verdict.annotations:
                     if len(annotations[key]) < _REPORTED_MAX:
                         annotations[key][value] = None
@@ -121,7 +125,7 @@ class Review:
         return found if form.stored.is_built_in else await self._objects.converted(found, form)
 
     async def _parameter_by_name(self, kind: Kind, namespace: str, name: str) -> list[ApiObject]:
-        if len(self._attributes.reliant.premises) < _PREMISES_MAX:
+        if len(self._attributes.lookup_request.preconditions) < _PRECONDITIONS_MAX:
             found = await self._attributes.lookup(kind, name, namespace)
             return [] if found is None else [found]
         try:
@@ -129,7 +133,7 @@ class Review:
         except (BadRequest, NotFound):
             return []
 
-    def _note(self, policy: Policy, binding: Binding, verdict: Verdict) -> None:
+    def _record_failures(self, policy: BoundPolicy, binding: PolicyBinding, verdict: Verdict) -> None:
         """Records the failed validations of one evaluation, according to the binding's validationActions."""
         actions = binding.spec.validationActions
         for failure in verdict.failures:
@@ -138,7 +142,9 @@ class Review:
             if "Deny" in actions:
                 self._deny(policy, binding, failure)
             if "Warn" in actions and len(self._warnings) < _REPORTED_MAX:
-                self._warnings[f"Validation failed for {_named(policy, binding)}: {failure.message}"] = None
+                self._warnings[
+                    f"Validation failed for {_describe_policy(policy, binding)}: {failure.message}"
+                ] = None
             if "Audit" in actions and len(self._audited) < _REPORTED_MAX:
                 self._audited.append(
                     {
@@ -152,15 +158,15 @@ class Review:
         for error in verdict.annotation_errors:
             self._fail(policy, binding, error)
 
-    def _fail(self, policy: Policy, binding: Binding | None, why: str) -> None:
+    def _fail(self, policy: BoundPolicy, binding: PolicyBinding | None, why: str) -> None:
         """Applies the failurePolicy to an error. It can deny the request regardless of validationActions."""
         if not policy.ignores_errors:
             self._deny(policy, binding, Failure(why))
 
-    def _deny(self, policy: Policy, binding: Binding | None, failure: Failure) -> None:
+    def _deny(self, policy: BoundPolicy, binding: PolicyBinding | None, failure: Failure) -> None:
         if self._denial is None:
             self._denial = failure._replace(
-                message=f"{_named(policy, binding)} denied request: {failure.message}"
+                message=f"{_describe_policy(policy, binding)} denied request: {failure.message}"
             )
 
     def finish(self) -> None:
@@ -178,6 +184,6 @@ class Review:
             raise error(refusal.message, kind=refusal.kind, name=refusal.name, violations=causes)
 
 
-def _named(policy: Policy, binding: Binding | None) -> str:
+def _describe_policy(policy: BoundPolicy, binding: PolicyBinding | None) -> str:
     name = f"ValidatingAdmissionPolicy '{policy.name}'"
     return name if binding is None else f"{name} with binding '{binding.name}'"

@@ -17,25 +17,27 @@ from orchestra.objects.kinds import (
 )
 from orchestra.store.objects.admission.attributes import Attributes
 from orchestra.store.objects.admission.contract import CREATE, UPDATE, Plugin, Request
-from orchestra.store.objects.admission.policy.bindings import Parameters, in_force
+from orchestra.store.objects.admission.policy.bindings import ParameterSource, bound_policies
 from orchestra.store.objects.admission.reviewing import Reviewer
 
 
 class PolicyReviewer(Reviewer):
     """Evaluates each policy that matches a request, once for each of its bindings and their parameters."""
 
-    def __init__(self, objects: Parameters) -> None:
+    def __init__(self, objects: ParameterSource) -> None:
         self._objects = objects
 
     def wants(self, attributes: Attributes) -> bool:
-        return any(each.match.form(attributes) for each in attributes.configured.derived(in_force))
+        return any(
+            each.match.matching_form(attributes) for each in attributes.snapshot.memoized(bound_policies)
+        )
 
     async def validate(self, attributes: Attributes) -> None:
         evaluation = await import_in_thread("orchestra.store.objects.admission.policy.evaluation")
         review = evaluation.PolicyReview(attributes, self._objects)
-        for policy in attributes.configured.derived(in_force):
-            form = policy.match.form(attributes)
-            if form and await policy.match.selectors.select(attributes):
+        for policy in attributes.snapshot.memoized(bound_policies):
+            form = policy.match.matching_form(attributes)
+            if form and await policy.match.selectors.matches(attributes):
                 await review.apply(policy, form)
         review.finish()
 

@@ -8,46 +8,54 @@ import shlex
 from typing import TYPE_CHECKING, Final
 
 from orchestra.store.objects.admission.webhooks.hooks import Hook
-from orchestra.store.objects.extension_client import Why
+from orchestra.store.objects.extension_client import FailureCause
 
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import WebhookClientConfig
 
 # The merge patch that turns off the conversion webhook of a CustomResourceDefinition.
-_UNCONVERTED: Final = '{"spec":{"conversion":{"strategy":"None","webhook":null}}}'
+_NO_CONVERSION_PATCH: Final = '{"spec":{"conversion":{"strategy":"None","webhook":null}}}'
 
 
-def cause(client: "WebhookClientConfig", why: Why) -> str:
+def describe_cause(client_config: "WebhookClientConfig", why: FailureCause) -> str:
     """Returns a clause that explains what is wrong with the webhook's server."""
-    service = client.service
-    server = f"its Service {service.namespace}/{service.name}" if client.HasField("service") else "its server"
+    service = client_config.service
+    server = (
+        f"its Service {service.namespace}/{service.name}"
+        if client_config.HasField("service")
+        else "its server"
+    )
     return {
-        Why.NO_SERVICE: f"{server} does not exist, or has no port {service.port}",
-        Why.NO_ENDPOINTS: f"{server} has no ready pod",
-        Why.ASLEEP: f"the pods of {server} are scaled to zero",
-        Why.NO_AGENT: f"the pods of {server} are on nodes that are not connected",
-        Why.REFUSED: f"{server} cannot be reached",
-        Why.CERTIFICATE: f"{server} has no valid certificate that verifies against the caBundle",
-        Why.TIMEOUT: f"{server} does not answer in time",
-        Why.BAD_ANSWER: f"{server} gives no valid answer",
+        FailureCause.NO_SERVICE: f"{server} does not exist, or has no port {service.port}",
+        FailureCause.NO_ENDPOINTS: f"{server} has no ready pod",
+        FailureCause.ASLEEP: f"the pods of {server} are scaled to zero",
+        FailureCause.NO_AGENT: f"the pods of {server} are on nodes that are not connected",
+        FailureCause.REFUSED: f"{server} cannot be reached",
+        FailureCause.CERTIFICATE: f"{server} has no valid certificate that verifies against the caBundle",
+        FailureCause.TIMEOUT: f"{server} does not answer in time",
+        FailureCause.BAD_ANSWER: f"{server} gives no valid answer",
     }[why]
 
 
-def mend(client: "WebhookClientConfig", why: Why) -> str:
+def fix_advice(client_config: "WebhookClientConfig", why: FailureCause) -> str:
     """Returns the advice to fix a webhook, with a command that shows more about the fault if there is one."""
-    if not client.HasField("service") or why is Why.CERTIFICATE:
+    if not client_config.HasField("service") or why is FailureCause.CERTIFICATE:
         return "fix the webhook"
-    resource = "services" if why is Why.NO_SERVICE else "pods"
-    arguments = "nodes" if why is Why.NO_AGENT else f"{resource} -n {shlex.quote(client.service.namespace)}"
+    resource = "services" if why is FailureCause.NO_SERVICE else "pods"
+    arguments = (
+        "nodes"
+        if why is FailureCause.NO_AGENT
+        else f"{resource} -n {shlex.quote(client_config.service.namespace)}"
+    )
     return f"fix the webhook (see `orchestra get {arguments}`)"
 
 
-def way_out(hook: Hook, why: Why) -> str:
+def bypass_advice(hook: Hook, why: FailureCause) -> str:
     """Returns a clause with the commands that let writes bypass a failing webhook."""
     named = f"{hook.kind.singular} {shlex.quote(hook.configuration)}"
     remove = f"`orchestra delete {named}`"
     # With `failurePolicy: Ignore`, a webhook that times out would still delay each write.
-    if why is Why.TIMEOUT or hook.fails_open:
+    if why is FailureCause.TIMEOUT or hook.fails_open:
         return f"remove its configuration with {remove}"
     patch = json.dumps({"webhooks": [{"name": hook.name, "failurePolicy": "Ignore"}]}, separators=(",", ":"))
     return (
@@ -56,14 +64,14 @@ def way_out(hook: Hook, why: Why) -> str:
     )
 
 
-def remedy(hook: Hook, why: Why) -> str:
+def remedy(hook: Hook, why: FailureCause) -> str:
     """Returns the whole advice for a failing admission webhook, beginning in lower case."""
-    return f"{mend(hook.spec.clientConfig, why)}, or {way_out(hook, why)}"
+    return f"{fix_advice(hook.spec.clientConfig, why)}, or {bypass_advice(hook, why)}"
 
 
-def conversion_remedy(definition: str, client: "WebhookClientConfig", why: Why) -> str:
+def conversion_remedy(definition: str, client_config: "WebhookClientConfig", why: FailureCause) -> str:
     """Returns the advice for the failing conversion webhook of the named CRD, beginning in lower case."""
     return (
-        f"{mend(client, why)}; if it is permanently gone, serve objects unconverted "
-        f"with `orchestra patch crd {definition} --type merge -p '{_UNCONVERTED}'`"
+        f"{fix_advice(client_config, why)}; if it is permanently gone, serve objects unconverted "
+        f"with `orchestra patch crd {definition} --type merge -p '{_NO_CONVERSION_PATCH}'`"
     )

@@ -21,14 +21,14 @@ from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.store.objects.admission.attributes import Attributes, Json
 from orchestra.store.objects.admission.webhooks import advice, reviews
-from orchestra.store.objects.admission.webhooks.hooks import Hook, Hooks, Key
-from orchestra.store.objects.extension_client import Remote, RemoteError, Why
+from orchestra.store.objects.admission.webhooks.hooks import Hook, HookKey, WebhookIndex
+from orchestra.store.objects.extension_client import ExtensionClient, FailureCause, RemoteError
 
 log = get_logger("admission")
 
 # The limit of concurrent calls of one webhook; further calls wait. The transport's limit for a server is
 # higher, so that other webhooks on the same server can still be called.
-CALLS_AT_ONCE: Final = 96
+CONCURRENT_CALLS_MAX: Final = 96
 # Larger requests are spread over several event loop iterations, because many webhooks may be called at once.
 _LARGE_REVIEW_BYTES: Final = 256 << 10
 # A call ends this long before its caller's deadline, so that the caller learns which webhook was slow.
@@ -37,40 +37,40 @@ _MARGIN_SECONDS: Final = 0.25
 _PATCH_VALUES: Final = 50_000
 
 
-class Failure(NamedTuple):
+class CallFailure(NamedTuple):
     """A failed call of a webhook."""
 
-    why: Why
+    why: FailureCause
     message: str
     # When the call failed, by the event loop's clock.
     at: float
 
 
 @dataclass(slots=True)
-class Record:
+class WebhookState:
     """One master's concurrency limit and statistics for one webhook."""
 
-    turns: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(CALLS_AT_ONCE))
+    call_slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(CONCURRENT_CALLS_MAX))
     # The number of calls by (operation, outcome). An outcome is "allowed", "denied", "failed" or "ignored".
     outcomes: Counter[tuple[str, str]] = field(default_factory=Counter)
     # The total duration of all calls.
     seconds: float = 0
     # The latest failure, or None if a call has succeeded since.
-    failure: Failure | None = None
+    failure: CallFailure | None = None
 
 
-class Calls:
+class WebhookCaller:
     """Makes the webhook calls of one master, and keeps a `WebhookState` for each configured webhook."""
 
-    def __init__(self, remote: Remote, rng: random.Random) -> None:
-        self.records: dict[Key, Record] = {}
-        self._turns = LongStepPacer()
+    def __init__(self, remote: ExtensionClient, rng: random.Random) -> None:
+        self.records: dict[HookKey, WebhookState] = {}
+        self._pacer = LongStepPacer()
         self._remote = remote
         self._rng = rng
 
-    def keep_only(self, keys: Collection[Key]) -> None:
+    def keep_only(self, keys: Collection[HookKey]) -> None:
         """Forgets the webhooks that are no longer configured."""
-        self.records = {key: record for key, record in self.records.items() if key in keys}
+        self.records = {key: state for key, state in self.records.items() if key in keys}
 
     async def call(self, hook: Hook, attributes: Attributes, form: Resource, round_: int = 0) -> list[Json]:
         """Sends a request to a webhook, and returns the operations of its JSON patch.
@@ -78,83 +78,89 @@ class Calls:
         round_: 0 for the first call of a mutating webhook, and 1 for its reinvocation.
         Raises: the webhook's denial; InternalError if the call fails and the failure is not ignored.
         """
-        record = self.records.get(hook.key) or self.records.setdefault(hook.key, Record())
+        state = self.records.get(hook.key) or self.records.setdefault(hook.key, WebhookState())
         now = _now()
-        left = attributes.author.seconds_left()
-        seconds = min(hook.spec.timeoutSeconds, attributes.patient_until - now)
-        is_cut_short = left is not None and left - _MARGIN_SECONDS < seconds
-        if left is not None and is_cut_short:
-            seconds = left - _MARGIN_SECONDS
+        caller_seconds_left = attributes.author.seconds_left()
+        seconds = min(hook.spec.timeoutSeconds, attributes.webhook_deadline - now)
+        is_cut_short = caller_seconds_left is not None and caller_seconds_left - _MARGIN_SECONDS < seconds
+        if caller_seconds_left is not None and is_cut_short:
+            seconds = caller_seconds_left - _MARGIN_SECONDS
         outcome = "failed"
         try:
-            verdict, operations = await self._ask(hook, record, attributes, form, seconds)
-            outcome = "denied" if verdict.refusal else "allowed"
-            record.failure = None
-        except (RemoteError, reviews.BadAnswer) as error:
+            response, operations = await self._send_review(hook, state, attributes, form, seconds)
+            outcome = "denied" if response.refusal else "allowed"
+            state.failure = None
+        except (RemoteError, reviews.InvalidResponse) as error:
             if isinstance(error, RemoteError):
-                failure = Failure(error.why, f"failed to call webhook: {error}", _now())
+                failure = CallFailure(error.why, f"failed to call webhook: {error}", _now())
             else:
-                failure = Failure(Why.BAD_ANSWER, str(error), _now())
+                failure = CallFailure(FailureCause.BAD_ANSWER, str(error), _now())
             why = failure.why
             # A timeout is the webhook's fault only if the webhook had its full timeoutSeconds.
-            if why is not Why.TIMEOUT or seconds == hook.spec.timeoutSeconds:
-                if record.failure is None:
+            if why is not FailureCause.TIMEOUT or seconds == hook.spec.timeoutSeconds:
+                if state.failure is None:
                     log.warning("a webhook fails", webhook=hook.name, of=hook.configuration, why=error)
-                record.failure = failure
+                state.failure = failure
             # A timeout caused by the caller's deadline is never ignored, or a caller could bypass the webhook
             # by setting a short deadline.
-            may_pass = hook.fails_open and not (is_cut_short and why is Why.TIMEOUT)
-            is_needed = attributes.configured.derived(Hooks).is_needed_by_one(attributes)
-            if not (may_pass or is_needed) and attributes.author.patience is None:
-                raise _blocked(hook, failure) from None
+            may_pass = hook.fails_open and not (is_cut_short and why is FailureCause.TIMEOUT)
+            is_needed = attributes.snapshot.memoized(WebhookIndex).is_needed_by_webhook_pod(attributes)
+            if not (may_pass or is_needed) and attributes.author.webhook_budget_seconds is None:
+                raise _call_failed_error(hook, failure) from None
             outcome = "ignored"
-            sort = "mutation" if hook.is_mutating else "validating"
-            attributes.annotate(f"failed-open.{annotation(sort, hook, round_)}", hook.name)
+            prefix = "mutation" if hook.is_mutating else "validating"
+            attributes.annotate(f"failed-open.{audit_key(prefix, hook, round_)}", hook.name)
             return []
         finally:
-            record.outcomes[attributes.operation, outcome] += 1
-            record.seconds += _now() - now
-        for key, value in verdict.annotations:
+            state.outcomes[attributes.operation, outcome] += 1
+            state.seconds += _now() - now
+        for key, value in response.annotations:
             attributes.annotate(key, value)
-        for warning in verdict.warnings:
+        for warning in response.warnings:
             attributes.warn(warning)
-        if verdict.refusal is not None:
-            raise verdict.refusal
+        if response.refusal is not None:
+            raise response.refusal
         return operations
 
-    async def _ask(
-        self, hook: Hook, record: Record, attributes: Attributes, form: Resource, seconds: float
-    ) -> tuple[reviews.Verdict, list[Json]]:
-        ends = _now() + seconds
+    async def _send_review(
+        self, hook: Hook, state: WebhookState, attributes: Attributes, form: Resource, seconds: float
+    ) -> tuple[reviews.ReviewResponse, list[Json]]:
+        deadline = _now() + seconds
         uid = uuid4_of(self._rng.getrandbits(128))
         version = reviews.review_version(hook.spec.admissionReviewVersions)
         # Give up this request's seat in API Priority and Fairness while it waits for the webhook.
         CURRENT_FLOW_ACCOUNT.get().release_seat()
         try:
             async with asyncio.timeout(seconds):
-                await record.turns.acquire()
+                await state.call_slots.acquire()
         except TimeoutError:
-            why = f"context deadline exceeded: {CALLS_AT_ONCE} earlier calls wait for their answers"
-            raise RemoteError(Why.TIMEOUT, why) from None
+            why = f"context deadline exceeded: {CONCURRENT_CALLS_MAX} earlier calls wait for their answers"
+            raise RemoteError(FailureCause.TIMEOUT, why) from None
         try:
-            objects = await attributes.encoded(form)
+            objects = await attributes.encoded_documents(form)
             if sum(map(len, objects)) > _LARGE_REVIEW_BYTES:
-                await self._turns.wait()
-            body = reviews.review_of(version, uid, attributes.request(form), *objects)
-            if (seconds := ends - _now()) <= 0:
-                raise RemoteError(Why.TIMEOUT, "context deadline exceeded")
-            limit = reviews.ANSWER_BYTES + 2 * len(body)
-            answer = await self._remote.post(hook.spec.clientConfig, body, seconds=seconds, limit=limit)
+                await self._pacer.wait()
+            body = reviews.encode_review(version, uid, attributes.admission_request(form), *objects)
+            if (seconds := deadline - _now()) <= 0:
+                raise RemoteError(FailureCause.TIMEOUT, "context deadline exceeded")
+            limit = reviews.RESPONSE_BYTES + 2 * len(body)
+            response_body = await self._remote.post(
+                hook.spec.clientConfig, body, seconds=seconds, limit=limit
+            )
 
-            def read() -> tuple[reviews.Verdict, list[Json]]:
-                verdict = reviews.verdict_of(answer, hook.name, version, uid, is_mutating=hook.is_mutating)
-                if verdict.refusal is not None or not verdict.patch:
-                    return verdict, []
-                return verdict, reviews.operations_of(verdict.patch, max(values_max(form), _PATCH_VALUES))
+            def read() -> tuple[reviews.ReviewResponse, list[Json]]:
+                response = reviews.decode_response(
+                    response_body, hook.name, version, uid, is_mutating=hook.is_mutating
+                )
+                if response.refusal is not None or not response.patch:
+                    return response, []
+                return response, reviews.parse_patch_operations(
+                    response.patch, max(values_max(form), _PATCH_VALUES)
+                )
 
-            return await compute_in_thread_if(len(answer) > LONG_BYTES, read, "decoding")
+            return await compute_in_thread_if(len(response_body) > LONG_BYTES, read, "decoding")
         finally:
-            record.turns.release()
+            state.call_slots.release()
 
 
 def values_max(form: Resource) -> int:
@@ -162,15 +168,15 @@ def values_max(form: Resource) -> int:
     return strategy_of(form.stored).values_max
 
 
-def annotation(sort: str, hook: Hook, round_: int) -> str:
+def audit_key(prefix: str, hook: Hook, round_: int) -> str:
     """Returns Kubernetes' audit annotation key for one call.
 
     `prefix` is for example "mutation" or "patch".
     """
-    return f"{sort}.webhook.admission.k8s.io/round_{round_}_index_{hook.index}"
+    return f"{prefix}.webhook.admission.k8s.io/round_{round_}_index_{hook.index}"
 
 
-def internal(why: str) -> ApiError:
+def internal_error(why: str) -> ApiError:
     """Returns Kubernetes' error for a webhook that has failed, as opposed to having denied the request."""
     error = InternalError(f"Internal error occurred: {why}")
     details = {"causes": [{"message": why}]}
@@ -178,12 +184,12 @@ def internal(why: str) -> ApiError:
     return error
 
 
-def _blocked(hook: Hook, failure: Failure) -> ApiError:
+def _call_failed_error(hook: Hook, failure: CallFailure) -> ApiError:
     remedy = advice.remedy(hook, failure.why)
-    return internal(
+    return internal_error(
         f'failed calling webhook "{hook.name}": {failure.message.rstrip(".")}. '
         f'The webhook belongs to the {hook.kind.kind} "{hook.configuration}", '
-        f"and {advice.cause(hook.spec.clientConfig, failure.why)}. {remedy[0].upper()}{remedy[1:]}"
+        f"and {advice.describe_cause(hook.spec.clientConfig, failure.why)}. {remedy[0].upper()}{remedy[1:]}"
     )
 
 

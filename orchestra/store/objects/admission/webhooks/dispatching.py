@@ -19,12 +19,17 @@ from orchestra.objects.patches import json_patch
 from orchestra.objects.patches.values import is_longer
 from orchestra.objects.syntax.json_values import check_tree
 from orchestra.store.objects.admission.attributes import Attributes, Json
-from orchestra.store.objects.admission.contract import run
+from orchestra.store.objects.admission.contract import run_pure
 from orchestra.store.objects.admission.matching import matching_form
 from orchestra.store.objects.admission.reviewing import Reviewer
-from orchestra.store.objects.admission.webhooks.calling import Calls, annotation, internal, values_max
-from orchestra.store.objects.admission.webhooks.hooks import Hook, Hooks
-from orchestra.store.objects.extension_client import Remote
+from orchestra.store.objects.admission.webhooks.calling import (
+    WebhookCaller,
+    audit_key,
+    internal_error,
+    values_max,
+)
+from orchestra.store.objects.admission.webhooks.hooks import Hook, WebhookIndex
+from orchestra.store.objects.extension_client import ExtensionClient
 
 if TYPE_CHECKING:
     from orchestra.pb import admissionregistration
@@ -33,29 +38,31 @@ if TYPE_CHECKING:
 _COPIES_BYTES_MAX = 128 << 10
 
 
-class Webhooks(Reviewer):
+class WebhookReviewer(Reviewer):
     """Dispatches requests to the admission webhooks. All ObjectStores of a master share one instance."""
 
-    def __init__(self, remote: Remote, rng: random.Random) -> None:
-        self.calls = Calls(remote, rng)
+    def __init__(self, remote: ExtensionClient, rng: random.Random) -> None:
+        self.calls = WebhookCaller(remote, rng)
         # The index that the last request used. A different one means that the configurations have changed.
-        self._known: Hooks | None = None
+        self._last_index: WebhookIndex | None = None
 
     def wants(self, attributes: Attributes) -> bool:
-        hooks = attributes.configured.derived(Hooks)
-        if hooks is not self._known:
-            self._known = hooks
+        hooks = attributes.snapshot.memoized(WebhookIndex)
+        if hooks is not self._last_index:
+            self._last_index = hooks
             self.calls.keep_only({each.key for each in hooks.all})
         return any(
-            matching_form(each.rules, each.is_equivalent, attributes) for each in hooks.covering(attributes)
+            matching_form(each.rules, each.is_equivalent, attributes) for each in hooks.candidates(attributes)
         )
 
-    async def mutate(self, attributes: Attributes, again: Callable[[], Awaitable[None]]) -> None:
+    async def mutate(self, attributes: Attributes, rerun_plugins: Callable[[], Awaitable[None]]) -> None:
         hooks = [
-            each for each in attributes.configured.derived(Hooks).covering(attributes) if each.is_mutating
+            each
+            for each in attributes.snapshot.memoized(WebhookIndex).candidates(attributes)
+            if each.is_mutating
         ]
         # The webhooks with `reinvocationPolicy: IfNeeded` that have been called.
-        content: set[Hook] = set()
+        reinvocable: set[Hook] = set()
         # The subset after whose call the object has changed. They are called again in the second round.
         due: set[Hook] = set()
         has_changed = False
@@ -63,36 +70,38 @@ class Webhooks(Reviewer):
             for hook in hooks:
                 if round_ and hook not in due:
                     continue
-                form = await _matching(hook, attributes)
+                form = await _form_if_matching(hook, attributes)
                 if form is None:
                     continue
-                if await self._mutate_by(hook, attributes, form, round_):
+                if await self._call_mutating(hook, attributes, form, round_):
                     has_changed = True
-                    due |= content
+                    due |= reinvocable
                 if cast("admissionregistration.MutatingWebhook", hook.spec).reinvocationPolicy == "IfNeeded":
-                    content.add(hook)
+                    reinvocable.add(hook)
             if round_ or not has_changed:
                 return
             before = attributes.obj
-            await again()
+            await rerun_plugins()
             if attributes.obj != before:
-                due |= content
+                due |= reinvocable
 
-    async def _mutate_by(self, hook: Hook, attributes: Attributes, form: Resource, round_: int) -> bool:
+    async def _call_mutating(self, hook: Hook, attributes: Attributes, form: Resource, round_: int) -> bool:
         """Calls a webhook and applies its patch. Returns whether the object has changed."""
-        about: Json = {"configuration": hook.configuration, "webhook": hook.name}
+        identity: Json = {"configuration": hook.configuration, "webhook": hook.name}
         has_changed = False
-        await attributes.confirm()
+        await attributes.check_preconditions()
         try:
             with attributes.author.waiting():
                 operations = await self.calls.call(hook, attributes, form, round_)
             if operations:
                 has_changed = await self._patch(hook, attributes, form, operations)
-                shown = {**about, "patch": operations, "patchType": "JSONPatch"}
-                attributes.annotate(annotation("patch", hook, round_), _text(shown), quoted=form.stored)
+                patch_record = {**identity, "patch": operations, "patchType": "JSONPatch"}
+                attributes.annotate(
+                    audit_key("patch", hook, round_), _compact_json(patch_record), quoted=form.stored
+                )
         finally:
             attributes.annotate(
-                annotation("mutation", hook, round_), _text({**about, "mutated": has_changed})
+                audit_key("mutation", hook, round_), _compact_json({**identity, "mutated": has_changed})
             )
         return has_changed
 
@@ -100,10 +109,10 @@ class Webhooks(Reviewer):
         self, hook: Hook, attributes: Attributes, form: Resource, operations: list[Json]
     ) -> bool:
         """Applies a webhook's JSON patch to the request's object. Returns whether the object has changed."""
-        before, _ = await attributes.objects(form)
+        before, _ = await attributes.documents(form)
         if before is None:
             why = "attempted to modify the object, which is not supported for this operation"
-            raise internal(f'admission webhook "{hook.name}" {why}')
+            raise internal_error(f'admission webhook "{hook.name}" {why}')
         is_long = (
             attributes.is_large
             or is_longer(operations, LONG_BYTES)
@@ -116,26 +125,26 @@ class Webhooks(Reviewer):
             return after
 
         try:
-            if (after := await run(is_long, patched)) == before:
+            if (after := await run_pure(is_long, patched)) == before:
                 return False
-            await attributes.replace(form, after, is_long=is_long)
+            await attributes.replace_object(form, after, is_long=is_long)
         except (BadRequest, Invalid) as error:
-            raise internal(
+            raise internal_error(
                 f'the patch of admission webhook "{hook.name}" of the {hook.kind.kind} '
                 f'"{hook.configuration}" does not apply: {error.message[:2048]}'
             ) from None
-        return (await attributes.objects(form))[0] != before
+        return (await attributes.documents(form))[0] != before
 
     async def validate(self, attributes: Attributes) -> None:
         matching: list[tuple[Hook, Resource]] = []
-        for hook in attributes.configured.derived(Hooks).covering(attributes):
+        for hook in attributes.snapshot.memoized(WebhookIndex).candidates(attributes):
             if not hook.is_mutating:
-                form = await _matching(hook, attributes)
+                form = await _form_if_matching(hook, attributes)
                 if form is not None:
                     matching.append((hook, form))
         if not matching:
             return
-        await attributes.confirm()
+        await attributes.check_preconditions()
         errors: list[ApiError] = []
 
         async def call(hook: Hook, form: Resource) -> None:
@@ -147,7 +156,7 @@ class Webhooks(Reviewer):
         with attributes.author.waiting():
             for _, form in matching:
                 # Fill the cache first, so that concurrent calls do not each convert the same objects.
-                await attributes.encoded(form)
+                await attributes.encoded_documents(form)
             async with asyncio.TaskGroup() as calls:
                 for hook, form in matching:
                     calls.create_task(call(hook, form))
@@ -155,21 +164,21 @@ class Webhooks(Reviewer):
             raise errors[0]
 
 
-async def _matching(hook: Hook, attributes: Attributes) -> Resource | None:
+async def _form_if_matching(hook: Hook, attributes: Attributes) -> Resource | None:
     """Returns the form in which a webhook gets the request, or None if the webhook does not match."""
     form = matching_form(hook.rules, hook.is_equivalent, attributes)
-    if form is None or not await hook.selectors.select(attributes):
+    if form is None or not await hook.selectors.matches(attributes):
         return None
     if not hook.spec.matchConditions:
         return form
     expressions = await import_in_thread("orchestra.store.objects.admission.expressions")
     with attributes.author.waiting():
-        held = await expressions.conditions_hold(hook.spec.matchConditions, attributes, form)
+        outcome = await expressions.conditions_hold(hook.spec.matchConditions, attributes, form)
     # A string is an evaluation error. Authors with a time budget for webhooks ignore all webhook failures.
-    if isinstance(held, str) and not hook.fails_open and attributes.author.patience is None:
-        raise attributes.forbidden(held)
-    return form if held is True else None
+    if isinstance(outcome, str) and not hook.fails_open and attributes.author.webhook_budget_seconds is None:
+        raise attributes.forbidden(outcome)
+    return form if outcome is True else None
 
 
-def _text(value: Any) -> str:
+def _compact_json(value: Any) -> str:
     return json.dumps(value, separators=(",", ":"))

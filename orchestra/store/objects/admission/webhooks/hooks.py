@@ -13,20 +13,20 @@ from orchestra.objects.kinds import (
     Kind,
 )
 from orchestra.store.objects.admission.attributes import Attributes
-from orchestra.store.objects.admission.configurations import Configured
-from orchestra.store.objects.admission.matching import Rule, Selectors
-from orchestra.store.objects.authors import NODES
+from orchestra.store.objects.admission.configurations import ConfigurationSnapshot
+from orchestra.store.objects.admission.matching import MatchRule, MatchSelectors
+from orchestra.store.objects.authors import NODES_GROUP
 
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import WebhookConfigurationLike, WebhookLike
 
 # The size of the cache from (operation, resource, subresource) to the webhooks that have a rule for it.
-_CHOICES_KEPT: Final = 512
+_RULE_CACHE_SIZE: Final = 512
 # The (resource, subresource) pairs that a node must write for a pod to start and to become ready.
-_FOR_PODS: Final = (("pods", "status"), ("serviceaccounts", "token"))
+_POD_STARTUP_WRITES: Final = (("pods", "status"), ("serviceaccounts", "token"))
 
 # The kind and the name of a configuration, and the name of one of its webhooks.
-Key = tuple[Kind, str, str]
+HookKey = tuple[Kind, str, str]
 
 
 class Hook:
@@ -43,44 +43,46 @@ class Hook:
         self.index = index
         self.name: str = spec.name
         # Identifies the webhook across updates of its configuration.
-        self.key: Key = kind, configuration, self.name
+        self.key: HookKey = kind, configuration, self.name
         self.is_mutating = kind is MUTATING_WEBHOOK_CONFIGURATION
         self.fails_open: bool = spec.failurePolicy == "Ignore"
         self.is_equivalent: bool = spec.matchPolicy == "Equivalent"
-        self.rules = [Rule(each) for each in spec.rules]
-        self.selectors = Selectors(spec)
+        self.rules = [MatchRule(each) for each in spec.rules]
+        self.selectors = MatchSelectors(spec)
 
 
-class Hooks:
+class WebhookIndex:
     """All webhooks of a snapshot of the configurations. Get it with `snapshot.memoized(WebhookIndex)`."""
 
-    def __init__(self, configured: Configured) -> None:
+    def __init__(self, snapshot: ConfigurationSnapshot) -> None:
         self.all: list[Hook] = []
         kind: Kind[WebhookConfigurationLike]
         for kind in (MUTATING_WEBHOOK_CONFIGURATION, VALIDATING_WEBHOOK_CONFIGURATION):
-            configurations: Sequence[WebhookConfigurationLike] = configured.of(kind)
+            configurations: Sequence[WebhookConfigurationLike] = snapshot.objects_of(kind)
             named = [(each.metadata.name, spec) for each in configurations for spec in each.webhooks]
             self.all += (Hook(kind, name, spec, index) for index, (name, spec) in enumerate(named))
-        self._homes = {each.spec.clientConfig.service.namespace for each in self.all}
-        self._covering = lru_cache(_CHOICES_KEPT)(partial(_find, self.all))
+        self._service_namespaces = {each.spec.clientConfig.service.namespace for each in self.all}
+        self._candidates = lru_cache(_RULE_CACHE_SIZE)(partial(_with_rule_for, self.all))
 
-    def covering(self, attributes: Attributes) -> Sequence[Hook]:
+    def candidates(self, attributes: Attributes) -> Sequence[Hook]:
         """Returns the webhooks with a rule for the request's operation and resource, in any API group."""
-        return self._covering(attributes.operation, attributes.form.plural, attributes.subresource)
+        return self._candidates(attributes.operation, attributes.form.plural, attributes.subresource)
 
-    def is_needed_by_one(self, attributes: Attributes) -> bool:
+    def is_needed_by_webhook_pod(self, attributes: Attributes) -> bool:
         """Returns whether this is a node's write that a webhook's own pod may need to start or become ready.
 
         A failed webhook call must not block such a write, or the webhook could never recover from a restart.
         """
         return (
-            (attributes.form.plural, attributes.subresource) in _FOR_PODS
-            and attributes.namespace in self._homes
-            and NODES in attributes.author.groups
+            (attributes.form.plural, attributes.subresource) in _POD_STARTUP_WRITES
+            and attributes.namespace in self._service_namespaces
+            and NODES_GROUP in attributes.author.groups
         )
 
 
-def _find(hooks: Sequence[Hook], operation: str, resource: str, subresource: str) -> Sequence[Hook]:
+def _with_rule_for(hooks: Sequence[Hook], operation: str, resource: str, subresource: str) -> Sequence[Hook]:
     return [
-        hook for hook in hooks if any(rule.covers(operation, resource, subresource) for rule in hook.rules)
+        hook
+        for hook in hooks
+        if any(rule.matches_operation(operation, resource, subresource) for rule in hook.rules)
     ]

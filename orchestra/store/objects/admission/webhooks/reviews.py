@@ -17,9 +17,9 @@ Json = dict[str, Any]
 
 GROUP: Final = "admission.k8s.io"
 # A response may have twice the size of the request, which some webhooks echo, plus this many bytes.
-ANSWER_BYTES: Final = 3 << 20
+RESPONSE_BYTES: Final = 3 << 20
 # JSON with more commas and opening brackets than this is not parsed: that would take too long.
-MARKS_MAX: Final = 300_000
+JSON_DELIMITERS_MAX: Final = 300_000
 ANNOTATIONS_MAX: Final = 64
 WARNINGS_MAX: Final = 32
 # As in Kubernetes, if the warnings together exceed the first limit, each is truncated to the second.
@@ -30,11 +30,11 @@ _CAUSES_MAX: Final = 64
 _JSON_PATCH: Final = "JSONPatch"
 
 
-class BadAnswer(Exception):
+class InvalidResponse(Exception):
     """A response is not a valid AdmissionReview. It counts as a failed call, so the failurePolicy applies."""
 
 
-class Verdict(NamedTuple):
+class ReviewResponse(NamedTuple):
     """The checked content of a webhook's response."""
 
     # None if the request is allowed.
@@ -51,7 +51,7 @@ def review_version(accepted: Sequence[str]) -> str:
     return next((each for each in accepted if each in ("v1", "v1beta1")), "v1")
 
 
-def review_of(version: str, uid: str, request: Json, obj: bytes, old: bytes) -> bytes:
+def encode_review(version: str, uid: str, request: Json, obj: bytes, old: bytes) -> bytes:
     """Encodes an AdmissionReview. `obj` and `old` are the new and the old object, already encoded as JSON."""
     request = {"uid": uid, **request}
     review = {"kind": "AdmissionReview", "apiVersion": f"{GROUP}/{version}", "request": request}
@@ -60,13 +60,13 @@ def review_of(version: str, uid: str, request: Json, obj: bytes, old: bytes) -> 
     return b'%b,"object":%b,"oldObject":%b}}' % (head, obj, old)
 
 
-def verdict_of(answer: bytes, name: str, version: str, uid: str, *, is_mutating: bool) -> Verdict:
+def decode_response(body: bytes, name: str, version: str, uid: str, *, is_mutating: bool) -> ReviewResponse:
     """Decodes the response of the webhook `name` to the review `uid`. Raises: InvalidResponse."""
     try:
-        review = large_json.loads(_bounded(answer, "the answer").decode(errors="replace"))
+        review = large_json.loads(_check_value_count(body, "the answer").decode(errors="replace"))
     except (BadRequest, ValueError, RecursionError) as error:
         why = "it is nested too deeply" if isinstance(error, RecursionError) else error
-        raise BadAnswer(f"failed to call webhook: cannot read the answer: {why}") from None
+        raise InvalidResponse(f"failed to call webhook: cannot read the answer: {why}") from None
     if not isinstance(review, dict):
         raise _invalid("the answer is no JSON object")
     response = _field(review, "response", dict)
@@ -79,30 +79,30 @@ def verdict_of(answer: bytes, name: str, version: str, uid: str, *, is_mutating:
     if version == "v1":
         _check_v1(review, response, uid, bool(patch), is_mutating)
     annotations = list(_field(response, "auditAnnotations", dict).items())[:ANNOTATIONS_MAX]
-    return Verdict(
+    return ReviewResponse(
         None if _field(response, "allowed", bool) else _refusal(name, _field(response, "status", dict)),
         patch if is_mutating else b"",
         _warnings(_field(response, "warnings", list)),
-        [(f"{name}/{_text(key, 63)}", _text(value)) for key, value in annotations],
+        [(f"{name}/{_safe_string(key, 63)}", _safe_string(value)) for key, value in annotations],
     )
 
 
-def operations_of(patch: bytes, values_max: int) -> list[Any]:
+def parse_patch_operations(patch: bytes, values_max: int) -> list[Any]:
     """Parses a response's JSON patch of at most `values_max` JSON values. Raises: InvalidResponse."""
     try:
-        operations, _ = load_json(_bounded(patch, "the patch"), "the patch", values_max)
+        operations, _ = load_json(_check_value_count(patch, "the patch"), "the patch", values_max)
         if operations is not None and not (
             isinstance(operations, list) and all(isinstance(each, dict) for each in operations)
         ):
             raise BadRequest("a JSON patch is a list of operations")
     except BadRequest as error:
-        raise BadAnswer(f"received undecodable patch in webhook response: {error}") from None
+        raise InvalidResponse(f"received undecodable patch in webhook response: {error}") from None
     return operations or []
 
 
-def _bounded(data: bytes, subject: str) -> bytes:
-    if len(data) > MARKS_MAX and sum(map(data.count, (b",", b"[", b"{"))) > MARKS_MAX:
-        raise BadRequest(f"{subject} has more than {MARKS_MAX} values")
+def _check_value_count(data: bytes, subject: str) -> bytes:
+    if len(data) > JSON_DELIMITERS_MAX and sum(map(data.count, (b",", b"[", b"{"))) > JSON_DELIMITERS_MAX:
+        raise BadRequest(f"{subject} has more than {JSON_DELIMITERS_MAX} values")
     return data
 
 
@@ -111,9 +111,9 @@ def _check_v1(review: Json, response: Json, uid: str, has_patch: bool, is_mutati
 
     Raises: InvalidResponse.
     """
-    if (answered := _field(response, "uid", str)) != uid:
-        raise _invalid(f'expected response.uid="{uid}", got "{_text(answered, 64)}"')
-    api_version, kind = (_text(_field(review, each, str), 64) for each in ("apiVersion", "kind"))
+    if (response_uid := _field(response, "uid", str)) != uid:
+        raise _invalid(f'expected response.uid="{uid}", got "{_safe_string(response_uid, 64)}"')
+    api_version, kind = (_safe_string(_field(review, each, str), 64) for each in ("apiVersion", "kind"))
     if (api_version, kind) != (f"{GROUP}/v1", "AdmissionReview"):
         got = f"{api_version if '/' in api_version else f'/{api_version}'}, Kind={kind}"
         raise _invalid(f"expected webhook response of {GROUP}/v1, Kind=AdmissionReview, got {got}")
@@ -125,23 +125,23 @@ def _check_v1(review: Json, response: Json, uid: str, has_patch: bool, is_mutati
         given, missing = ("patch", "patchType") if has_patch else ("patchType", "patch")
         raise _invalid(f"webhook returned response.{given} but not response.{missing}")
     if has_patch and patch_type != _JSON_PATCH:
-        raise BadAnswer(f'unsupported patch type "{_text(patch_type, 64)}"')
+        raise InvalidResponse(f'unsupported patch type "{_safe_string(patch_type, 64)}"')
 
 
 def _refusal(name: str, given: Json) -> ApiError:
     """Returns the error for a denial. The REST API sends the webhook's own code and reason to the client."""
-    reason = _text(_field(given, "reason", str), 1024)
+    reason = _safe_string(_field(given, "reason", str), 1024)
     code = _field(given, "code", int)
-    why = _text(_field(given, "message", str)) or reason
+    why = _safe_string(_field(given, "message", str)) or reason
     message = f'admission webhook "{name}" denied the request' + (
         f": {why}" if why else " without explanation"
     )
     status: Json = {"message": message, "reason": reason or None, "code": code if 400 <= code < 600 else 400}
     if details := _field(given, "details", dict):
         status["details"] = {
-            **_texts(details, "name", "group", "kind", "uid"),
+            **_string_fields(details, "name", "group", "kind", "uid"),
             "causes": [
-                _texts(each, "reason", "message", "field")
+                _string_fields(each, "reason", "message", "field")
                 for each in _field(details, "causes", list)[:_CAUSES_MAX]
                 if isinstance(each, dict)
             ],
@@ -156,7 +156,7 @@ def _refusal(name: str, given: Json) -> ApiError:
 
 def _warnings(given: list[Any]) -> list[str]:
     """Returns the printable warnings, truncated so that they fit into HTTP headers."""
-    texts = [text for text in map(_text, given[:WARNINGS_MAX]) if text and text.isprintable()]
+    texts = [text for text in map(_safe_string, given[:WARNINGS_MAX]) if text and text.isprintable()]
     if sum(map(len, texts)) > _WARNINGS_CHARS_MAX:
         return [each[:_CUT_WARNING_CHARS] for each in texts[: _WARNINGS_CHARS_MAX // _CUT_WARNING_CHARS]]
     return texts
@@ -170,16 +170,16 @@ def _field(holder: Mapping[str, Any], name: str, expected: type) -> Any:
     return value or expected()
 
 
-def _texts(holder: Json, *names: str) -> dict[str, str]:
-    return {name: text for name in names if (text := _text(_field(holder, name, str), 1024))}
+def _string_fields(holder: Json, *names: str) -> dict[str, str]:
+    return {name: text for name in names if (text := _safe_string(_field(holder, name, str), 1024))}
 
 
-def _text(value: Any, chars_max: int = _TEXT_CHARS_MAX) -> str:
+def _safe_string(value: Any, chars_max: int = _TEXT_CHARS_MAX) -> str:
     """Truncates a string, and replaces lone surrogates, which cannot be encoded as UTF-8."""
     if not isinstance(value, str | None):
         raise _invalid("a warning or an annotation is no string")
     return (value or "")[:chars_max].encode(errors="replace").decode()
 
 
-def _invalid(why: str) -> BadAnswer:
-    return BadAnswer(f"received invalid webhook response: {why}")
+def _invalid(why: str) -> InvalidResponse:
+    return InvalidResponse(f"received invalid webhook response: {why}")

@@ -6,7 +6,7 @@ import json
 import pytest
 
 from orchestra.objects.custom.conversion_review import Review, WrongAnswer
-from orchestra.store.objects.extension_client import Answer, RemoteError, Why
+from orchestra.store.objects.extension_client import ExtensionResponse, FailureCause, RemoteError
 from tests.unit.api.rest.custom.widgets import (
     APPLY,
     MERGE,
@@ -77,11 +77,11 @@ class Webhook:
 
     async def send(self, server, method, target, headers, body, *, seconds, limit):
         if self.is_down:
-            raise RemoteError(Why.NO_ENDPOINTS, "no endpoints available")
+            raise RemoteError(FailureCause.NO_ENDPOINTS, "no endpoints available")
         review = answer_to(body)
         self.calls.append(len(review["response"]["convertedObjects"]))
         self.spoil(review)
-        return Answer(200, json.dumps(review).encode())
+        return ExtensionResponse(200, json.dumps(review).encode())
 
 
 @pytest.fixture

@@ -12,14 +12,22 @@ from orchestra.objects import kinds
 from orchestra.objects.custom import Definition, Version
 from orchestra.objects.schemas.nodes import Node
 from orchestra.pb import apiextensions
-from orchestra.store.objects.admission.configurations import Configured
+from orchestra.store.objects.admission.configurations import ConfigurationSnapshot
 from orchestra.store.objects.admission.webhooks.hooks import Hook
 from scripts.cost_fuzzer.extensions import EXTENSIONS, GROUP
 from scripts.cost_fuzzer.items import MESSAGES
 from scripts.cost_fuzzer.sending import Sent
 from tests.unit.api.rest.custom.widgets import MERGE, good
 
-KEPT = (Definition, Version, Node, kinds.AddedKind, apiextensions.CustomResourceDefinition, Configured, Hook)
+KEPT = (
+    Definition,
+    Version,
+    Node,
+    kinds.AddedKind,
+    apiextensions.CustomResourceDefinition,
+    ConfigurationSnapshot,
+    Hook,
+)
 
 
 @pytest.fixture

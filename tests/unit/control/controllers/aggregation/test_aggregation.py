@@ -14,11 +14,11 @@ from orchestra.control.controllers.aggregation.plans import (
 from orchestra.objects.aggregation import BUILT_IN, availability, is_available
 from orchestra.objects.kinds import API_SERVICE, CONFIG_MAP, NAMESPACE
 from orchestra.pb import core, discovery, meta
-from orchestra.store.objects.extension_client import RemoteError, Why
+from orchestra.store.objects.extension_client import FailureCause, RemoteError
 from tests.aggregated_server import NAME, Things, add_service, api_service
 from tests.unit.control.controllers.cluster import World
 
-REFUSED = RemoteError(Why.REFUSED, "dial tcp 10.0.0.1:443: connect: connection refused")
+REFUSED = RemoteError(FailureCause.REFUSED, "dial tcp 10.0.0.1:443: connect: connection refused")
 
 
 async def until_reason(world, reason: str):

@@ -8,7 +8,7 @@ import pytest
 from orchestra.objects.codec import from_manifest
 from orchestra.objects.kinds import DEPLOYMENT, HORIZONTAL_POD_AUTOSCALER
 from orchestra.objects.workloads.scale_to_zero import ASLEEP, SLEEP_AFTER
-from orchestra.store.objects.extension_client import Answer, RemoteError, Why
+from orchestra.store.objects.extension_client import ExtensionResponse, FailureCause, RemoteError
 from tests.aggregated_server import ROOT, Things, add_service, api_service
 from tests.simulation.cluster.builders import service
 from tests.unit.api.rest.asking import Rest
@@ -33,28 +33,28 @@ class Adapter(Things):
 
     def __init__(self, world) -> None:
         super().__init__()
-        self.answers: dict[str, Answer] = {}
+        self.answers: dict[str, ExtensionResponse] = {}
         self.asked: list[str] = []
         self.scale = {"metadata": {}, "spec": {"replicas": 1}, "status": {"selector": "app=thing"}}
         self.hooks = Servers(hooks=deny)
         self._world = world
 
-    async def send(self, server, method, target, headers, body, *, seconds, limit) -> Answer:
+    async def send(self, server, method, target, headers, body, *, seconds, limit) -> ExtensionResponse:
         name = target.partition("?")[0].rpartition("/")[2]
         if method == "POST":
             return await self.hooks.send(server, method, target, headers, body, seconds=seconds, limit=limit)
         if target == f"{ROOT}/namespaces/default/things/web/scale":
             self.scale = json.loads(body) if method == "PUT" else self.scale
-            return Answer(200, json.dumps(self.scale).encode())
+            return ExtensionResponse(200, json.dumps(self.scale).encode())
         if ".metrics." not in target or "/namespaces/" not in target:
             return await super().send(server, method, target, headers, body, seconds=seconds, limit=limit)
         self.asked.append(target)
         if name == "slow":
             await asyncio.sleep(seconds)
-            raise RemoteError(Why.TIMEOUT, f"no answer at port {40_000 + len(self.asked)}")
+            raise RemoteError(FailureCause.TIMEOUT, f"no answer at port {40_000 + len(self.asked)}")
         names = [pod.metadata.name for pod in self._world.active()] if "/pods/" in target else ["web"]
         items = [{"describedObject": {"name": each}, "value": "30"} for each in names]
-        return self.answers.get(name) or Answer(200, json.dumps({"items": items}).encode())
+        return self.answers.get(name) or ExtensionResponse(200, json.dumps({"items": items}).encode())
 
 
 async def serve(world, version: str = "v1beta2") -> Adapter:
@@ -132,10 +132,13 @@ async def test_a_hanging_adapter_holds_up_nothing_and_is_reported_once(world):
 @pytest.mark.parametrize(
     ("answer", "said"),
     [
-        (Answer(404, b'{"kind": "Status", "message": "no such metric"}'), "metrics API: no such metric"),
-        (Answer(200, b'{"items": []}'), "no metrics returned from external metrics API"),
-        (Answer(200, b'{"items": [{"value": "NaN"}]}'), "is no list of metrics"),
-        (Answer(200, b"<html>"), "is no list of metrics"),
+        (
+            ExtensionResponse(404, b'{"kind": "Status", "message": "no such metric"}'),
+            "metrics API: no such metric",
+        ),
+        (ExtensionResponse(200, b'{"items": []}'), "no metrics returned from external metrics API"),
+        (ExtensionResponse(200, b'{"items": [{"value": "NaN"}]}'), "is no list of metrics"),
+        (ExtensionResponse(200, b"<html>"), "is no list of metrics"),
     ],
 )
 async def test_a_bad_answer_is_reported_until_a_good_one_comes(world, answer, said):

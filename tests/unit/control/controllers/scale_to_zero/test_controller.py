@@ -321,7 +321,7 @@ async def apply(world: World, replicas: int | None) -> None:
 async def server_apply(world: World, replicas: int | None) -> None:
     body = {"apiVersion": "apps/v1", "kind": "Deployment", **to_json(manifest(replicas))}
     await world.objects.server_apply(
-        DEPLOYMENT, "default", "web", body, force=False, how=WriteOptions("helm")
+        DEPLOYMENT, "default", "web", body, force=False, write_options=WriteOptions("helm")
     )
 
 

@@ -5,7 +5,7 @@ import asyncio
 from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM, RESOURCE_QUOTA, VOLUME_ATTRIBUTES_CLASS
 from orchestra.pb import core
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.admission import for_the_api
+from orchestra.store.objects.admission import controller_plugins
 from tests.conformance.claims import claim as claim_manifest
 from tests.conformance.claims import volume
 from tests.conformance.place import message
@@ -15,7 +15,7 @@ from tests.waiting import until
 
 
 async def test_a_class_goes_with_its_last_claim(world: World) -> None:
-    api = ObjectStore(world.store, clock=world.clock, plugins=for_the_api())
+    api = ObjectStore(world.store, clock=world.clock, plugins=controller_plugins())
     await api.create(sample(VOLUME_ATTRIBUTES_CLASS, "fast"))
     claim = sample(PERSISTENT_VOLUME_CLAIM, "data")
     claim.spec.volumeAttributesClassName = "fast"

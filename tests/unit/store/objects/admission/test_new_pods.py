@@ -13,7 +13,7 @@ from orchestra.objects.pods.references import config_references
 from orchestra.pb import core, meta
 from orchestra.store.mvcc.model import Put, Txn
 from orchestra.store.objects import ObjectStore, WriteOptions
-from orchestra.store.objects.encoding import stored
+from orchestra.store.objects.encoding import encode_for_storage
 from tests.unit.store.samples import pod
 
 LOST = default_tolerations.UNREACHABLE_TAINT
@@ -65,8 +65,8 @@ async def test_a_missing_account_refuses_only_a_strict_create(objects: ObjectSto
     wanted.spec.serviceAccountName = "robot"
     why = 'error looking up service account default/robot: serviceaccount "robot" not found'
     with pytest.raises(Forbidden, match=why):
-        await objects.create(wanted, how=WriteOptions(strict=True))
-    await objects.create(wanted, how=WriteOptions(warn=warnings.append))
+        await objects.create(wanted, write_options=WriteOptions(strict=True))
+    await objects.create(wanted, write_options=WriteOptions(warn=warnings.append))
     assert warnings == [why]
 
 
@@ -122,7 +122,7 @@ async def test_a_pod_of_an_earlier_release_stays_as_it_is(objects: ObjectStore) 
         old.spec.ClearField(field)
     del old.spec.tolerations[1:], old.spec.containers[0].volumeMounts[:]
     old.metadata.ClearField("annotations")
-    await objects.store.txn(Txn(success=[Put(POD.key("default", "a").encode(), stored(old))]))
+    await objects.store.txn(Txn(success=[Put(POD.key("default", "a").encode(), encode_for_storage(old))]))
     labelled = await objects.patch(POD, "default", "a", "merge", b'{"metadata": {"labels": {"x": "y"}}}')
     assert labelled.spec == old.spec
     assert token_volume.for_agent(labelled) is labelled

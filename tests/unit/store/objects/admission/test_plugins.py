@@ -8,7 +8,7 @@ from orchestra.objects.kinds import NODE, POD, PRIORITY_CLASS, RUNTIME_CLASS
 from orchestra.pb import core, networking, scheduling
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.admission import for_the_api
+from orchestra.store.objects.admission import controller_plugins
 from orchestra.store.objects.options import WriteOptions
 from tests.unit.control.edge.leader import ingress
 from tests.unit.store.samples import pod, sample
@@ -89,7 +89,7 @@ async def test_a_pod_of_a_missing_runtime_class_is_refused(objects: ObjectStore)
 
 
 async def test_only_a_callers_node_begins_as_not_ready(store: MemoryStore, clock: ManualClock) -> None:
-    api = ObjectStore(store, clock=clock, plugins=for_the_api())
+    api = ObjectStore(store, clock=clock, plugins=controller_plugins())
     (taint,) = (await api.create(sample(NODE, "a"))).spec.taints
     assert (taint.key, taint.effect) == ("node.kubernetes.io/not-ready", "NoSchedule")
     assert not (await api.guarded(()).create(sample(NODE, "b"))).spec.taints
@@ -101,7 +101,7 @@ async def test_an_ingress_class_that_does_not_exist_gives_a_warning(objects: Obj
         await objects.create(networking.IngressClass(metadata={"name": name}, spec=spec))
         made, said = ingress(name, "a.org/ web"), []
         made.spec.ingressClassName = "nginx"
-        await objects.create(made, how=WriteOptions(warn=said.append))
+        await objects.create(made, write_options=WriteOptions(warn=said.append))
         return [each.partition(". ")[0] for each in said]
 
     assert await warnings_after_class("other") == []

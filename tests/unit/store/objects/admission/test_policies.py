@@ -82,7 +82,7 @@ async def test_a_policy_refuses_a_create_before_its_resource_version_does(object
         sent = config(a=value)
         sent.metadata.resourceVersion = "7"
         with pytest.raises(error):
-            await objects.create(sent, how=WriteOptions(strict=True))
+            await objects.create(sent, write_options=WriteOptions(strict=True))
 
 
 ENDLESS = "object.data.all(a, object.data.all(b, object.data.all(c, object.data.all(d, a != ''))))"
@@ -193,7 +193,7 @@ async def test_warnings_and_the_audit_log(objects):
     )
     warnings, noted = [], {}
     with writing_as(Author("ann", annotate=lambda key, value, quoted: noted.update({key: value}))):
-        await objects.create(config(), how=WriteOptions(warn=warnings.append))
+        await objects.create(config(), write_options=WriteOptions(warn=warnings.append))
     assert warnings == ["Validation failed for ValidatingAdmissionPolicy 'p' with binding 'b': m"]
     assert json.loads(noted.pop("validation.policy.admission.k8s.io/validation_failure")) == [
         {

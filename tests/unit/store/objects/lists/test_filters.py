@@ -7,10 +7,10 @@ from orchestra.objects.selectors import parse_field_selector, parse_label_select
 from orchestra.pb import core
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.model import Put, Range, RangeResult
-from orchestra.store.objects.encoding import Decoder, UnreadableObject, stored
+from orchestra.store.objects.encoding import ObjectDecoder, UnreadableObject, encode_for_storage
 from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.lists.filters import Filter
-from orchestra.store.objects.lists.lister import Lister
+from orchestra.store.objects.lists.lister import ObjectLister
 
 
 def pod(number: int) -> core.Pod:
@@ -36,7 +36,7 @@ class CountingStore(GuardedStore):
 
 async def filled() -> CountingStore:
     store = CountingStore(MemoryStore())
-    puts = [Put(POD.key("default", each.metadata.name).encode(), stored(each)) for each in PODS]
+    puts = [Put(POD.key("default", each.metadata.name).encode(), encode_for_storage(each)) for each in PODS]
     for first in range(0, len(puts), 100):
         await store.commit((), puts[first : first + 100])
     return store
@@ -55,16 +55,16 @@ async def filled() -> CountingStore:
     ],
 )
 async def test_pages_have_what_the_selectors_match(labels: str, fields: str) -> None:
-    store, decoder = await filled(), Decoder()
+    store, decoder = await filled(), ObjectDecoder()
     wanted = Filter(POD, "", parse_label_selector(labels), parse_field_selector(fields))
-    lister, keys, token = Lister(store, decoder), [], ""
+    lister, keys, token = ObjectLister(store, decoder), [], ""
     while True:
         page = await lister.page(wanted, 200, token)
         keys += [kv.key.rpartition(b"/")[2].decode() for kv in page.kvs]
         if not (token := page.continue_):
             break
     assert keys == [each.metadata.name for each in PODS if wanted.matches(each)]
-    assert decoder.decoded < 50
+    assert decoder.decode_count < 50
     # The first list of a node's pods also counts all pods, and has them indexed.
     assert store.reads <= 2 * (1 + len(keys) // 200 + fields.endswith("=n7"))
 
@@ -73,4 +73,4 @@ async def test_a_damaged_object_is_named() -> None:
     store = await filled()
     await store.commit((), [Put(POD.key("default", "p00100").encode(), b"\x0a\xff")])
     with pytest.raises(UnreadableObject, match="p00100"):
-        await Lister(store, Decoder()).page(Filter(POD, "", parse_label_selector("!rare")))
+        await ObjectLister(store, ObjectDecoder()).page(Filter(POD, "", parse_label_selector("!rare")))

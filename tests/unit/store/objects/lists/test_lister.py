@@ -80,7 +80,7 @@ async def test_a_selected_list_decodes_only_what_may_match(objects: ObjectStore,
     reader = ObjectStore(store, clock=clock)
     assert _names(await reader.list_encoded(POD, labels=parse_label_selector("app=app-b"))) == "b"
     assert _names(await reader.list_encoded(POD, fields=parse_field_selector("spec.nodeName=node-1"))) == "c"
-    assert reader.decoder.decoded == 2
+    assert reader.decoder.decode_count == 2
 
 
 @pytest.mark.parametrize(

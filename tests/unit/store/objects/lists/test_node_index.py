@@ -10,7 +10,7 @@ from orchestra.objects.selectors import parse_field_selector, parse_label_select
 from orchestra.store.mvcc.model import DeleteRange, Put, Txn
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.encoding import UnreadableObject
-from orchestra.store.objects.lists.node_index import AT_ONCE_PODS, NodeIndex
+from orchestra.store.objects.lists.node_index import INLINE_BUILD_PODS_MAX, NodeIndex
 from tests.unit.store.samples import pod
 
 
@@ -67,7 +67,7 @@ async def test_a_damaged_pod_of_the_node_is_not_left_out_in_silence(objects: Obj
 
 
 async def test_no_list_waits_while_many_pods_are_indexed(objects: ObjectStore, store) -> None:
-    puts = [_put(f"p{at}", f"n{at % 100}") for at in range(AT_ONCE_PODS + 100)]
+    puts = [_put(f"p{at}", f"n{at % 100}") for at in range(INLINE_BUILD_PODS_MAX + 100)]
     for first in range(0, len(puts), 100):
         await store.txn(Txn(success=puts[first : first + 100]))
     index = NodeIndex(objects.guarded_store)

@@ -46,7 +46,7 @@ async def write(objects: ObjectStore, kind: Kind, place: tuple[str, str], step: 
     group, _, short = version.rpartition("/")
     how = WriteOptions(step["manager"], strict=True, view=objects.kinds.find(group, short, kind.plural))
     if op in ("merge", "json", "strategic"):
-        await objects.patch(kind, *place, op, json.dumps(body).encode(), subresource=sub, how=how)
+        await objects.patch(kind, *place, op, json.dumps(body).encode(), subresource=sub, write_options=how)
         return 200
     metadata = {"name": place[1], **body.get("metadata", {})}
     whole = {**body, "metadata": {key: one for key, one in metadata.items() if (key, one) != ("name", None)}}
@@ -54,18 +54,24 @@ async def write(objects: ObjectStore, kind: Kind, place: tuple[str, str], step: 
         stated = ("autoscaling/v1", "Scale") if sub == "scale" else (version, kind.kind)
         whole = {"apiVersion": stated[0], "kind": stated[1], **whole}
         _, created = await objects.server_apply(
-            kind, *place, whole, force=step.get("force", False), subresource=sub, dry_run=dry, how=how
+            kind,
+            *place,
+            whole,
+            force=step.get("force", False),
+            subresource=sub,
+            dry_run=dry,
+            write_options=how,
         )
         return 201 if created else 200
     if op == "create":
-        await objects.create(decoded(kind.message, whole), how=how)
+        await objects.create(decoded(kind.message, whole), write_options=how)
         return 201
     if sub == "scale":
-        await objects.update_scale(kind, decoded(autoscaling.Scale, whole), how=how)
+        await objects.update_scale(kind, decoded(autoscaling.Scale, whole), write_options=how)
         return 200
     if op == "update":
         whole = merge_patch(to_json(public(await objects.get(kind, *place))), body)
-    await objects.update(decoded(kind.message, whole), how=how)
+    await objects.update(decoded(kind.message, whole), write_options=how)
     return 200
 
 

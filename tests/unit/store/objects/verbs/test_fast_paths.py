@@ -158,7 +158,7 @@ async def test_a_report_stores_what_an_update_of_the_status_stores(has_manager, 
         if has_manager:
             body = b'{"status": {"podIP": "10.0.0.9"}}'
             await objects.patch(
-                POD, "default", "p", "merge", body, subresource="status", how=WriteOptions("me")
+                POD, "default", "p", "merge", body, subresource="status", write_options=WriteOptions("me")
             )
         if has_webhook:
             await objects.create(configuration("Mutating", hook("h", rule("pods/status"))))

@@ -104,5 +104,5 @@ async def test_objects_are_decoded_once_or_never(objects: ObjectStore, store: Me
     with reader.watch(POD) as watch:
         for event in (await _next(watch)).events:
             assert event.obj.metadata.name
-    assert reader.decoder.decoded == 20
-    assert objects.decoder.decoded == 0, "what this process wrote it need not decode"
+    assert reader.decoder.decode_count == 20
+    assert objects.decoder.decode_count == 0, "what this process wrote it need not decode"

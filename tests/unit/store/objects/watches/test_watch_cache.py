@@ -17,7 +17,7 @@ from orchestra.store.mvcc.model import Put, Txn
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.lists.filters import Filter
 from orchestra.store.objects.watches import watch_cache
-from orchestra.store.objects.watches.watcher_index import Audiences
+from orchestra.store.objects.watches.watcher_index import WatcherIndex
 from tests.unit.store.samples import pod
 
 
@@ -77,7 +77,7 @@ async def test_watchers_of_any_filter_get_one_event(objects: ObjectStore, watche
 
 
 async def test_a_change_concerns_only_the_filters_that_can_match(objects: ObjectStore, store) -> None:
-    audiences = Audiences(POD, objects.decoder)
+    audiences = WatcherIndex(POD, objects.decoder)
     for text in ("a", "b", "default"):
         audiences.add(Filter(POD, text), f"namespace {text}")
         audiences.add(Filter(POD, text, **_selectors("app=a")), f"label in {text}")
@@ -89,7 +89,7 @@ async def test_a_change_concerns_only_the_filters_that_can_match(objects: Object
         await objects.bind("default", "a", created.metadata.uid, "b")
         (change,) = (await anext(watch)).events
     expected = ["label a", "label in default", "name a", "namespace default", "node b"]
-    assert sorted(audiences.concerned(change)) == expected
+    assert sorted(audiences.candidates(change)) == expected
 
 
 @pytest.mark.parametrize("seed", range(6))
@@ -97,7 +97,7 @@ async def test_feeds_tell_what_the_history_tells(
     objects: ObjectStore, store, watches, monkeypatch, seed
 ) -> None:
     """Watchers begin at any revision and read at any pace, so that they join and are dropped again and again."""
-    monkeypatch.setattr(watch_cache, "BEHIND_BYTES", 4000)
+    monkeypatch.setattr(watch_cache, "MAX_LAG_BYTES", 4000)
     monkeypatch.setattr(watch_cache, "RECENT_BYTES", 3000)
     monkeypatch.setattr(watch_cache, "BATCH_BYTES", 1500)
     rng, first, pairs = random.Random(seed), store.revision, []
@@ -149,7 +149,7 @@ async def test_a_watcher_that_never_reads_holds_no_events(objects: ObjectStore, 
     await _settle()
     await objects.create(_config("first"))
     await waiting
-    for number in range(watch_cache.BEHIND_BYTES * 3 // 2 // 500_000):
+    for number in range(watch_cache.MAX_LAG_BYTES * 3 // 2 // 500_000):
         await objects.create(_config(f"c{number}", 500_000))
         await _settle()
     await store.compact(store.revision)

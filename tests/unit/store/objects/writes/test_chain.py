@@ -12,7 +12,7 @@ from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.model import Range, RangeResult
 from orchestra.store.objects import ObjectStore, WriteOptions
 from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Plugin, Request
-from orchestra.store.objects.reservations import NO_CLAIMS, Claims
+from orchestra.store.objects.reservations import NO_RESERVATIONS, ReservationSet
 from tests.unit.store.samples import deployment, pod, sample
 
 
@@ -39,9 +39,9 @@ def config_map(name: str, namespace: str = "default") -> core.ConfigMap:
     return core.ConfigMap(metadata=meta.ObjectMeta(name=name, namespace=namespace))
 
 
-async def label(node: core.Pod) -> Claims:
+async def label(node: core.Pod) -> ReservationSet:
     node.metadata.labels["range"] = "a"
-    return NO_CLAIMS
+    return NO_RESERVATIONS
 
 
 @pytest.mark.parametrize("is_own", [False, True])
@@ -161,8 +161,8 @@ async def test_only_a_strict_write_is_refused_for_what_can_run(
     wanted, said = pod("web"), list[str]()
     change(wanted.spec)
     with pytest.raises(Invalid, match=rf"\.{path}: Invalid value"):
-        await objects.create(wanted, how=WriteOptions(strict=True))
-    await objects.create(wanted, how=WriteOptions(warn=said.append))
+        await objects.create(wanted, write_options=WriteOptions(strict=True))
+    await objects.create(wanted, write_options=WriteOptions(warn=said.append))
     assert len(said) == 1
 
 
@@ -170,6 +170,6 @@ async def test_only_a_strict_write_is_refused_for_a_blank_default(objects: Objec
     wanted, said = sample(STORAGE_CLASS, "slow"), list[str]()
     wanted.volumeBindingMode = ""
     with pytest.raises(Invalid, match="volumeBindingMode: Unsupported value"):
-        await objects.create(wanted, how=WriteOptions(strict=True))
-    created = await objects.create(wanted, how=WriteOptions(warn=said.append))
+        await objects.create(wanted, write_options=WriteOptions(strict=True))
+    created = await objects.create(wanted, write_options=WriteOptions(warn=said.append))
     assert (created.volumeBindingMode, len(said)) == ("Immediate", 1)

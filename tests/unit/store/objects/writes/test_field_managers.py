@@ -42,7 +42,9 @@ def message(data: dict[str, Any]) -> Any:
 
 async def apply(objects: ObjectStore, manager: str, body: dict[str, Any], **more: Any) -> Any:
     kind, how = BY_NAME[body["kind"]], WriteOptions(manager)
-    return (await objects.server_apply(kind, "default", "a", body, how=how, **{"force": False, **more}))[0]
+    return (
+        await objects.server_apply(kind, "default", "a", body, write_options=how, **{"force": False, **more})
+    )[0]
 
 
 def managers(obj: Any) -> list[str]:
@@ -87,7 +89,7 @@ async def test_an_agents_status_has_an_owner_only_beside_a_clients(objects: Obje
 async def test_a_status_over_grpc_takes_no_labels_from_their_owner(objects: ObjectStore) -> None:
     await apply(objects, "ci", deployment(CONTAINER, {"annotations": {"mine": "1"}}))
     sparse = message(manifest("Deployment", status={"replicas": 1}))
-    await objects.update(sparse, subresource="status", how=WriteOptions("program"))
+    await objects.update(sparse, subresource="status", write_options=WriteOptions("program"))
     assert not (await apply(objects, "ci", deployment(CONTAINER))).metadata.annotations
 
 
@@ -109,13 +111,13 @@ async def test_orchestra_takes_over_from_its_client_side_apply(
     objects: ObjectStore, has_entries: bool
 ) -> None:
     how = WriteOptions("orchestra-client-side-apply")
-    await objects.apply(message(deployment(PROBED, {"labels": {"gone": "1"}}, replicas=2)), how=how)
+    await objects.apply(message(deployment(PROBED, {"labels": {"gone": "1"}}, replicas=2)), write_options=how)
     await objects.patch(
         DEPLOYMENT, "default", "a", "merge", b'{"metadata": {"annotations": {"theirs": "1"}}}'
     )
     if not has_entries:
         await objects.patch(
-            DEPLOYMENT, "default", "a", "merge", b'{"metadata": {"managedFields": [{}]}}', how=how
+            DEPLOYMENT, "default", "a", "merge", b'{"metadata": {"managedFields": [{}]}}', write_options=how
         )
     assert LAST_APPLIED in (await objects.get(DEPLOYMENT, "default", "a")).metadata.annotations
     after = await apply(objects, "orchestra", deployment(CONTAINER, replicas=3))
@@ -136,7 +138,7 @@ async def test_every_read_sends_kubernetes_form(objects: ObjectStore) -> None:
 
 async def test_an_unknown_field_of_metadata_does_not_hide_the_entries(objects: ObjectStore) -> None:
     metadata = meta.ObjectMeta.FromString(b"\x0a\x01a" + b"\xfa\x01\x02\x01\xff")
-    await objects.create(core.ConfigMap(metadata=metadata, data={"x": "1"}), how=WriteOptions("ci"))
+    await objects.create(core.ConfigMap(metadata=metadata, data={"x": "1"}), write_options=WriteOptions("ci"))
     sent = core.ConfigMap.FromString(await objects.get_encoded(CONFIG_MAP, "default", "a"))
     assert [entry.manager for entry in sent.metadata.managedFields] == ["ci"]
 
@@ -145,7 +147,7 @@ async def test_entries_add_less_than_a_third_to_a_stored_pod(
     objects: ObjectStore, store: MemoryStore
 ) -> None:
     pod = message(manifest("Pod", {"labels": {"app": "a"}}, spec={"containers": [PROBED]}))
-    bare = copy_of(await objects.create(pod, how=WriteOptions("kubectl-create")))
+    bare = copy_of(await objects.create(pod, write_options=WriteOptions("kubectl-create")))
     assert managers(bare) == ["kubectl-create"]
     bare.metadata.ClearField("managedFields")
     (kv,) = (await store.range(Range(POD.key("default", "a").encode()))).kvs
@@ -159,7 +161,7 @@ async def test_entries_that_grow_too_large_refuse_an_apply_and_no_other_write(ob
     with pytest.raises(BadRequest, match="too large to be stored with its managed fields"):
         await apply(objects, "three", body)
     more = json.dumps({"data": {f"{number:x<250}": "" for number in range(1200)}}).encode()
-    after = await objects.patch(CONFIG_MAP, "default", "a", "merge", more, how=WriteOptions("four"))
+    after = await objects.patch(CONFIG_MAP, "default", "a", "merge", more, write_options=WriteOptions("four"))
     assert (len(after.data), managers(after)) == (3700, [])
 
 
@@ -167,7 +169,7 @@ async def test_the_number_of_entries_is_bounded(objects: ObjectStore) -> None:
     entry = {"operation": "Apply", "apiVersion": "v1", "fieldsType": "FieldsV1", "fieldsV1": {"f:data": {}}}
     entries = [{**entry, "manager": str(number)} for number in range(1000)]
     made = await objects.create(
-        message(manifest("ConfigMap", {"managedFields": entries})), how=WriteOptions("a")
+        message(manifest("ConfigMap", {"managedFields": entries})), write_options=WriteOptions("a")
     )
     assert len(managers(made)) == 1000
     with pytest.raises(BadRequest, match="too large"):

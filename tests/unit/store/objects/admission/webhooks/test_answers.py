@@ -11,7 +11,7 @@ from orchestra.api.rest.status import failure
 from orchestra.base.errors import InternalError, NotFound
 from orchestra.objects.kinds import CONFIG_MAP
 from orchestra.store.objects.admission.webhooks import reviews
-from orchestra.store.objects.extension_client import Answer
+from orchestra.store.objects.extension_client import ExtensionResponse
 from tests.unit.store.objects.admission.webhooks.helpers import config_map, install
 from tests.webhook_servers import add, patch
 
@@ -27,10 +27,10 @@ _NESTING = [
     {"op": "move", "from": "/y", "path": "/x"},
 ]
 _BAD = {
-    "no JSON": (Answer(200, b"<html>"), "cannot read the answer"),
-    "deep": (Answer(200, b"[" * 100_000), "nested too deeply"),
-    "many values": (Answer(200, b"[" + b"[]," * 900_000), "more than 300000 values"),
-    "no response": (Answer(200, b"{}"), "response was absent"),
+    "no JSON": (ExtensionResponse(200, b"<html>"), "cannot read the answer"),
+    "deep": (ExtensionResponse(200, b"[" * 100_000), "nested too deeply"),
+    "many values": (ExtensionResponse(200, b"[" + b"[]," * 900_000), "more than 300000 values"),
+    "no response": (ExtensionResponse(200, b"{}"), "response was absent"),
     "another uid": ({"uid": "x"}, "expected response.uid="),
     "wrong type": ({"allowed": "yes"}, "wrong type"),
     "no patch type": ({"patch": "W10="}, "but not response.patchType"),
@@ -75,10 +75,10 @@ _VALUES = st.recursive(
 @given(st.dictionaries(_KEYS, _VALUES, max_size=5))
 def test_any_response_is_a_verdict_or_a_bad_answer(response):
     try:
-        verdict = reviews.verdict_of(
+        verdict = reviews.decode_response(
             json.dumps({"response": response}).encode(), "h", "v1beta1", "", is_mutating=True
         )
-    except reviews.BadAnswer:
+    except reviews.InvalidResponse:
         return
     assert (verdict.refusal is None) == (response.get("allowed") is True)
     if verdict.refusal is not None:

@@ -120,7 +120,7 @@ async def test_a_rule_for_another_version_gets_and_patches_that_version(objects,
 async def test_a_sidecar_gets_defaults_and_a_token_and_no_manager(objects, servers):
     sidecar = add("/spec/containers/-", {"name": "side", "command": ["x"]})
     await install(objects, servers, "Mutating", lambda _: patch(sidecar), rule("pods", "CREATE"))
-    made = await objects.create(samples.pod("p"), how=USER)
+    made = await objects.create(samples.pod("p"), write_options=USER)
     first, side = made.spec.containers
     assert (side.terminationMessagePath, side.volumeMounts) == (
         first.terminationMessagePath,
@@ -169,7 +169,7 @@ async def test_a_denial_keeps_its_status_and_its_warnings(objects, servers, rest
     ]
     warnings = []
     with pytest.raises(Forbidden):
-        await objects.create(config_map(), how=WriteOptions("me", warn=warnings.append))
+        await objects.create(config_map(), write_options=WriteOptions("me", warn=warnings.append))
     assert warnings == ["mind"]
 
 
@@ -223,7 +223,7 @@ async def test_a_configuration_holds_at_once_at_every_master(objects, servers, s
     for write in (
         masters[0].create(config_map()),
         masters[1].create(config_map(), dry_run=True),
-        masters[2].patch(CONFIG_MAP, "default", "m2", "merge", b"{}", how=USER),
+        masters[2].patch(CONFIG_MAP, "default", "m2", "merge", b"{}", write_options=USER),
         masters[3].evict("default", "p"),
         master().delete(CONFIG_MAP, "default", "m0"),
     ):
