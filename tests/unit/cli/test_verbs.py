@@ -37,10 +37,10 @@ def test_wrong_label_arguments(words: str) -> None:
 
 def test_patch_has_only_the_changed_labels() -> None:
     edits = KeyEdits({"a": "1", "b": "2"}, ("c", "d"))
-    assert _merge_patch_for(edits, {"a": "1", "c": "x"}, False, "label") == {"b": "2", "c": None}
+    assert _merge_patch_for(edits, {"a": "1", "c": "x"}, False) == {"b": "2", "c": None}
     with pytest.raises(OrchestraError, match=r"'a' already has a value \(0\), and --overwrite is false"):
-        _merge_patch_for(edits, {"a": "0"}, False, "label")
-    assert _merge_patch_for(edits, {"a": "0"}, True, "label") == {"a": "1", "b": "2"}
+        _merge_patch_for(edits, {"a": "0"}, False)
+    assert _merge_patch_for(edits, {"a": "0"}, True) == {"a": "1", "b": "2"}
 
 
 def deployment(status: str, generation: int = 2, replicas: int = 3) -> apps.Deployment:
