@@ -1,4 +1,9 @@
-"""Orchestra: Kubernetes' model for plain Linux processes."""
+"""Orchestra: a Kubernetes in one Python package, whose pods can be plain Linux processes.
+
+`orchestra.client` is the public API, and docs/architecture.md describes the other packages. Importing this
+package sets defaults for the grpcio library, and keeps the module paths of earlier releases importable
+(`orchestra.moved`).
+"""
 
 import os
 import sys
@@ -7,10 +12,12 @@ from orchestra.moved import Finder
 
 sys.meta_path.insert(0, Finder())
 
-# The system's resolver finds what `ping` finds, raspberrypi.local too.
+# grpcio reads these variables when it is imported, so they are set here. The user's own values take
+# precedence. The system's resolver finds every name that `ping` finds, including mDNS names such as
+# raspberrypi.local.
 os.environ.setdefault("GRPC_DNS_RESOLVER", "native")
-# Read by gRPC's C core as soon as grpc is imported, hence here: its own log lines are no sentences for
-# people, and its fork hooks cost every process that an agent spawns. Both can still be set from outside.
+# The log lines of grpcio's C core are not meant for users, and its fork hooks slow down the start of every
+# subprocess.
 os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "false")
 

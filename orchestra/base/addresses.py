@@ -1,25 +1,32 @@
-"""Formats addresses."""
+"""Fixed names, addresses and ports of a cluster, and functions that format and parse HOST:PORT.
 
-# Every master's certificate has this name. Clients check it in place of an address, which may change.
+A master is a control plane process, which serves the API. `orchestra up` runs a whole cluster on one machine,
+and gives each of its nodes an address in 127.0.0.0/8.
+"""
+
+# A DNS name in every master's TLS certificate. Clients verify it instead of the master's address, which may
+# change.
 CLUSTER_NAME = "orchestra.cluster"
-# A node without a pod network serves Services in one block 127.<number>.0.0/16. These numbers stay clear of
-# 127.0 and 127.1, which other programs use, and of the nodes of `orchestra up`.
+# A node without a pod network serves Services in one block 127.<number>.0.0/16. These are the possible
+# numbers. They avoid 127.0 and 127.1, which other programs use, and the addresses of the nodes of `orchestra
+# up`.
 LOOPBACK_BLOCKS = range(128, 255)
-# A master that listens on 127.0.0.1 also listens here, and the Service `kubernetes` lists it here. In a pod,
-# 127.0.0.1 is the pod itself, but this address leads to its node. No node of `orchestra up` has it.
+# A master that listens on 127.0.0.1 also listens on this address, which is then the endpoint of the Service
+# `kubernetes`. In a pod, 127.0.0.1 is the pod itself, but this address is routed to the pod's node. No node
+# of `orchestra up` uses it.
 LOCAL_API_HOST = "127.77.255.1"
-# The default ports of a master: for its API, and for other masters.
+# The default ports of a master: one for its API, and one for replication between masters.
 API_PORT = 7070
 PEER_PORT = 7071
 
 
 def host_port(host: str, port: int) -> str:
-    """`10.0.0.1:80`, `[fd00::1]:80`."""
+    """Joins a host and a port, as in `10.0.0.1:80` or `[fd00::1]:80`."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def is_loopback(address: str) -> bool:
-    """Whether HOST:PORT or unix:PATH leads to this machine for certain."""
+    """Whether HOST:PORT or unix:PATH is certainly on this machine. It resolves no names."""
     host = address.rpartition(":")[0].strip("[]").lower().removeprefix("::ffff:")
     if address.startswith("unix:") or host in ("localhost", "::1"):
         return True
@@ -28,7 +35,7 @@ def is_loopback(address: str) -> bool:
 
 
 def host_and_port(address: str) -> tuple[str, int]:
-    """The parts of HOST:PORT; an IPv6 address without its brackets. Raises: ValueError."""
+    """Splits HOST:PORT, and removes the brackets of an IPv6 address. Raises: ValueError."""
     host, _, port = address.rpartition(":")
     if not 0 <= int(port) <= 65535:
         raise ValueError(f"there is no port {port}")

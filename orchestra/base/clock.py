@@ -1,6 +1,6 @@
-"""Clocks that are passed in, so that simulations and tests can use virtual time.
+"""Clocks that components receive as arguments, so that simulations and tests can use virtual time.
 
-For reading the time only; to wait, use the event loop, whose time the simulation controls too.
+A clock only reads the time. To wait, use the event loop, whose time a simulation controls too.
 """
 
 import time
@@ -10,7 +10,7 @@ from orchestra.base.units import NS_PER_SECOND
 
 
 class Clock(Protocol):
-    """Wall time to show and to store, monotonic time to measure durations and decide by."""
+    """Wall time is for timestamps, and monotonic time for durations and deadlines."""
 
     def wall_ns(self) -> int:
         """Nanoseconds since the Unix epoch; may jump."""
@@ -45,7 +45,7 @@ class ManualClock:
         return self._monotonic_ns
 
     def advance(self, seconds: float) -> None:
-        """Moves both readings forward."""
+        """Moves the wall time and the monotonic time forward."""
         step = int(seconds * NS_PER_SECOND)
         self._wall_ns += step
         self._monotonic_ns += step

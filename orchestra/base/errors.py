@@ -1,7 +1,10 @@
-"""The API's errors, with Kubernetes' reasons.
+"""Orchestra's exceptions. Most are errors of the API, one for each StatusReason of Kubernetes.
 
-The store's typed layer raises them, servers send them as gRPC statuses with details (aio/rpc), and the client
-raises them again. A message says what is wrong, where, and what to do.
+The object store (`orchestra.store.objects`) raises them, the server sends them as gRPC statuses
+(`orchestra.aio.rpc`) or as Kubernetes' Status objects, and the client raises them again. A message states
+what is wrong, where, and what the user can do.
+
+This module is public: programs that use `orchestra.client` import its names, so they must not change.
 """
 
 from collections.abc import Sequence
@@ -9,10 +12,10 @@ from typing import ClassVar, NamedTuple
 
 
 class Violation(NamedTuple):
-    """One thing wrong with one field.
+    """A validation error of one field, like Kubernetes' StatusCause.
 
     path: the field as in a manifest (`spec.template.spec.containers[0].image`), "" for the whole object.
-    reason: Kubernetes' cause (`FieldValueRequired`, `FieldValueInvalid`, `FieldValueNotSupported`,
+    reason: Kubernetes' CauseType (`FieldValueRequired`, `FieldValueInvalid`, `FieldValueNotSupported`,
     `FieldValueDuplicate`, `FieldValueForbidden`, `FieldValueTooLong`, `FieldValueTypeInvalid`,
     `FieldValueUnknown`).
     """
@@ -26,12 +29,18 @@ class Violation(NamedTuple):
 
     @property
     def lenient(self) -> bool:
-        """Whether 0.4.0 accepted and ran this. It refuses only a strict write; others get a warning."""
+        """Whether the violation is usually only a warning, because Orchestra 0.4.0 accepted such objects.
+
+        It fails a write only if the request asks for strict validation.
+        """
         return isinstance(self, LenientViolation)
 
 
 class LenientViolation(Violation):
-    """A violation that is `lenient`. It is a class and no field, because programs unpack violations."""
+    """A violation whose `lenient` is True.
+
+    It is a subclass because a fourth field would break programs that unpack a Violation into three values.
+    """
 
     __slots__ = ()
 
@@ -45,7 +54,7 @@ class UsageError(OrchestraError):
 
 
 class Reported(OrchestraError):
-    """Several parts of a request failed, with a line for each. The other parts are done."""
+    """Some parts of a command failed, and the others succeeded. `lines` has a message for each failure."""
 
     def __init__(self, lines: Sequence[str]) -> None:
         super().__init__("\n".join(lines))
@@ -55,14 +64,18 @@ class Reported(OrchestraError):
 class ApiError(OrchestraError):
     """An API request failed. `reason` is Kubernetes' StatusReason.
 
-    not_done: the request certainly had and will have no effect, so that even a write can be sent again.
-    False: not known.
+    kind, name: the object that the error is about, if any. `kind` is a kind or a resource, as in Kubernetes'
+    StatusDetails.
+    not_done: True if the request certainly had and will have no effect, so that even a write can be sent
+    again. False means that this is not known.
     """
 
     reason: ClassVar[str] = "InternalError"
-    # Whether a webhook or an admission policy has caused it. The same write may pass later.
+    # Whether an admission webhook or an admission policy caused the error. The same write may then succeed
+    # later.
     is_from_review = False
-    # Fields of Kubernetes' Status that REST sends as they are, because a webhook has chosen them.
+    # For an error of an admission webhook: the fields of the Status object, which the REST API returns
+    # unchanged.
     given_status: dict[str, object] | None = None
 
     def __init__(
@@ -121,7 +134,7 @@ class BadRequest(ApiError):
 
 
 class TooLarge(BadRequest):
-    """An object or a patch is above a limit. REST answers 413, and gRPC as for any BadRequest."""
+    """An object or a patch exceeds a size limit. The REST API returns 413; gRPC treats it as a BadRequest."""
 
 
 class Forbidden(ApiError):
@@ -140,7 +153,8 @@ class Expired(ApiError):
     """The requested revision has been compacted: list again, and watch from the list's revision."""
 
     reason = "Expired"
-    # After an expired continue token: one that reads the rest of the list at the newest revision.
+    # If a list's continue token has expired: a new token that reads the rest of the list at the newest
+    # revision.
     continue_: str = ""
 
 
@@ -151,7 +165,7 @@ class TooManyRequests(ApiError):
 
 
 class Unavailable(ApiError):
-    """The master, or the agent that the request needs, cannot be reached now; a retry may succeed."""
+    """The master (API server) or a node's agent cannot be reached now; a retry may succeed."""
 
     reason = "ServiceUnavailable"
 
@@ -204,7 +218,7 @@ def too_many_values(subject: str, limit: int) -> TooLarge:
 
 
 def not_found(resource: str, name: str) -> NotFound:
-    """`pods "web" not found`."""
+    """Returns the error for a missing object, such as `pods "web" not found`."""
     return NotFound(f'{resource} "{name}" not found', kind=resource, name=name)
 
 
@@ -214,5 +228,5 @@ def forbidden(resource: str, name: str, why: str) -> Forbidden:
 
 
 def refusal(subject: str, why: str) -> str:
-    """Returns the sentence that refuses a request, such as `pods "web" is forbidden: WHY`."""
+    """Returns the message of a Forbidden error, such as `pods "web" is forbidden: WHY`."""
     return f"{subject} is forbidden: {why}"

@@ -1,8 +1,9 @@
-"""Parses and writes the JSON of objects so that a large one does not pause the event loop.
+"""Parses and writes the JSON of API objects so that a large object does not block the event loop.
 
-The C code of the module `json` keeps the interpreter's lock for a whole document, which is half a second for
-the largest object, even in a thread. So in a thread of `compute_in_thread`, a document with many values goes
-through that module's Python code, which is slower and can be interrupted. The results are the same.
+The C code of the module `json` holds the GIL for a whole document, which is half a second for
+the largest object, even in a worker thread. So in a worker thread (see `orchestra.base.offloading`), a
+document with many values goes through that module's Python code, which is slower but lets Python switch
+threads. The results are the same.
 """
 
 import heapq
@@ -13,13 +14,14 @@ from typing import Any, Final
 
 from orchestra.base.offloading import PAUSE
 
-# The C code takes about ten milliseconds for this many values.
+# The most JSON values for one call of the C code, which takes about ten milliseconds for this many.
 VALUES_AT_ONCE: Final = 10_000
 _CONTAINERS: Final = (dict, list, tuple)
 
 
 def loads(text: str | bytes, **options: Any) -> Any:
     """Does what `json.loads` does."""
+    # YIELD_HOOK is set only in worker threads. On the event loop, the fastest way is the best.
     if len(text) <= VALUES_AT_ONCE or PAUSE.get() is None:
         return json.loads(text, **options)
     if isinstance(text, bytes):
@@ -32,7 +34,7 @@ def loads(text: str | bytes, **options: Any) -> Any:
 class _InterruptibleDecoder(json.JSONDecoder):
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
-        # The Python scanner takes digits of any script, which JSON does not have.
+        # The Python scanner accepts all Unicode digits, but JSON allows only ASCII digits.
         self.parse_int = _ascii_only(self.parse_int)
         self.parse_float = _ascii_only(self.parse_float)
         self.scan_once = json.scanner.py_make_scanner(self)  # type: ignore[attr-defined]
@@ -44,19 +46,20 @@ def _ascii_only(parse: Callable[[str], Any]) -> Callable[[str], Any]:
 
 def encoder(*, sort_keys: bool = False, **options: Any) -> Callable[[Any], str]:
     """Returns a function that writes compact JSON. The options are those of `json.JSONEncoder`."""
-    at_once = json.JSONEncoder(separators=(",", ":"), sort_keys=sort_keys, **options)
-    in_pieces = json.JSONEncoder(separators=(",", ":"), **options)
+    c_encoder = json.JSONEncoder(separators=(",", ":"), sort_keys=sort_keys, **options)
+    # Its `iterencode` runs Python code. It does not sort, because sorting many keys is one long C call.
+    python_encoder = json.JSONEncoder(separators=(",", ":"), **options)
 
     def encode(value: Any) -> str:
         if PAUSE.get() is None or not _has_many_values(value):
-            return at_once.encode(value)
-        return "".join(in_pieces.iterencode(_with_sorted_keys(value) if sort_keys else value))
+            return c_encoder.encode(value)
+        return "".join(python_encoder.iterencode(_with_sorted_keys(value) if sort_keys else value))
 
     return encode
 
 
 def _has_many_values(value: Any) -> bool:
-    """Whether a value holds more than VALUES_AT_ONCE others. It looks at no more than that."""
+    """Whether a value contains more than VALUES_PER_C_CALL_MAX values. It stops counting at that limit."""
     level = [value] if isinstance(value, _CONTAINERS) else []
     count = 0
     while level:
@@ -75,7 +78,7 @@ def _with_sorted_keys(value: Any) -> Any:
 
 
 def _sorted_in_runs(keys: list[str]) -> list[str]:
-    """Sorts without one long call of C code."""
+    """Sorts short runs and merges them in Python, to avoid one long C call."""
     if len(keys) <= VALUES_AT_ONCE:
         return sorted(keys)
     runs = [sorted(keys[start : start + VALUES_AT_ONCE]) for start in range(0, len(keys), VALUES_AT_ONCE)]

@@ -1,4 +1,4 @@
-"""Live: the settings of a process, which may be replaced while it runs."""
+"""An observable holder for the settings of a master or an agent, which can be reloaded while it runs."""
 
 import contextlib
 from collections.abc import Callable, Iterator
@@ -8,24 +8,27 @@ T = TypeVar("T")
 
 
 class Live(Generic[T]):
-    """The newest value, and those who follow it."""
+    """The current settings, and the callbacks that apply them."""
 
     def __init__(self, value: T) -> None:
         self.value = value
-        self._followers: list[Callable[[T], None]] = []
+        self._subscribers: list[Callable[[T], None]] = []
 
     def set(self, value: T) -> None:
-        """Replaces the value, and tells the followers."""
+        """Replaces the settings, and calls each subscriber with them."""
         self.value = value
-        for follower in self._followers:
-            follower(value)
+        for subscriber in self._subscribers:
+            subscriber(value)
 
     @contextlib.contextmanager
-    def following(self, follower: Callable[[T], None]) -> Iterator[None]:
-        """Calls the follower at once, since it may have missed a value, and with each one in the block."""
-        follower(self.value)
-        self._followers.append(follower)
+    def following(self, subscriber: Callable[[T], None]) -> Iterator[None]:
+        """Calls `subscriber` with the current settings, and with every new value until the block ends.
+
+        The first call covers a reload that happened before the subscription.
+        """
+        subscriber(self.value)
+        self._subscribers.append(subscriber)
         try:
             yield
         finally:
-            self._followers.remove(follower)
+            self._subscribers.remove(subscriber)

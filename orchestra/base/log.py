@@ -1,46 +1,48 @@
-"""Logging: one format for every process, constant messages plus key-values.
+"""Structured logging for all of Orchestra's processes: a constant message, followed by key=value pairs.
 
-log = get_logger("scheduler")
-log.info("bound pod", pod="default/web-x", node="n1")
+Example:
+
+    log = get_logger("scheduler")
+    log.info("bound pod", pod="default/web-x", node="n1")
 """
 
 import logging
 import sys
 import time
-from typing import Any, TextIO
+from typing import TextIO
 
 
 class Logger:
-    """A logger whose calls take a constant message and key-values."""
+    """A logger whose methods take a constant message, and the variable parts as keyword arguments."""
 
     __slots__ = ("_logger",)
 
     def __init__(self, name: str) -> None:
         self._logger = logging.getLogger(f"orchestra.{name}")
 
-    def _log(self, level: int, message: str, values: dict[str, Any], cause: BaseException | None) -> None:
+    def _log(self, level: int, message: str, values: dict[str, object], cause: BaseException | None) -> None:
         if self._logger.isEnabledFor(level):
             self._logger.log(level, message, extra={"values": values}, exc_info=cause)
 
-    def debug(self, message: str, **values: Any) -> None:
-        """For developers."""
+    def debug(self, message: str, **values: object) -> None:
+        """Logs a detail for developers."""
         self._log(logging.DEBUG, message, values, None)
 
-    def info(self, message: str, **values: Any) -> None:
-        """For normal events that an operator wants to see."""
+    def info(self, message: str, **values: object) -> None:
+        """Logs a normal event that an operator wants to see."""
         self._log(logging.INFO, message, values, None)
 
-    def warning(self, message: str, cause: BaseException | None = None, **values: Any) -> None:
-        """For what may need attention. cause: adds its traceback."""
+    def warning(self, message: str, cause: BaseException | None = None, **values: object) -> None:
+        """Logs a problem that may need attention, with the traceback of `cause`."""
         self._log(logging.WARNING, message, values, cause)
 
-    def error(self, message: str, cause: BaseException | None = None, **values: Any) -> None:
-        """For failures. cause: adds its traceback."""
+    def error(self, message: str, cause: BaseException | None = None, **values: object) -> None:
+        """Logs a failure, with the traceback of `cause`."""
         self._log(logging.ERROR, message, values, cause)
 
 
 def get_logger(name: str) -> Logger:
-    """The logger of one component, as `scheduler` or `store.wal`."""
+    """Returns the logger of one component, such as `scheduler` or `store.wal`."""
     return Logger(name)
 
 

@@ -1,4 +1,7 @@
-"""Caches whose hits cost a dict's look-up: one that is bounded by size, and one for recursive values."""
+"""Memoization caches. They are subclasses of `dict`, so a hit costs no more than a dictionary lookup.
+
+`Memo` is bounded by bytes, and `RecursiveMemo` holds values that refer to each other.
+"""
 
 # `threading` is slow to import, and short commands do not need it.
 from _thread import RLock
@@ -8,14 +11,14 @@ from typing import TypeVar
 K = TypeVar("K")
 V = TypeVar("V")
 
-# What an item costs beside the size that it states.
+# The estimated overhead of a cache entry, which is added to the size that `make` returns.
 _ITEM_BYTES = 200
 
 
 class Memo(dict[K, V]):
-    """Remembers the results of a pure function: `memo[argument]`. It starts anew when it is full.
+    """Caches the results of a pure function: `memo[argument]`. When the cache is full, it is cleared.
 
-    make: returns the result, and how many bytes it and its argument take.
+    make: takes the argument, and returns the result and the combined size of argument and result in bytes.
     """
 
     def __init__(self, make: Callable[[K], tuple[V, int]], bytes_max: int) -> None:
@@ -37,10 +40,11 @@ class Memo(dict[K, V]):
 
 
 class RecursiveMemo(dict[K, V]):
-    """Remembers values that may contain themselves, such as the description of a recursive message type.
+    """Caches values that may contain themselves, such as the description of a recursive message type.
 
-    `new` returns the empty value of a key. `fill` completes it, and may look up any key meanwhile. Only the
-    thread that fills a value can see it unfinished: the event loop and other threads use the same cache.
+    `new` returns an empty value for a key. `fill` completes that value, and may look up any key meanwhile.
+    The event loop and worker threads share the cache, so only the thread that fills a value can see it
+    unfinished.
     """
 
     def __init__(self, new: Callable[[K], V], fill: Callable[[K, V], None]) -> None:
@@ -48,14 +52,15 @@ class RecursiveMemo(dict[K, V]):
         self._new = new
         self._fill = fill
         self._lock = RLock()
-        # The values of the outermost look-up that is in progress. They may refer to each other.
+        # The values that the current outermost lookup has created. They may refer to each other, so they are
+        # published together.
         self._unfinished: dict[K, V] = {}
 
     def __missing__(self, key: K) -> V:
         with self._lock:
-            for known in (self, self._unfinished):
-                if key in known:
-                    return known[key]
+            for values in (self, self._unfinished):
+                if key in values:
+                    return values[key]
             is_outermost = not self._unfinished
             value = self._unfinished[key] = self._new(key)
             try:

@@ -1,37 +1,43 @@
-"""Helps pure code to keep the event loop responsive: it says which work belongs into a thread, and lets code
-in that thread yield to the loop.
+"""Keeps the event loop responsive while large API objects are processed.
 
-Python switches threads by itself, but not inside a library's call that keeps the interpreter's lock. Between
-such calls in a row, the loop would get only as far as its next system call.
+Callers run CPU-bound work in a worker thread (`compute_in_thread` of `orchestra.aio.long_work`) if
+`estimate_work_bytes` exceeds OFFLOAD_THRESHOLD_BYTES. This module has the parts that code without access to
+asyncio needs: that estimate, and `yield_to_loop_thread`.
+
+Python switches threads by itself, but not inside a C call that holds the GIL. If a worker thread makes many
+such calls in a row, the event loop advances only to its next system call between two of them.
+`yield_to_loop_thread` gives it more time.
 """
 
 from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Final
 
-# A step over data of a higher `weight` runs in a thread.
+# Work on data whose `estimate_work_bytes` is higher than this runs in a worker thread.
 LONG_BYTES: Final = 32 << 10
-# Each value in protobuf has a tag and a length, which are small numbers. In JSON it follows punctuation.
+# Bytes that indicate the start of a value: protobuf's tags and lengths, which are small numbers, and JSON's
+# punctuation.
 _VALUE_MARKS: Final = bytes(range(32)) + b",[{"
-# With this factor, data of about 750 values weighs LONG_BYTES however short it is.
+# With this factor, about 750 protobuf values (two marks each) reach the threshold, however short they are.
 _BYTES_PER_MARK: Final = 22
 
-# `compute_in_thread` sets it for its thread. It is None on the event loop.
+# The function that pauses the current worker thread in favor of the event loop. `compute_in_thread` sets it.
+# It is None in the event loop's thread.
 PAUSE: Final[ContextVar[Callable[[], None] | None]] = ContextVar("pause", default=None)
 
 
 def yield_to_loop_thread() -> None:
-    """Call it after a library's call that may have been long."""
+    """In a worker thread, lets the event loop run. Call it after a C call that may have taken long."""
     pause = PAUSE.get()
     if pause is not None:
         pause()
 
 
 def weight(encoded: bytes) -> int:
-    """Estimates the work on a protobuf message or a JSON text, as a number of bytes of ordinary text.
+    """Estimates the work to process a protobuf message or a JSON text, in equivalent bytes of plain text.
 
-    The length alone says too little: two bytes encode a whole container, which takes as long to default and
-    validate as a kilobyte of text.
+    The length alone is a poor estimate: two bytes encode an empty container of a pod, which takes as long to
+    default and validate as a kilobyte of text.
     """
     if len(encoded) > LONG_BYTES:
         return len(encoded)

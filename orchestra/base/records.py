@@ -1,8 +1,8 @@
 """The `dataclass` decorator that all of Orchestra uses in place of the standard library's.
 
 The standard decorator compiles up to ten methods for each class while its module is imported. With hundreds
-of classes that is a fifth of a master's start, and most of these methods are never called. This decorator
-lets the standard one collect the fields, and compiles each method when it is first used.
+of classes that is a fifth of a server's start-up time, and most of these methods are never called. This
+decorator lets the standard one collect the fields, and compiles each method when it is first used.
 
 The classes are ordinary dataclasses: `field`, `fields`, `replace` and `asdict` of `dataclasses` work on them.
 Only `InitVar` is not supported. tests/unit/test_records.py compares the two decorators.
@@ -110,7 +110,7 @@ def _init_source(cls: Any, fields: tuple[Field[object], ...]) -> str:
 
 
 def _freeze(cls: Any, has_slots: bool) -> None:
-    """Makes instances refuse changes. As in the standard library, a subclass may set its own attributes."""
+    """Makes instances immutable. As in the standard library, a subclass may set its own attributes."""
 
     def refuse_assignment(self: Any, name: str, value: object) -> None:
         if type(self) is cls or name in cls.__dataclass_fields__:
@@ -141,7 +141,7 @@ def _set_state(self: Any, state: list[object]) -> None:
 
 
 def _placeholder_init(self: object) -> None:
-    """Stands in for `__init__` while the standard decorator works on a class."""
+    """A temporary `__init__`, which a class has while the standard decorator processes it."""
 
 
 def _lazy_dataclass(
@@ -198,8 +198,9 @@ else:
 
 @dataclass_transform(frozen_default=True)
 def record(cls: type[_T]) -> type[_T]:
-    """A dataclass that is frozen for the type checker only.
+    """Makes a hashable dataclass with slots that only the type checker treats as frozen.
 
-    Several are made for each written key, and `frozen=True` makes that five times slower.
+    It is for hot paths: the store creates several such objects for each write, and `frozen=True` makes that
+    five times slower.
     """
     return dataclass(slots=True, unsafe_hash=True)(cls)

@@ -1,11 +1,17 @@
-"""Where a pod finds the files of its ServiceAccount. The agent writes them, and the client reads them."""
+"""The paths of the ServiceAccount files in a pod.
+
+The node's agent (Orchestra's kubelet) writes the files, and `orchestra.client` reads them as its in-cluster
+configuration.
+"""
 
 MOUNT_PATH = "/var/run/secrets/kubernetes.io/serviceaccount"
-# Names the folder, also on nodes that cannot mount it.
+# An environment variable with the folder's real path. It also works on nodes that cannot mount the folder at
+# MOUNT_PATH.
 VARIABLE = "ORCHESTRA_SERVICE_ACCOUNT"
 
+# The names of the files in the folder.
 TOKEN = "token"
 AUTHORITIES = "ca.crt"
 NAMESPACE = "namespace"
-# The masters' addresses, with commas.
+# This file is Orchestra's addition. It has the addresses of the API servers, separated by commas.
 SERVER = "server"

@@ -1,4 +1,7 @@
-"""Long computations without I/O as generators, so that their caller may pause them between two steps."""
+"""Long computations without I/O, written as generators that yield wherever they may be paused.
+
+A caller on the event loop can let other tasks run between two steps. Other callers use `finish`.
+"""
 
 from collections.abc import Generator, Iterable, Iterator
 from itertools import islice
@@ -6,7 +9,7 @@ from typing import TypeAlias, TypeVar
 
 T = TypeVar("T")
 
-# A computation that yields wherever it may be paused, and returns its result.
+# Such a computation. T is the type of its result, which is the generator's return value.
 Steps: TypeAlias = Generator[None, None, T]
 
 
@@ -21,7 +24,7 @@ def finish(steps: Steps[T]) -> T:
 
 
 def batches(items: Iterable[T], size: int) -> Iterator[list[T]]:
-    """Yields the items in lists of up to `size`, for work in which one item is too small for a step."""
+    """Yields the items in lists of up to `size`, where a pause after each item would cost too much."""
     rest = iter(items)
     while batch := list(islice(rest, size)):
         yield batch

@@ -1,27 +1,34 @@
-"""The pace of a kind of writes: none has to wait until there are more than a rate allows."""
+"""A token bucket that computes delays, for rate limits such as that of EndpointSlice writes.
+
+It never refuses an operation and never sleeps: the caller counts its operations, and learns how long to wait.
+"""
 
 from orchestra.base.units import NS_PER_SECOND
 
 
 class Pace:
-    """A token bucket that may go into debt. Times are monotonic nanoseconds.
+    """A token bucket whose balance may become negative (a debt). Times are monotonic nanoseconds.
 
-    It allows `per_second` writes, and at once those of `burst_seconds`. `debt_limit_ns` bounds the debt, for
-    a caller that would rather exceed the rate than wait any longer.
+    It gains `per_second` tokens each second, and holds at most `per_second * burst_seconds`. `debt_limit_ns`
+    is the longest delay that `spend` returns, for a caller that prefers exceeding the rate to waiting longer.
     """
 
     def __init__(self, per_second: int, burst_seconds: int, debt_limit_ns: int | None = None) -> None:
-        self._each_ns = NS_PER_SECOND // per_second
+        self._ns_per_token = NS_PER_SECOND // per_second
         self._burst_ns = burst_seconds * NS_PER_SECOND
         self._debt_limit_ns = debt_limit_ns
-        # The time at which all writes so far are paid for.
-        self._paid_ns: int | None = None
+        # The time at which the balance is zero: in the past if there are tokens, in the future if there is a
+        # debt. None before the first use, when the bucket is full.
+        self._zero_at_ns: int | None = None
 
-    def spend(self, now_ns: int, writes: int = 1) -> int:
-        """Counts writes, and returns how long it takes until they are paid for."""
-        full_ns = now_ns - self._burst_ns
-        paid_ns = (full_ns if self._paid_ns is None else max(self._paid_ns, full_ns)) + writes * self._each_ns
+    def spend(self, now_ns: int, tokens: int = 1) -> int:
+        """Takes tokens, and returns the nanoseconds until the debt is repaid, or 0 if there is no debt."""
+        # The bucket cannot be more than full.
+        zero_at_ns = now_ns - self._burst_ns
+        if self._zero_at_ns is not None:
+            zero_at_ns = max(zero_at_ns, self._zero_at_ns)
+        zero_at_ns += tokens * self._ns_per_token
         if self._debt_limit_ns is not None:
-            paid_ns = min(paid_ns, now_ns + self._debt_limit_ns)
-        self._paid_ns = paid_ns
-        return max(0, paid_ns - now_ns)
+            zero_at_ns = min(zero_at_ns, now_ns + self._debt_limit_ns)
+        self._zero_at_ns = zero_at_ns
+        return max(0, zero_at_ns - now_ns)

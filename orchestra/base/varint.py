@@ -6,7 +6,7 @@ Source: https://protobuf.dev/programming-guides/encoding
 from functools import lru_cache
 
 
-# Lists and watches encode the same few lengths again and again.
+# Responses to lists and watches encode the same few lengths repeatedly.
 @lru_cache(1024)
 def varint(number: int) -> bytes:
     """Encodes a number; a negative one as its 64-bit two's complement."""
@@ -24,7 +24,7 @@ def varint(number: int) -> bytes:
 def read_varint(data: bytes, start: int) -> tuple[int, int]:
     """Decodes the number at `start`.
 
-    Returns it and the position after it. Raises: IndexError if data is too short.
+    Returns the number and the position after it. Raises: IndexError if data is too short.
     """
     number = shift = 0
     while data[start] > 0x7F:

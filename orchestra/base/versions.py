@@ -1,16 +1,20 @@
-"""The version that masters and nodes show to programs that are written for Kubernetes."""
+"""The version that Orchestra reports to Kubernetes clients, at `/version` and in `kubeletVersion`."""
 
 from typing import Final
 
 import orchestra
 
-# The release of Kubernetes whose API the masters serve.
+# The release of Kubernetes whose API Orchestra serves.
 KUBERNETES_VERSION: Final = "1.34.3"
 _BETWEEN: Final = "+orchestra."
-# A semantic version. Charts and operators ignore what follows the plus when they compare it.
+# A semantic version such as v1.34.3+orchestra.0.6.0. Helm charts and operators ignore the part after the plus
+# sign in comparisons.
 SHOWN_VERSION: Final = f"v{KUBERNETES_VERSION}{_BETWEEN}{orchestra.__version__}"
 
 
-def release_in(shown: str) -> str:
-    """Returns Orchestra's own version in a node's `kubeletVersion`. Up to 0.4.0 that had nothing else."""
-    return shown.rpartition(_BETWEEN)[2].removeprefix("v")
+def release_in(kubelet_version: str) -> str:
+    """Extracts Orchestra's own version from a node's `kubeletVersion`.
+
+    Up to Orchestra 0.4.0, that field had no Kubernetes version, but was just like "v0.4.0".
+    """
+    return kubelet_version.rpartition(_BETWEEN)[2].removeprefix("v")

@@ -1,4 +1,8 @@
-"""Parses one DER certificate (RFC 5280, §4.1). It refuses the same certificates as Go's parser."""
+"""Parses one DER certificate (RFC 5280, §4.1). It refuses the same certificates as Go's crypto/x509.
+
+Orchestra verifies the servers of webhooks and aggregated APIs by Go's rules, so that it accepts what
+Kubernetes accepts.
+"""
 
 import re
 from datetime import datetime
@@ -29,14 +33,15 @@ class Certificate:
     encoded: bytes
     # 1, 2 or 3.
     version: int
-    # The names as they are encoded. Go compares their bytes.
+    # The DER encodings of the distinguished names. Go compares their bytes.
     issuer: bytes
     subject: bytes
     common_name: str
     not_before: datetime
     not_after: datetime
+    # The DER encoding of the SubjectPublicKeyInfo.
     encoded_key: bytes
-    # None for a type of key with which Go verifies nothing.
+    # None for a key type that Go cannot verify signatures with.
     public_key: PublicKey | None
     extensions: Extensions
     # The issuer's signature, and the bytes that it covers.
@@ -60,7 +65,7 @@ def parse_certificate(encoded: bytes) -> Certificate:
     if outer.read(der.SEQUENCE) != algorithm.data:
         raise Malformed("x509: inner and outer signature algorithm identifiers don't match")
     issuer = fields.read_encoded()
-    _common_name(issuer)
+    _common_name(issuer)  # Only to validate the name.
     validity = fields.enter(what="validity")
     not_before = validity.read_time()
     not_after = validity.read_time()

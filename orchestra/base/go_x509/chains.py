@@ -1,6 +1,7 @@
 """Verifies a TLS server's certificate as Go's `Certificate.Verify` does, with Go's error messages.
 
-`security/pki/server_verification.py` calls `verify`.
+`security/pki/server_verification.py` calls `verify` for the servers of webhooks and aggregated APIs, so that
+Orchestra accepts the same certificates as Kubernetes.
 """
 
 from collections.abc import Sequence
@@ -13,8 +14,10 @@ from orchestra.base.go_x509.constraints import Untrusted, check_name, has_valid_
 from orchestra.base.go_x509.extensions import DNS
 from orchestra.base.go_x509.signatures import signature_problem
 
+# The most signature checks in one search for chains.
 _SIGNATURES_MAX: Final = 100
-# Go allows as many for each authority. Here they are for the whole search, which bounds its time.
+# The most comparisons of a name with a name constraint. Go has this limit for each CA. Here it is for the
+# whole search, which bounds its time.
 _COMPARISONS_MAX: Final = 250_000
 _NAMES_TOLD: Final = 10
 # The bit of keyCertSign in `Extensions.key_usage`.
@@ -33,7 +36,7 @@ def verify(
     host: str,
     now: datetime,
 ) -> None:
-    """Checks that a trusted certificate vouches for `leaf` as a server for `host`. Raises: Untrusted."""
+    """Checks that `leaf` is a server certificate for `host` with a trusted chain. Raises: Untrusted."""
     _check_alone(leaf, now)
     _check_host(leaf, host)
     if any(each.encoded == leaf.encoded for each in trusted):
@@ -48,7 +51,7 @@ def verify(
 
 
 class _Search:
-    """Finds the chains from a leaf to the trusted certificates. Bound: _SIGNATURES_MAX, _COMPARISONS_MAX."""
+    """Finds the chains from a leaf to the trusted certificates, depth first and with limited work."""
 
     def __init__(
         self, trusted: Sequence[Certificate], intermediates: Sequence[Certificate], now: datetime
@@ -65,8 +68,9 @@ class _Search:
         candidates = [(each, True) for each in _possible_issuers(child, self._trusted)]
         candidates += [(each, False) for each in _possible_issuers(child, self._intermediates)]
         found: list[Chain] = []
-        # Why the last candidate that has signed the child is refused, and why the first other one has not.
+        # Why the last candidate whose signature was valid has been refused.
         failure = None
+        # Why the signature check failed, for the first candidate that failed it.
         hint = ""
         for issuer, is_trusted in candidates:
             if any(_is_same_entity(issuer, each) for each in chain):
@@ -93,17 +97,18 @@ class _Search:
         return found
 
     def _check_issuer(self, issuer: Certificate, below: Chain, *, is_trusted: bool) -> None:
+        """Checks that `issuer` may extend the partial chain `below`. Raises: Untrusted."""
         _check_alone(issuer, self._now)
         if issuer.extensions.name_constraints is not None:
-            both = issuer.extensions.name_constraints
+            permitted, excluded = issuer.extensions.name_constraints
             for tag, name in (entry for each in below for entry in each.extensions.names):
-                for subtrees in both:
+                for subtrees in (permitted, excluded):
                     constraints = subtrees.texts.get(tag, ()) if isinstance(name, str) else subtrees.networks
                     self._comparisons += len(constraints) or 1
                 if self._comparisons > _COMPARISONS_MAX:
                     raise Untrusted("x509: too many names and name constraints")
-                check_name(tag, name, *both)
-        # A trusted certificate of version 1 or 2 has no way to say that it is an authority.
+                check_name(tag, name, permitted, excluded)
+        # A trusted certificate of version 1 or 2 has no extensions, so it cannot be marked as a CA.
         if not is_trusted and not issuer.extensions.is_ca:
             raise Untrusted("x509: certificate is not authorized to sign other certificates")
         if 0 <= issuer.extensions.path_length < len(below) - 1:
@@ -111,7 +116,7 @@ class _Search:
 
 
 def _possible_issuers(child: Certificate, pool: Sequence[Certificate]) -> list[Certificate]:
-    """Returns the distinct certificates with the issuer's name. Those with its key identifier come first."""
+    """Returns the distinct certificates whose subject is the child's issuer, matching key IDs first."""
     wanted = child.extensions.authority_key_id
 
     def rank(each: Certificate) -> tuple[bool, bool]:
@@ -177,7 +182,7 @@ def _check_host(leaf: Certificate, host: str) -> None:
         without_names = f"certificate is not valid for any names, but wanted to match {host}"
     if leaf.extensions.encoded_names is None and names.matches_host(leaf.common_name, host):
         raise Untrusted("x509: certificate relies on legacy Common Name field, use SANs instead")
-    told = ", ".join(name[:253] for name in valid[:_NAMES_TOLD])
-    if not told:
+    listed_names = ", ".join(name[:253] for name in valid[:_NAMES_TOLD])
+    if not listed_names:
         raise Untrusted(f"x509: {without_names}")
-    raise Untrusted(f"x509: certificate is valid for {told}, not {host}")
+    raise Untrusted(f"x509: certificate is valid for {listed_names}, not {host}")

@@ -1,6 +1,6 @@
-"""What an authority's certificate allows below it: names (RFC 5280, §4.2.1.10) and policies (§6.1).
+"""Checks the name constraints (RFC 5280, §4.2.1.10) and certificate policies (§6.1) of a certificate chain.
 
-`chains.py` calls this module.
+The rules and the messages are those of Go's crypto/x509. `chains.py` calls this module.
 """
 
 from collections.abc import Sequence
@@ -23,7 +23,10 @@ class Untrusted(OrchestraError):
 
 
 def check_name(tag: int, name: str | IpAddress, permitted: Subtrees, excluded: Subtrees) -> None:
-    """Checks one alternative name against an authority's name constraints. Raises: Untrusted."""
+    """Checks one subject alternative name against a CA's name constraints. Raises: Untrusted.
+
+    tag: the ASN.1 tag of the name's type, such as DNS.
+    """
     if isinstance(name, str):
         if (tag == DNS and not names.is_domain(name)) or (tag == EMAIL and not names.parse_mailbox(name)):
             raise Untrusted(f'x509: cannot parse {"dnsName" if tag == DNS else "rfc822Name"} "{name:.253}"')
@@ -53,7 +56,8 @@ def _matches(tag: int, name: str, constraint: str, *, is_excluded: bool) -> bool
     # The labels begin with the top-level domain. A leading dot asks for at least one more label.
     labels = name.lower().split(".")[::-1] if name else []
     required = constraint.lower().removeprefix(".").split(".")[::-1]
-    if len(labels) < len(required) + constraint.startswith("."):
+    labels_min = len(required) + 1 if constraint.startswith(".") else len(required)
+    if len(labels) < labels_min:
         return False
     if is_excluded and name.startswith("*") and len(labels) > 1:
         # The wildcard could stand for the constraint's first label.
@@ -74,16 +78,18 @@ def _uri_domain(uri: str) -> str:
 
 
 def has_valid_policies(chain: Sequence[Certificate]) -> bool:
-    """Whether a chain, leaf first, has a valid policy if one of its certificates requires that.
+    """Whether a chain, leaf first, has a valid policy, or none of its certificates requires one.
 
-    The caller accepts any policy, so only the deepest level of RFC 5280's policy tree is needed.
+    Any policy is acceptable to us, so only the deepest level of RFC 5280's policy tree is needed.
     """
-    # The root's own extensions do not count.
+    # The path goes from the certificate below the root to the leaf. The root's own extensions do not count.
     path = chain[-2::-1] if len(chain) > 1 else []
     # Each valid policy, with the policies that it allows in the next certificate. None once a certificate
     # has had no policies.
     valid: dict[bytes, set[bytes]] | None = {_ANY_POLICY: {_ANY_POLICY}}
-    # How many more certificates may follow until a policy is required, mappings end, and anyPolicy ends.
+    # RFC 5280's counters explicit_policy, policy_mapping and inhibit_anyPolicy: how many more certificates
+    # may follow until a policy is required, until policy mappings are forbidden, and until anyPolicy is
+    # ignored.
     until_required = until_no_mapping = until_no_any = len(path) + 1
     for certificate in path:
         own = certificate.extensions
@@ -111,6 +117,7 @@ def has_valid_policies(chain: Sequence[Certificate]) -> bool:
 
 
 def _tightened(count: int, limit: int) -> int:
+    """Lowers a counter to a certificate's limit. A negative limit means none."""
     return count if limit < 0 else min(count, limit)
 
 

@@ -1,7 +1,7 @@
-"""Reads the ASN.1 elements of a certificate (X.690), as strictly as Go does, and no more strictly.
+"""Reads the ASN.1 elements of a certificate (DER, X.690), exactly as strictly as Go's crypto/x509 does.
 
-Lengths and numbers must have their shortest form. Default values may be encoded, and a caller may ignore
-the rest of a sequence.
+Lengths and numbers must have their shortest form. Default values may be encoded explicitly, and a caller may
+ignore the rest of a sequence.
 """
 
 import re
@@ -19,11 +19,13 @@ UTC_TIME: Final = 0x17
 GENERALIZED_TIME: Final = 0x18
 SEQUENCE: Final = 0x30
 SET: Final = 0x31
-# The tag of the field [n] is one of these plus n.
+# The context-specific tag [n] is one of these plus n.
 PRIMITIVE: Final = 0x80
 CONSTRUCTED: Final = 0xA0
 NULL_ELEMENT: Final = b"\x05\x00"
 
+# The groups are year, month, day, hour, minute and second, and then the sign, hours and minutes of the UTC
+# offset.
 _TIMES: Final = {
     UTC_TIME: re.compile(rb"(\d\d)(\d\d)(\d\d)(\d\d)(\d\d)(\d\d)?(?:Z|([+-])(?!0000)(\d\d)([0-5]\d))"),
     GENERALIZED_TIME: re.compile(
@@ -37,7 +39,7 @@ class Malformed(OrchestraError):
 
 
 class Reader:
-    """A position in a series of elements. It is true while elements are left.
+    """A cursor in a series of DER elements. `bool(reader)` is True while elements are left.
 
     `what` names the part of the certificate for error messages. Every method raises `Malformed`.
     """
@@ -64,8 +66,10 @@ class Reader:
         if start > len(self.data):
             raise self.malformed()
         tag, length = self.data[self._offset : start]
+        # The multi-byte form of a tag, which Go does not support.
         if tag & 0x1F == 0x1F:
             raise self.malformed()
+        # In the long form, the low bits are the number of bytes that hold the length.
         if length & 0x80:
             size = length & 0x7F
             length = int.from_bytes(self.data[start : start + size])
@@ -163,7 +167,8 @@ class Reader:
             if found[7]:
                 offset = timedelta(hours=int(found[8]), minutes=int(found[9]))
                 zone = timezone(offset if found[7] == b"+" else -offset)
-            # Python has no year 0. The year 4 is a leap year too, and as long ago.
+            # Python has no year 0. The year 4 is a leap year too, and equally far in the past for our
+            # purpose.
             return datetime(year or 4, month, day, hour, minute, second, tzinfo=zone)
         except ValueError:
             raise self.malformed() from None

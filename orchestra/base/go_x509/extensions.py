@@ -1,4 +1,4 @@
-"""Parses those extensions of a certificate that Go's verifier knows (RFC 5280, §4.2).
+"""Parses those extensions of an X.509 certificate that Go's crypto/x509 knows (RFC 5280, §4.2).
 
 Some are parsed only because Go refuses a certificate in which they are malformed. `certificate.py` calls
 this module.
@@ -34,15 +34,16 @@ _POLICY: Final = re.compile(rb"(?:(?:[\x81-\xff][\x80-\xff]*)?[\x00-\x7f])+")
 class Subtrees:
     """The permitted or the excluded names of a name constraints extension."""
 
-    # The constraints of each of the tags EMAIL, DNS and URI.
+    # The constraints on e-mail addresses, DNS names and URIs, by the tags EMAIL, DNS and URI.
     texts: dict[int, list[str]] = field(default_factory=dict)
     networks: list[ipaddress.IPv4Network | ipaddress.IPv6Network] = field(default_factory=list)
 
 
 @dataclass(slots=True)
 class Extensions:
-    """What the extensions of one certificate say. None stands for an absent extension or field."""
+    """The parsed extensions of one certificate. None stands for an absent extension or field."""
 
+    # Whether a critical extension is unknown or only partly understood, which makes the certificate unusable.
     has_unhandled_critical: bool = False
     is_ca: bool | None = None
     # The most intermediates that may follow below. A negative number means no limit.
@@ -52,7 +53,8 @@ class Extensions:
     extended_key_usages: list[str] = field(default_factory=list)
     subject_key_id: bytes = b""
     authority_key_id: bytes = b""
-    # The subject alternative names: the extension as it is encoded, and its names of known types, in order.
+    # The subject alternative names: the encoded extension, and its names of known types as (tag, name), in
+    # order.
     encoded_names: bytes | None = None
     names: list[tuple[int, str | IpAddress]] = field(default_factory=list)
     # The permitted and the excluded names.
@@ -60,11 +62,12 @@ class Extensions:
     # Policies are the contents of their OIDs. A mapping has the issuer's policy first.
     policies: list[bytes] = field(default_factory=list)
     policy_mappings: list[tuple[bytes, bytes]] = field(default_factory=list)
-    # How many more certificates may follow before each rule applies. A negative number means never.
+    # How many more certificates may follow in a chain before each rule applies. A negative number means
+    # never.
     require_explicit_policy: int = -1
     inhibit_policy_mapping: int = -1
     inhibit_any_policy: int = -1
-    # Set by a parser whose extension has parts that Go does not understand.
+    # Used only during parsing: whether the current extension has parts that Go does not understand.
     is_partly_understood: bool = False
 
 
@@ -119,7 +122,7 @@ def _alternative_names(found: Extensions, value: Reader) -> None:
         elif tag in (EMAIL, DNS, URI):
             name = _ascii(contents, value)
             if tag == URI:
-                names.uri_host(name)
+                names.uri_host(name)  # Only to validate the URI.
             found.names.append((tag, name))
     found.is_partly_understood = not found.names
 

@@ -1,4 +1,4 @@
-"""The syntax that Go's verifier requires of a certificate's names, and the match of a name with a host."""
+"""Validates the names in an X.509 certificate, and matches them against a host, as Go's crypto/x509 does."""
 
 import ipaddress
 import re
@@ -21,7 +21,7 @@ _PORT: Final = re.compile(r"(?::[0-9]*)?")
 
 
 def parse_ip(text: str) -> IpAddress | None:
-    """Returns the address that a text spells, or None."""
+    """Parses an IP address without a zone. Returns None for any other text."""
     try:
         return None if "%" in text else ipaddress.ip_address(text)
     except ValueError:
@@ -58,7 +58,10 @@ def parse_mailbox(address: str) -> tuple[str, str] | None:
 
 
 def uri_host(uri: str) -> str:
-    """Returns the host of a URI with its port, or "" if it has none. Raises: Malformed."""
+    """Returns the host of a URI with its port, or "" if it has none.
+
+    Raises: Malformed for a URI that Go's `url.Parse` refuses, or whose host is no valid domain.
+    """
     malformed = Malformed(f'x509: cannot parse URI "{uri:.200}"')
     rest, _, fragment = uri.partition("#")
     if rest.startswith(":") or not rest.isprintable() or _BAD_ESCAPE.search(fragment):

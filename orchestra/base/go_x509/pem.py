@@ -18,7 +18,7 @@ _BLOCK: Final = re.compile(
     rb"^-----END CERTIFICATE-----[ \t]*(?:\r?\n|\Z)",
     re.MULTILINE,
 )
-# `bundle_problem` runs on a master's event loop, so it parses only so much.
+# `bundle_problem` runs on the API server's event loop, so the data that it parses is limited.
 _CHECKED_BYTES_MAX: Final = 16 * 1024
 _CHECKED_BLOCKS_MAX: Final = 100
 
@@ -50,7 +50,7 @@ def read_bundle(bundle: bytes) -> list[Certificate]:
 def bundle_problem(bundle: bytes) -> str:
     """Returns why a caBundle has no certificate, or "" if it has one.
 
-    It also returns "" if the first certificate would come after more data than it checks.
+    It also returns "" if it reaches its limit of bytes or blocks before it finds a certificate.
     """
     problem = ""
     size = 0

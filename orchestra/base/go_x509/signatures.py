@@ -1,4 +1,7 @@
-"""The public keys and the signature algorithms that Go accepts in a chain. `cryptography` does the math."""
+"""Parses public keys and checks certificate signatures, for the algorithms that Go's crypto/x509 accepts.
+
+The messages are Go's. The library `cryptography` does the computation.
+"""
 
 from typing import Final, NamedTuple
 
@@ -48,7 +51,7 @@ PublicKey = rsa.RSAPublicNumbers | ec.EllipticCurvePublicKey | ed25519.Ed25519Pu
 
 
 class Algorithm(NamedTuple):
-    """An AlgorithmIdentifier. `parameters` is their encoded element, or empty."""
+    """An AlgorithmIdentifier. `parameters` is the DER encoding of its parameters, or empty."""
 
     oid: str
     parameters: bytes
@@ -60,13 +63,17 @@ def parse_algorithm(fields: Reader) -> Algorithm:
 
 
 def parse_public_key(fields: Reader) -> PublicKey | None:
-    """Parses a SubjectPublicKeyInfo. Returns None if Go verifies nothing with its type. Raises: Malformed."""
+    """Parses a SubjectPublicKeyInfo. Returns None for a key type that Go cannot verify signatures with.
+
+    Raises: Malformed.
+    """
     algorithm = parse_algorithm(fields.enter())
     key = fields.read_aligned_bits()
     try:
         if algorithm.oid == _RSA:
             numbers = Reader(key, "RSA public key").enter()
-            modulus, exponent = numbers.read_integer(), numbers.read_int64()
+            modulus = numbers.read_integer()
+            exponent = numbers.read_int64()
             if algorithm.parameters != der.NULL_ELEMENT or modulus <= 0 or exponent <= 0:
                 raise numbers.malformed()
             return rsa.RSAPublicNumbers(exponent, modulus)
@@ -74,6 +81,7 @@ def parse_public_key(fields: Reader) -> PublicKey | None:
             curve = _CURVES.get(Reader(algorithm.parameters, "ECDSA parameters").read_oid())
             if curve is None:
                 raise Malformed("x509: unsupported elliptic curve")
+            # Go accepts only uncompressed points.
             if not key.startswith(b"\x04"):
                 raise Malformed("x509: failed to unmarshal elliptic curve point")
             return ec.EllipticCurvePublicKey.from_encoded_point(curve, key)
@@ -99,7 +107,10 @@ def signature_problem(key: PublicKey, algorithm: Algorithm, signed: bytes, signa
                 return "crypto/rsa: public exponent too large"
             if algorithm.oid in _RSA_HASHES:
                 key.public_key().verify(signature, signed, padding.PKCS1v15(), _RSA_HASHES[algorithm.oid])
-            elif algorithm.oid == _RSA_PSS and (digest := _pss_hash(algorithm.parameters)):
+            elif algorithm.oid == _RSA_PSS:
+                digest = _pss_hash(algorithm.parameters)
+                if digest is None:
+                    return unsupported
                 scheme = padding.PSS(padding.MGF1(digest), digest.digest_size)
                 key.public_key().verify(signature, signed, scheme, digest)
             else:
@@ -120,7 +131,10 @@ def signature_problem(key: PublicKey, algorithm: Algorithm, signed: bytes, signa
 
 
 def _pss_hash(parameters: bytes) -> hashes.HashAlgorithm | None:
-    """Returns the hash of RSA-PSS if the mask uses it too, and the salt has its length. Raises: Malformed."""
+    """Returns the hash algorithm in RSA-PSS parameters, or None if Go does not support them.
+
+    Go requires that MGF1 uses the same hash, and that the salt is as long as the digest. Raises: Malformed.
+    """
     fields = Reader(parameters, "RSA-PSS parameters").enter()
     message_hash = parse_algorithm(fields.enter(CONSTRUCTED).enter())
     mask = parse_algorithm(fields.enter(CONSTRUCTED + 1).enter())

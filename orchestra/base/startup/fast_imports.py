@@ -1,8 +1,8 @@
 """Imports Orchestra's own modules with fewer steps than Python's general machinery takes.
 
 For each module Python asks several finders, checks the folder for changes, tries several suffixes, and works
-out the path of the cached bytecode twice. A master imports about 800 of our modules, and this shortcut saves
-a tenth of that time.
+out the path of the cached bytecode twice. A master (the control plane process) imports about 800 of our
+modules, and this shortcut saves a tenth of that time.
 
 It only handles the usual case: a plain `.py` file whose cached bytecode is up to date. Everything else, such
 as an edited file, is left to Python, which also writes the cache.
@@ -28,9 +28,11 @@ _READ_FLAGS = os.O_RDONLY | getattr(os, "O_BINARY", 0)
 
 
 class _CachedLoader(SourceFileLoader):
-    """Loads a module from the file `cached` if that begins with `header`."""
+    """Loads a module from its .pyc file if that is up to date, and otherwise as usual."""
 
+    # The path of the .pyc file.
     cached: str
+    # The header that the .pyc file has if it matches the source file.
     header: bytes
 
     def get_code(self, fullname: str) -> CodeType | None:
@@ -40,7 +42,7 @@ class _CachedLoader(SourceFileLoader):
             return super().get_code(fullname)
         if data.startswith(self.header):
             code: CodeType = marshal.loads(memoryview(data)[_HEADER.size :])
-            # Bytecode that was compiled in another folder, as on every host of a fleet, names that folder.
+            # Bytecode that was compiled elsewhere and then copied here has the source paths of that place.
             # Python's loader corrects the paths for tracebacks with the same call.
             _imp._fix_co_filename(code, self.path)  # type: ignore[attr-defined]
             return code
@@ -88,7 +90,8 @@ def _spec_of(name: str, folder: str, stem: str) -> ModuleSpec | None:
 
 def use_fast_imports() -> None:
     """Installs the shortcut. Only a program's entry point may call this."""
-    # With these options the cache has other names.
+    # With -O or PYTHONPYCACHEPREFIX, the .pyc files have other paths.
     if not sys.flags.optimize and sys.pycache_prefix is None:
-        # Also before the finder of `orchestra.moved`: Orchestra's own programs use no old paths.
+        # This also precedes the finder of `orchestra.moved`, which resolves the module paths of earlier
+        # releases. Orchestra's own programs do not use those.
         sys.meta_path.insert(0, _OwnModuleFinder())

@@ -1,7 +1,7 @@
 """Shortens the start and the exit of Orchestra's own programs, by skipping useless garbage collections.
 
 While a program imports its modules, nearly every new object lives as long as the process. Python's cycle
-collector would visit them again and again, and find almost nothing.
+collector would traverse them repeatedly, and find almost no garbage.
 """
 
 import atexit

@@ -1,6 +1,8 @@
 """Defers modules that libraries import but that our programs rarely use, until one of their names is needed.
 
 `importlib.util.LazyLoader` cannot do this, because a plain `import` statement makes it load the module.
+
+The programs are the master, which is the control plane, and the agent, which runs on each node.
 """
 
 import re
@@ -17,7 +19,8 @@ _STANDARD_MODULES = ("calendar", "hashlib", "locale", "shlex", "stringprep", "te
 def defer_standard_modules() -> None:
     """Saves 3 % of an agent's start. Only a program's entry point may call this."""
     for name in _STANDARD_MODULES:
-        if name not in sys.modules and (spec := find_spec(name)):
+        spec = None if name in sys.modules else find_spec(name)
+        if spec is not None:
             _defer(spec, {})
 
 
@@ -38,7 +41,10 @@ def defer_aiohttp_client() -> None:
 
 
 def _defer(spec: ModuleSpec, known_names: dict[str, str]) -> None:
-    """Puts an empty module into `sys.modules`. Its code runs when a name that it lacks is first used."""
+    """Puts a placeholder into `sys.modules`, which has only the attributes in `preset_attributes`.
+
+    The module's code runs at the first access to any other attribute.
+    """
     loader = spec.loader
     if loader is None:
         return
@@ -50,7 +56,7 @@ def _defer(spec: ModuleSpec, known_names: dict[str, str]) -> None:
     has_begun = False
 
     def find_attribute(name: str) -> object:
-        """Is the module's `__getattr__`. Source: PEP 562."""
+        """Serves as the module's `__getattr__`. Source: PEP 562."""
         nonlocal has_begun
         submodule = f"{spec.name}.{name}"
         if is_package and name.isidentifier() and find_spec(submodule) is not None:
@@ -61,7 +67,7 @@ def _defer(spec: ModuleSpec, known_names: dict[str, str]) -> None:
                 try:
                     loader.exec_module(module)
                 except BaseException:
-                    # The cause may pass, such as a lack of file descriptors, so the next use tries again.
+                    # The cause may be temporary, such as a lack of file descriptors, so the next use retries.
                     has_begun = False
                     raise
         if name in vars(module):

@@ -1,4 +1,4 @@
-"""Keeps protobuf from loading its implementation in Python while it uses the one in C."""
+"""Keeps protobuf from loading its pure Python implementation, which is unused if it has its C extension."""
 
 import sys
 from importlib.util import LazyLoader, find_spec, module_from_spec
@@ -8,12 +8,14 @@ _MODULE = "python_message"
 
 
 def defer_python_messages() -> None:
-    """Makes the import of that implementation wait for its first use, which usually never comes.
+    """Defers the import of the pure Python implementation until its first use, which usually never comes.
 
-    It takes 0.8 MB, and a tenth of a short command's time. Only a program's entry point may call this.
+    The import takes 0.8 MB, and a tenth of a short command's time. Only a program's entry point may call
+    this.
     """
     name = f"{_PACKAGE}.{_MODULE}"
-    if name in sys.modules or (spec := find_spec(name)) is None or spec.loader is None:
+    spec = None if name in sys.modules else find_spec(name)
+    if spec is None or spec.loader is None:
         return
     spec.loader = LazyLoader(spec.loader)
     module = sys.modules[name] = module_from_spec(spec)

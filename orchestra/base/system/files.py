@@ -1,4 +1,4 @@
-"""Resolves the path of a file that is replaced by renaming a new one into place."""
+"""Checks the destination of an atomic write, which renames a temporary file over an existing file."""
 
 import os
 import stat
@@ -8,7 +8,7 @@ from orchestra.base.errors import OrchestraError
 
 
 def file_to_replace(path: Path) -> Path:
-    """Resolves symbolic links: renaming onto a link would replace the link and not its file.
+    """Returns `path` with symbolic links resolved, since a rename would replace a link and not its target.
 
     Raises: OrchestraError for a device, a pipe or a socket, which the rename would delete.
     """
@@ -16,7 +16,8 @@ def file_to_replace(path: Path) -> Path:
     try:
         mode = real.stat().st_mode
     except OSError:
-        # It does not exist yet, or cannot be accessed; then writing it fails with the reason.
+        # The file does not exist yet, or is inaccessible. In the second case the caller's write reports the
+        # error.
         return real
     if not stat.S_ISREG(mode) and not stat.S_ISDIR(mode):
         raise OrchestraError(f"{path}: is {kind_of_file(mode)}, not a file, and is not overwritten")
@@ -24,7 +25,7 @@ def file_to_replace(path: Path) -> Path:
 
 
 def kind_of_file(mode: int) -> str:
-    """The type of a file, for error messages."""
+    """Describes the file type in a `st_mode`, for error messages."""
     if stat.S_ISCHR(mode) or stat.S_ISBLK(mode):
         return "a device"
     if stat.S_ISFIFO(mode):

@@ -1,4 +1,9 @@
-"""Finds the HAProxy for this machine's routes: the distribution's, or one that Orchestra has brought."""
+"""Finds the HAProxy program with which a node serves routes, that is, Ingresses and Gateway API routes.
+
+It is either installed on the system, or bundled by Orchestra: `orchestra fleet` (the installer for remote
+hosts) copies one to each host, and `orchestra up` (a local cluster) downloads one. The node's agent, `up` and
+`orchestra doctor` call `find_haproxy`.
+"""
 
 import os
 import re
@@ -11,11 +16,13 @@ from orchestra.base.records import dataclass
 from orchestra.base.system.portability import cache_folder
 
 OLDEST: Final = (2, 4)
-# In the folder of a brought HAProxy's link: the link, and the program below it.
+# A bundled HAProxy is at FOLDER/BUNDLE_LINK/BUNDLE_PROGRAM, where BUNDLE_LINK is a symbolic link to the
+# current bundle, and FOLDER is FLEET_FOLDER or `download_folder()`.
 LINK: Final = "haproxy"
 PROGRAM: Final = "bin/haproxy"
+# Where `orchestra fleet` installs Orchestra on a host.
 FLEET_FOLDER: Final = "/opt/orchestra"
-# Distributions put HAProxy into an sbin, which is not in an ordinary user's PATH.
+# Distributions put HAProxy into an sbin folder, which is not in an ordinary user's PATH.
 SYSTEM_FOLDERS: Final = ("/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin")
 INSTALL_COMMANDS: Final = {
     "apt-get": "apt-get install haproxy",
@@ -29,19 +36,20 @@ _ASKING_S: Final = 20
 
 @dataclass(frozen=True)
 class HAProxy:
-    """An HAProxy that can serve routes."""
+    """An HAProxy program that is recent enough, and has the features that routes need."""
 
-    # HAProxy's arguments follow these words. They stay the same when a newer HAProxy is installed in the same
-    # way, and the proxy's next reload runs that one.
+    # The start of the command line, before HAProxy's arguments. It stays the same when HAProxy is upgraded in
+    # place, so the proxy's next reload runs the new version.
     command: tuple[str, ...]
     # The major and the minor number.
     version: tuple[int, int]
-    # A folder that a pod has to see at the same path to run the command, or "" if it needs only the system's.
+    # A folder that must be mounted at the same path in the proxy's pod, or "" if the system's folders are
+    # enough.
     folder: str = ""
 
 
 class NoHAProxy(OrchestraError):
-    """This machine has no HAProxy that can serve routes. The message says why, and what to type."""
+    """This machine has no usable HAProxy. The message has the reason, and a remedy for the user."""
 
     def __init__(self, why: str, remedy: str) -> None:
         super().__init__(f"{why}: {remedy}")
@@ -56,7 +64,10 @@ def version_in(report: str) -> tuple[int, int] | None:
 
 
 def why_unfit(report: str) -> str:
-    """Says what an HAProxy lacks, as in "is built without PCRE", from its `haproxy -vv`; "" if it is fit."""
+    """Returns why an HAProxy is unusable, as in "is built without PCRE", or "" if it is usable.
+
+    report: the output of `haproxy -vv`.
+    """
     version = version_in(report)
     if version is None:
         return "does not run"
@@ -73,38 +84,42 @@ def user_folder() -> str:
 
 
 def find_haproxy() -> HAProxy:
-    """Returns the first fit HAProxy: of the PATH, of the system, of `orchestra fleet`, or of `orchestra up`.
+    """Returns the first usable HAProxy in the PATH, in the system's folders, or among the bundled ones.
 
-    It blocks while it asks each program, so an event loop calls it in a thread. An HAProxy may be installed
-    or downloaded at any time. So a caller that has none asks again every second or two, which starts no
-    process while there is no program.
+    It blocks while it runs each candidate, so call it in a thread from an event loop. An HAProxy may be
+    installed or downloaded at any time, so callers retry every second or two. That is cheap, because no
+    process is started while there is no candidate.
 
     Raises: NoHAProxy.
     """
-    why = ""
+    first_problem = ""
     for program, folder in _programs():
         report = _report_of(program)
-        unfit = why_unfit(report)
-        if not unfit and (version := version_in(report)):
+        problem = why_unfit(report)
+        version = version_in(report)
+        if not problem and version:
             return HAProxy((program,), version, folder)
-        why = why or f"{program} {unfit}"
-    raise NoHAProxy(why or "HAProxy is not installed", _remedy(is_installed=bool(why)))
+        first_problem = first_problem or f"{program} {problem}"
+    raise NoHAProxy(first_problem or "HAProxy is not installed", _remedy(is_installed=bool(first_problem)))
 
 
 def _programs() -> list[tuple[str, str]]:
-    """Returns each program that there is, with the folder that a pod needs for it."""
-    found: dict[str, tuple[str, str]] = {}
+    """Returns each existing HAProxy as (path, `HAProxyProgram.folder`), in order of preference."""
+    # The key is the real path, so that several links to one program count once.
+    installed: dict[str, tuple[str, str]] = {}
     for folder in filter(os.path.isabs, (*os.get_exec_path(), *SYSTEM_FOLDERS)):
         program = os.path.join(folder, "haproxy")
         real = os.path.realpath(program)
-        # A program outside the system's folders may load libraries from beside its own folder.
+        # A program outside the system's folders may load libraries from its installation prefix, the parent
+        # of its bin folder.
         prefix = "" if os.path.dirname(real) in SYSTEM_FOLDERS else re.sub(r"(/s?bin)?/[^/]*$", "", real)
-        found.setdefault(real, (program if folder in SYSTEM_FOLDERS and not prefix else real, prefix))
-    brought = [(os.path.join(folder, LINK, PROGRAM), folder) for folder in (FLEET_FOLDER, user_folder())]
-    return [each for each in (*found.values(), *brought) if shutil.which(each[0])]
+        installed.setdefault(real, (program if folder in SYSTEM_FOLDERS and not prefix else real, prefix))
+    bundled = [(os.path.join(folder, LINK, PROGRAM), folder) for folder in (FLEET_FOLDER, user_folder())]
+    return [(path, folder) for path, folder in (*installed.values(), *bundled) if shutil.which(path)]
 
 
 def _report_of(program: str) -> str:
+    """Returns the output of `haproxy -vv`, or "" if the program does not run."""
     try:
         done = subprocess.run(
             [program, "-vv"], stdin=subprocess.DEVNULL, capture_output=True, timeout=_ASKING_S, check=False
@@ -115,6 +130,7 @@ def _report_of(program: str) -> str:
 
 
 def _remedy(is_installed: bool) -> str:
+    # Only a host that `orchestra fleet` has set up has this link.
     if os.path.islink(f"{FLEET_FOLDER}/current"):
         return "run `orchestra fleet up` again, which brings one"
     if is_installed:

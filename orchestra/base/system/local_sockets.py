@@ -1,4 +1,6 @@
-"""What the kernel knows of this machine's addresses, and of the other end of a connection within it.
+"""Asks the Linux kernel which user owns the peer of a local TCP connection, and for this machine's addresses.
+
+Servers use the owner to recognize clients on the same machine, as SO_PEERCRED would for a Unix socket.
 
 Source: sock_diag(7), linux/inet_diag.h, proc_net(5).
 """
@@ -15,22 +17,29 @@ _NETLINK_SOCK_DIAG: Final = 4
 _BY_FAMILY: Final = 20
 _REQUEST: Final = 1
 _ESTABLISHED: Final = 1
+# struct nlmsghdr: length, type, flags, sequence number and port ID.
 _HEADER: Final = struct.Struct("=IHHII")
 _NO_COOKIE: Final = b"\xff" * 8
+# The offsets of idiag_state and idiag_uid in struct inet_diag_msg. idiag_inode follows the uid.
+_STATE_OFFSET: Final = 1
+_UID_OFFSET: Final = 64
 
 _Ip = ipaddress.IPv4Address | ipaddress.IPv6Address
 _End = tuple[_Ip, int]
 
 
 class SocketOwner(NamedTuple):
-    """The user that made a socket, and the socket's inode: 0 until a process has it."""
+    """The user that created a socket, and the socket's inode, which is 0 until a process has accepted it."""
 
     uid: int
     inode: int
 
 
 def is_local(connected: Any) -> bool:
-    """Whether a socket's other end has a loopback address or this end's own. Raises: OSError."""
+    """Whether the peer of a socket, or of asyncio's wrapper of one, is on this machine. Raises: OSError.
+
+    That is so for a Unix socket, and if the peer has a loopback address or the socket's own address.
+    """
     if connected.family == socket.AF_UNIX:
         return True
     peer, _ = _end(connected.getpeername())
@@ -38,11 +47,13 @@ def is_local(connected: Any) -> bool:
 
 
 def other_end(
-    own: tuple[Any, ...], peer: tuple[Any, ...], *, reads_tables: bool = True
+    own: tuple[Any, ...], peer: tuple[Any, ...], *, falls_back_to_proc: bool = True
 ) -> SocketOwner | None:
-    """The owner of the socket at `peer` that is connected to `own`; None if this machine has none.
+    """Returns the owner of the peer's socket, or None if that socket is not on this machine.
 
-    reads_tables: whether to fall back on /proc/net, which takes as long as the machine has sockets.
+    own, peer: the results of `getsockname` and `getpeername` for our side of the connection.
+    falls_back_to_proc: whether to search /proc/net/tcp if netlink finds nothing. That takes time in
+    proportion to the number of sockets on the machine.
     """
     source = _end(peer)
     destination = _end(own)
@@ -51,54 +62,63 @@ def other_end(
     except OSError:
         # The kernel, or the sandbox of this service, has no socket diagnostics.
         owner = None
-    return owner or (_by_table(source, destination) if reads_tables else None)
+    if owner is None and falls_back_to_proc:
+        return _by_table(source, destination)
+    return owner
 
 
 def _end(address: tuple[Any, ...]) -> _End:
+    """Converts a socket address. It drops an IPv6 zone, and turns an IPv4-mapped address into IPv4."""
     ip = ipaddress.ip_address(address[0].partition("%")[0])
     return getattr(ip, "ipv4_mapped", None) or ip, address[1]
 
 
 def _by_diagnostics(source: _End, destination: _End) -> SocketOwner | None:
     family = socket.AF_INET if source[0].version == 4 else socket.AF_INET6
+    # struct inet_diag_req_v2, with the struct inet_diag_sockid of the connection.
     request = struct.pack("=BBxxI", family, socket.IPPROTO_TCP, 1 << _ESTABLISHED)
     request += struct.pack("!HH16s16s4x", source[1], destination[1], source[0].packed, destination[0].packed)
     request += _NO_COOKIE
     with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_SOCK_DIAG) as kernel:
         kernel.send(_HEADER.pack(_HEADER.size + len(request), _BY_FAMILY, _REQUEST, 0, 0) + request)
         answer = kernel.recv(4096, socket.MSG_DONTWAIT)
-    # Without such a connection the kernel may answer with a listener; a closed socket seems to be root's.
-    if _HEADER.unpack_from(answer)[1] != _BY_FAMILY or answer[_HEADER.size + 1] != _ESTABLISHED:
+    # If there is no such connection, the kernel may return a listening socket. A closed socket is reported
+    # with uid 0. So the state must be checked.
+    message_type = _HEADER.unpack_from(answer)[1]
+    if message_type != _BY_FAMILY or answer[_HEADER.size + _STATE_OFFSET] != _ESTABLISHED:
         return None
-    return SocketOwner(*struct.unpack_from("=II", answer, _HEADER.size + 64))
+    return SocketOwner(*struct.unpack_from("=II", answer, _HEADER.size + _UID_OFFSET))
 
 
 def _by_table(source: _End, destination: _End) -> SocketOwner | None:
     port = f":{source[1]:04X} "
-    for fields in (line.split() for name in ("tcp", "tcp6") for line in table_lines(name) if port in line):
-        if (_listed(fields[1]), _listed(fields[2]), int(fields[3], 16)) == (
-            source,
-            destination,
-            _ESTABLISHED,
-        ):
-            return SocketOwner(int(fields[7]), int(fields[9]))
+    for name in ("tcp", "tcp6"):
+        for line in table_lines(name):
+            if port not in line:
+                continue
+            # Columns 1 to 3 are the local address, the remote address and the state.
+            columns = line.split()
+            connection = (_listed(columns[1]), _listed(columns[2]), int(columns[3], 16))
+            if connection == (source, destination, _ESTABLISHED):
+                return SocketOwner(uid=int(columns[7]), inode=int(columns[9]))
     return None
 
 
 def _listed(text: str) -> _End:
+    """Parses ADDRESS:PORT of /proc/net/tcp. The address is hex, in 32-bit words of host byte order."""
     words, _, port = text.partition(":")
     packed = b"".join(struct.pack("=I", int(words[at : at + 8], 16)) for at in range(0, len(words), 8))
     return _end((str(ipaddress.ip_address(packed)), int(port, 16)))
 
 
 def table_lines(name: str) -> Iterator[str]:
-    """The lines of a table in /proc/net. A kernel without IPv6 lacks some tables."""
+    """Yields the lines of a file in /proc/net, or none if it is missing, as in a kernel without IPv6."""
     with contextlib.suppress(FileNotFoundError), open(f"/proc/net/{name}", errors="replace") as table:
         yield from table
 
 
 def machine_addresses() -> list[str]:
-    """The addresses at which other machines may reach this one, IPv4 first."""
+    """Returns the addresses at which other machines may reach this one, IPv4 first."""
     found: list[str | int] = re.findall(r"([\d.]+)\n\s+/32 host LOCAL", "".join(table_lines("fib_trie")))
     ips = [
         *map(ipaddress.ip_address, found),

@@ -1,4 +1,4 @@
-"""The limit on a process's open files."""
+"""Raises RLIMIT_NOFILE, for processes that hold many connections or files."""
 
 import contextlib
 
@@ -7,7 +7,7 @@ _OPEN_MAX = 10_240
 
 
 def raise_open_files_limit() -> None:
-    """Raises the soft limit, often 1,024, to the hard one. Where the kernel refuses, the soft one stays."""
+    """Raises the soft limit, often 1,024, to the hard limit. If the kernel refuses, nothing changes."""
     # Windows has neither the module nor such a limit.
     with contextlib.suppress(ImportError, ValueError, OSError):
         import resource

@@ -1,7 +1,8 @@
-"""What differs between Linux, macOS and Windows, for the code that runs on a user's own computer.
+"""Hides the differences between Linux, macOS and Windows from the code that runs on a user's own computer.
 
-Masters and agents need Linux. The command line and the client run on all three, and ask this module instead
-of testing the system themselves. Short commands import it, so it imports almost nothing.
+Orchestra's servers need Linux. The command line and the client run on all three systems, and use this module
+instead of testing the system themselves. Every command imports it, so it imports almost nothing, to keep the
+start fast.
 """
 
 import errno
@@ -17,11 +18,11 @@ from orchestra.base.errors import OrchestraError
 IS_LINUX: Final = sys.platform == "linux"
 IS_WINDOWS: Final = sys.platform == "win32"
 NAME: Final = {"linux": "Linux", "darwin": "macOS", "win32": "Windows"}.get(sys.platform, sys.platform)
-# Without this flag of os.open, Windows changes the line ends of what is written.
+# Without this flag of os.open, Windows translates line endings.
 BINARY: Final[int] = getattr(os, "O_BINARY", 0)
 STANDARD_INPUT: Final = "/dev/stdin"
 
-# Windows' numbers for what sockets report, which its C library has no words for. Source: winerror.h.
+# Messages for Windows' socket error codes, which `os.strerror` does not know. Source: winerror.h.
 _SOCKET_ERRORS: Final = {
     **dict.fromkeys((1225, 10061), "Connection refused"),
     **dict.fromkeys((1231, 10051), "Network is unreachable"),
@@ -35,12 +36,12 @@ _SOCKET_ERRORS: Final = {
 
 
 def needs_linux(what: str, instead: str) -> OrchestraError:
-    """Returns the error for something that cannot run here. `instead` says what the user can do."""
+    """Returns the error for a feature (`what`) that needs Linux. `instead` is advice for the user."""
     return OrchestraError(f"{what} needs Linux, and this computer runs {NAME}: {instead}")
 
 
 def processor() -> str:
-    """Returns the name that Linux has for this computer's processor, such as x86_64."""
+    """Returns this computer's CPU architecture as Linux's `uname -m` names it, such as x86_64."""
     import platform
 
     name = platform.machine().lower()
@@ -54,18 +55,20 @@ def own_libc() -> str:
     try:
         return ".".join((os.confstr("CS_GNU_LIBC_VERSION") or "").replace(" ", "-").split(".")[:2])
     except (OSError, ValueError):
-        # musl does not tell its version. Every system with Python 3.11 has 1.2, the newest that wheels name.
-        return "musl-1.2" * (os.path.isdir("/lib") and any("ld-musl-" in each for each in os.listdir("/lib")))
+        # musl does not report its version. Every system with Python 3.11 has 1.2, the newest version in any
+        # musllinux wheel tag.
+        has_musl = os.path.isdir("/lib") and any("ld-musl-" in name for name in os.listdir("/lib"))
+        return "musl-1.2" if has_musl else ""
 
 
 def cache_folder() -> str:
-    """Returns the folder for what Orchestra has downloaded or built for this user."""
+    """Returns the current user's cache folder for Orchestra's downloads and builds."""
     caches = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
     return os.path.abspath(os.path.join(caches, "orchestra"))
 
 
 def socket_failure(error: OSError) -> str:
-    """Returns the usual words for an error of a socket, without what asyncio adds to them."""
+    """Returns the standard message of a socket error, such as "Connection refused", and nothing else."""
     number = getattr(error, "winerror", None) or error.errno or 0
     if IS_WINDOWS:
         return _SOCKET_ERRORS.get(number) or error.strerror or str(error)
@@ -73,7 +76,7 @@ def socket_failure(error: OSError) -> str:
 
 
 def _fcntl() -> Any:
-    """Returns that module, or None on Windows."""
+    """Returns the module `fcntl`, or None on Windows."""
     try:
         import fcntl
     except ImportError:
@@ -86,8 +89,10 @@ def sync_data(descriptor: int) -> None:
     if hasattr(os, "fdatasync"):
         os.fdatasync(descriptor)
         return
-    # The fsync of macOS leaves the data in the drive's cache. Some file systems have nothing better.
-    if hasattr(fcntl := _fcntl(), "F_FULLFSYNC"):
+    # The fsync of macOS leaves the data in the drive's cache. F_FULLFSYNC does not, but some file systems
+    # lack it.
+    fcntl = _fcntl()
+    if hasattr(fcntl, "F_FULLFSYNC"):
         try:
             fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
             return
@@ -98,7 +103,7 @@ def sync_data(descriptor: int) -> None:
 
 
 def sync_directory(path: os.PathLike[str]) -> None:
-    """Returns once the names in a directory are durable. Windows has no such call. Raises: OSError."""
+    """Returns once a directory's entries are durable. Does nothing on Windows. Raises: OSError."""
     if not hasattr(os, "O_DIRECTORY"):
         return
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
@@ -109,12 +114,12 @@ def sync_directory(path: os.PathLike[str]) -> None:
 
 
 def try_lock(descriptor: int, *, shared: bool = False) -> bool:
-    """Locks a file until it is closed. Returns False if another process has it. Raises: OSError.
+    """Locks a file until it is closed. Returns False if another process holds the lock. Raises: OSError.
 
-    On Windows no lock is shared.
+    On Windows every lock is exclusive, even with `shared`.
     """
     fcntl = _fcntl()
-    # Windows has one error for every cause, and Wine leaves its number out.
+    # Windows raises the same error for every cause, and under Wine the error has no errno.
     refusal = BlockingIOError if fcntl else OSError
     try:
         if fcntl:
@@ -135,7 +140,7 @@ def open_to_read(path: str | os.PathLike[str]) -> BufferedReader:
 
 
 def is_executable(path: str | os.PathLike[str], mode: int) -> bool:
-    """Whether a file with this mode is to be executable on Linux. Raises: OSError.
+    """Whether a local file with this mode should be executable when it is copied to Linux. Raises: OSError.
 
     Windows has no such bit, so there a file is executable if it begins like a script or a Linux program.
     """
@@ -151,31 +156,31 @@ def link_target(path: str | os.PathLike[str]) -> str:
 
 
 def file_name_for(name: str) -> str:
-    """Returns a name that a file can have here. It is the same, unless Windows has a meaning for it."""
+    """Returns a valid file name for this system. On Windows it escapes reserved characters and names."""
     if not IS_WINDOWS:
         return name
     import re
 
     name = re.sub(r'[\x00-\x1f"*:<>?\\|]|[. ]\Z', lambda found: f"%{ord(found[0]):02X}", name)
-    return (
-        "_" * bool(re.match(r"(?i)(con|conin\$|conout\$|prn|aux|nul|(com|lpt)[\d¹²³]) *(\.|\Z)", name)) + name
-    )
+    is_device_name = re.match(r"(?i)(con|conin\$|conout\$|prn|aux|nul|(com|lpt)[\d¹²³]) *(\.|\Z)", name)
+    return f"_{name}" if is_device_name else name
 
 
 def command_words(line: str) -> list[str]:
-    """Splits a command that a variable such as EDITOR holds. Raises: ValueError for an open quote."""
+    """Splits a command line, such as the value of EDITOR. Raises: ValueError for an unclosed quote."""
     import shlex
     import shutil
 
     if not IS_WINDOWS:
         return shlex.split(line)
-    # A backslash is part of a path there, and only a search of PATH finds `code` in code.cmd.
+    # On Windows a backslash is part of a path, and only `shutil.which` resolves a name like `code` to
+    # code.cmd.
     program, *words = [line] if os.path.isfile(line) else shlex.split(line.replace("\\", "\\\\"))
     return [shutil.which(program) or program, *words]
 
 
 def is_terminal(descriptor: int) -> bool:
-    """Whether a descriptor is a terminal. To Windows' isatty, NUL is one too."""
+    """Whether a file descriptor is a terminal. On Windows, `os.isatty` alone would also accept NUL."""
     if descriptor < 0 or not os.isatty(descriptor):
         return False
     if IS_WINDOWS:

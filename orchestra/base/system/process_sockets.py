@@ -1,6 +1,8 @@
 """Finds the TCP connections of this process, whichever library holds them. Linux only.
 
-The grpcio engine uses it to close silent connections, and a master to close those to its virtual IP.
+`orchestra.aio.rpc.grpcio` uses it to close unresponsive connections, whose sockets the grpcio library does
+not expose. An API server that gives up the cluster's virtual IP uses it to close the connections to that
+address.
 """
 
 import os
@@ -11,7 +13,7 @@ from typing import NamedTuple
 
 
 class Endpoint(NamedTuple):
-    """One end of a connection. An IPv4 address is never in its IPv6-mapped form."""
+    """The address of one side of a connection. An IPv4 address is never in its IPv6-mapped form."""
 
     ip: IPv4Address | IPv6Address
     port: int
@@ -53,7 +55,8 @@ def tcp_connections() -> Iterator[TcpConnection]:
             if not os.readlink(f"/proc/self/fd/{descriptor}").startswith("socket:"):
                 continue
             with duplicate(descriptor) as connected:
-                own, peer = connected.getsockname(), connected.getpeername()
+                own = connected.getsockname()
+                peer = connected.getpeername()
         except OSError:
-            continue  # It has been closed, or it is no connected TCP socket.
+            continue  # The descriptor has been closed, or it is not a connected TCP socket.
         yield TcpConnection(descriptor, endpoint_of(own), endpoint_of(peer))

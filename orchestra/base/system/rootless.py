@@ -1,6 +1,9 @@
-"""What a machine needs so that an ordinary user's containers have several users and a network of their own.
+"""Checks the prerequisites for rootless containers: user namespaces, subordinate IDs and slirp4netns.
 
-Each check returns a sentence that says what is missing and how to get it, or "" if nothing is.
+With them, a node's agent that does not run as root can give containers several user IDs and their own
+network. The agent, `orchestra up` and `orchestra doctor` call the checks. Each `why_no_...` function returns
+a message with the problem and its remedy, or "" if there is no problem.
+
 Source: subuid(5), newuidmap(1), slirp4netns(1).
 """
 
@@ -12,29 +15,39 @@ _USERS = Path("/etc/subuid")
 _GROUPS = Path("/etc/subgid")
 _APPARMOR: Final = Path("/proc/sys/kernel/apparmor_restrict_unprivileged_userns")
 _TUN: Final = "/dev/net/tun"
+# The required programs, each with the package that contains it.
 _ID_PROGRAMS: Final = {"newuidmap": "uidmap", "newgidmap": "uidmap"}
 _NETWORK_PROGRAMS: Final = {"slirp4netns": "slirp4netns", "nft": "nftables"}
-# The first id that is none, and where useradd begins its ranges.
+# All valid IDs are below this one, which is (uid_t) -1.
 _IDS_END = (1 << 32) - 1
+# The defaults of useradd: the first subordinate ID, and the size of a user's range.
 _FIRST = 100_000
 _USUAL_COUNT = 65_536
-# A map has to fit into one page.
+# The text that is written to /proc/PID/uid_map must fit into one memory page.
 _RANGES_MAX: Final = 100
-# What an agent says of the pods or images for whose sake it stays with one id.
+# Part of a message. An agent keeps using a single user ID while it has pods or images from before its user
+# got subordinate IDs. The agent reports that with these words, and `orchestra up` searches the report for
+# them.
 OLDER_THAN_IDS: Final = "are older than its subordinate ids"
 
 
 class IdRange(NamedTuple):
-    """Consecutive ids of the machine."""
+    """A range of user IDs or group IDs of the host."""
 
     first: int
     size: int
 
+    @property
+    def end(self) -> int:
+        """The first ID after the range."""
+        return self.first + self.size
+
 
 def ranges_in(text: str, owners: tuple[str, ...] = ()) -> list[IdRange]:
-    """Returns the ranges of a file like /etc/subuid in its order: all, or only those of these `owners`.
+    """Parses a file like /etc/subuid. Returns the ranges of `owners` in file order, or all if that is empty.
 
-    Malformed lines are passed over, as newuidmap does. So is an owner's range that overlaps an earlier one.
+    Malformed lines are skipped, as newuidmap does. With `owners`, a range that overlaps an earlier one is
+    skipped too.
     """
     found: list[IdRange] = []
     for line in text.splitlines():
@@ -44,10 +57,12 @@ def ranges_in(text: str, owners: tuple[str, ...] = ()) -> list[IdRange]:
         first, size = map(int, numbers)
         if not size or first + size > _IDS_END or (owners and owner not in owners):
             continue
-        if not owners or (
-            len(found) < _RANGES_MAX and all(first >= sum(o) or o.first >= first + size for o in found)
-        ):
-            found.append(IdRange(first, size))
+        if owners:
+            if len(found) >= _RANGES_MAX:
+                continue
+            if any(first < earlier.end and earlier.first < first + size for earlier in found):
+                continue
+        found.append(IdRange(first, size))
     return found
 
 
@@ -59,14 +74,17 @@ def own_ranges() -> tuple[list[IdRange], list[IdRange]]:
 
 def program(name: str) -> str:
     """Returns the path of a system program, which an ordinary user's PATH may lack; "" if it is missing."""
-    # `shutil.which` would bring the libraries of bzip2 and xz into the agent.
+    # Importing `shutil` for its `which` would load the bzip2 and xz libraries, which costs memory.
     folders = (*os.environ.get("PATH", os.defpath).split(":"), "/usr/sbin", "/sbin")
     paths = (os.path.join(folder, name) for folder in folders)
     return next((path for path in paths if os.path.isfile(path) and os.access(path, os.X_OK)), "")
 
 
 def why_no_namespaces() -> str:
-    """Checks for the restriction of Ubuntu 24.04, from which an AppArmor profile may exempt a program."""
+    """Checks whether AppArmor restricts user namespaces, as on Ubuntu 24.04.
+
+    A profile may exempt a program, so the message is only a possible cause of a failure.
+    """
     if _read(_APPARMOR).strip() != "1":
         return ""
     return (
@@ -78,19 +96,23 @@ def why_no_namespaces() -> str:
 def why_no_ids() -> str:
     """Checks that this user can have a user namespace with subordinate ids."""
     if not all(own_ranges()):
-        first = max((_FIRST, *(sum(each) for path in (_USERS, _GROUPS) for each in ranges_in(_read(path)))))
+        # Suggest a range after all that are in use.
+        ends = [each.end for path in (_USERS, _GROUPS) for each in ranges_in(_read(path))]
+        first = max([_FIRST, *ends])
         ids = f"{first}-{first + _USUAL_COUNT - 1}"
         name = _user_name()
         return (
             f"the user {name} has no range in {_USERS} and {_GROUPS}: "
             f"`sudo usermod --add-subuids {ids} --add-subgids {ids} {name}` adds one"
         )
-    # The network's packages are named too, so that one command installs all.
-    return _to_install(_ID_PROGRAMS) and _to_install(_ID_PROGRAMS | _NETWORK_PROGRAMS)
+    if not _to_install(_ID_PROGRAMS):
+        return ""
+    # The message also names the missing network packages, so that one command installs everything.
+    return _to_install(_ID_PROGRAMS | _NETWORK_PROGRAMS)
 
 
 def why_no_network() -> str:
-    """Checks that a network namespace of this user can have Services and a way out."""
+    """Checks that a network namespace of this user can have Services (nft) and egress (slirp4netns)."""
     if why := _to_install(_NETWORK_PROGRAMS):
         return why
     if not os.path.exists(_TUN):
@@ -100,25 +122,27 @@ def why_no_network() -> str:
     return ""
 
 
-def is_mended(said: str) -> bool:
-    """Returns whether a text names a lack that these checks have once found, and find no more."""
-    is_named = any(
-        words in said for words in (" has no range in ", " missing: ", " may not open ", "AppArmor")
-    )
-    return is_named and not any(
-        why and why in said for why in (why_no_ids(), why_no_network(), why_no_namespaces())
-    )
+def is_mended(message: str) -> bool:
+    """Whether `message` contains an earlier result of a `why_no_...` check, and that problem is gone now."""
+    # Each message of the checks contains one of these.
+    markers = (" has no range in ", " missing: ", " may not open ", "AppArmor")
+    if not any(marker in message for marker in markers):
+        return False
+    current_problems = (why_no_ids(), why_no_network(), why_no_namespaces())
+    return not any(problem and problem in message for problem in current_problems)
 
 
 def _to_install(packages: dict[str, str]) -> str:
+    """Returns a message about the missing programs among the keys of `packages`, or "" if there are none."""
+    # The first missing program of each package, by package.
     missing = {package: name for name, package in reversed(packages.items()) if not program(name)}
     if not missing:
         return ""
-    several = len(missing) > 1
-    return (
-        f"the program{'s' * several} {', '.join(sorted(missing.values()))} {'are' if several else 'is'} "
-        f"missing: install the package{'s' * several} {', '.join(sorted(missing))}"
-    )
+    program_names = ", ".join(sorted(missing.values()))
+    package_names = ", ".join(sorted(missing))
+    if len(missing) > 1:
+        return f"the programs {program_names} are missing: install the packages {package_names}"
+    return f"the program {program_names} is missing: install the package {package_names}"
 
 
 def _user_name() -> str:

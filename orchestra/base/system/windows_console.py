@@ -1,4 +1,4 @@
-"""Makes the console of Windows behave as a terminal does. Only Windows may call these functions.
+"""Makes a Windows console behave like a Unix terminal, for the command line. Call it only on Windows.
 
 Source: learn.microsoft.com/windows/console, "SetConsoleMode" and "ReadConsole".
 """
@@ -9,6 +9,7 @@ import importlib
 from collections.abc import Iterator
 from typing import Any, Final
 
+# The flags of a console's mode, for input and for output.
 _PROCESSED_INPUT = 0x1
 _LINE_INPUT = 0x2
 _ECHO_INPUT = 0x4
@@ -16,11 +17,12 @@ _TERMINAL_INPUT = 0x200
 _PROCESSED_OUTPUT = 0x1
 _TERMINAL_OUTPUT = 0x4
 _NO_AUTO_RETURN = 0x8
+# The size of one read, in UTF-16 code units.
 _READ_UNITS: Final = 4096
 
 
 def _call(function: str, descriptor: int, *arguments: object) -> bool:
-    """Calls a function of the console for a descriptor, and returns whether it has succeeded."""
+    """Calls a function of kernel32 with the handle of a file descriptor. Returns whether it succeeded."""
     windows: Any = ctypes
     handle = ctypes.c_void_p(importlib.import_module("msvcrt").get_osfhandle(descriptor))
     return bool(getattr(windows.windll.kernel32, function)(handle, *arguments))
@@ -34,6 +36,7 @@ def mode_of(descriptor: int) -> int | None:
 
 @contextlib.contextmanager
 def _changed(descriptor: int, on: int, off: int = 0) -> Iterator[None]:
+    """Sets the flags `on` and clears the flags `off` of a console's mode during the block."""
     before = mode_of(descriptor)
     if before is not None:
         _call("SetConsoleMode", descriptor, before & ~off | on)
@@ -45,13 +48,13 @@ def _changed(descriptor: int, on: int, off: int = 0) -> Iterator[None]:
 
 
 def escapes() -> contextlib.AbstractContextManager[None]:
-    """Lets standard output act on escape sequences during the block."""
+    """Makes standard output interpret ANSI escape sequences during the block."""
     return _changed(1, _PROCESSED_OUTPUT | _TERMINAL_OUTPUT)
 
 
 @contextlib.contextmanager
 def raw(descriptor: int) -> Iterator[None]:
-    """Passes all keys on during the block as a terminal sends them, also Ctrl-C and the arrows."""
+    """Puts the console into raw mode during the block: all keys, even Ctrl-C and arrows, arrive as bytes."""
     with (
         _changed(descriptor, _TERMINAL_INPUT, _PROCESSED_INPUT | _LINE_INPUT | _ECHO_INPUT),
         _changed(1, _NO_AUTO_RETURN),
@@ -60,7 +63,7 @@ def raw(descriptor: int) -> Iterator[None]:
 
 
 def read(descriptor: int) -> bytes:
-    """Waits for what is typed, and returns it in UTF-8. A line that begins with Ctrl-Z ends the input."""
+    """Waits for keyboard input, and returns it in UTF-8. A line that begins with Ctrl-Z ends the input."""
     units = ctypes.create_string_buffer(2 * _READ_UNITS)
     count = ctypes.c_uint32()
     data = b""

@@ -54,7 +54,7 @@ class LocalCallers:
 
     def _ask_last(self, own: tuple[Any, ...], peer: tuple[Any, ...]) -> User | None:
         """Tries the newest caller without a thread, which waits for a busy loop after each system call."""
-        owner = other_end(own, peer, reads_tables=False)
+        owner = other_end(own, peer, falls_back_to_proc=False)
         if owner is None or owner.uid != os.geteuid():
             return None
         return _user(owner.uid) if _vouches(self._recent[0], owner.inode, _DESCRIPTORS_IN_LOOP) else None
