@@ -7,7 +7,7 @@ from orchestra.aio import notify
 from orchestra.aio.supervisor import SupervisedFailure
 from orchestra.aio.waiting import first_of
 from orchestra.base.clock import Clock, SystemClock
-from orchestra.base.live_settings import Live
+from orchestra.base.live_settings import LiveSettings
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.isolation import NAMESPACES
 from orchestra.pb import agent_v1_pb2 as wire
@@ -39,7 +39,7 @@ class Agent:
         self.parts = Parts(settings, clock or SystemClock(), MasterHandler)
         self.ready = asyncio.Event()
 
-    async def run(self, stop: asyncio.Event, live: Live[AgentSettings] | None = None) -> None:
+    async def run(self, stop: asyncio.Event, live: LiveSettings[AgentSettings] | None = None) -> None:
         """Opens the runtime, takes over running pods, and serves until `stop` is set.
 
         Raises: RuntimeFailure when containers cannot be run here, RuntimeLost when the spawner dies.
@@ -125,7 +125,7 @@ class Agent:
                 parts.memory.schedule()
                 log.info("agent started", name=settings.name, runtime=runtime.isolation)
                 try:
-                    with (live or Live(settings)).following(self._reconfigure):
+                    with (live or LiveSettings(settings)).subscribe(self._reconfigure):
                         await self._wait_for_stop(stop, has_pods=bool(stored.pods))
                 except RuntimeLost:
                     # The next agent starts the pods here again: the master need not replace them.

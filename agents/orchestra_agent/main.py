@@ -5,7 +5,7 @@ import contextlib
 import os
 
 from orchestra.aio.backoff import Backoff
-from orchestra.base.live_settings import Live
+from orchestra.base.live_settings import LiveSettings
 from orchestra.base.log import get_logger
 from orchestra.base.system.open_files_limit import raise_open_files_limit
 from orchestra_agent.agent import Agent
@@ -19,7 +19,7 @@ log = get_logger("agent")
 
 
 async def run_agent(
-    settings: AgentSettings, stop: asyncio.Event, live: Live[AgentSettings] | None = None
+    settings: AgentSettings, stop: asyncio.Event, live: LiveSettings[AgentSettings] | None = None
 ) -> None:
     """Runs an agent until `stop` is set, and restarts it when its spawner dies.
 
@@ -36,10 +36,10 @@ async def run_agent(
     with locked(settings.data_dir):
         if settings.node_log_dir is not None:
             node_logs.prepare(settings.node_log_dir)
-        await _restart_until_stopped(live or Live(settings), stop)
+        await _restart_until_stopped(live or LiveSettings(settings), stop)
 
 
-async def _restart_until_stopped(live: Live[AgentSettings], stop: asyncio.Event) -> None:
+async def _restart_until_stopped(live: LiveSettings[AgentSettings], stop: asyncio.Event) -> None:
     backoff = Backoff(50, 5_000)
     while True:
         try:

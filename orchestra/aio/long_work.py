@@ -15,7 +15,7 @@ from weakref import WeakValueDictionary
 
 from orchestra.aio.memory import release_memory_soon
 from orchestra.aio.waiting import in_thread
-from orchestra.base.offloading import PAUSE
+from orchestra.base.offloading import YIELD_HOOK
 
 T = TypeVar("T")
 
@@ -96,7 +96,7 @@ def _run_with_pauses(work: Callable[[], T], loop_thread: int) -> T:
             time.sleep(_THREAD_PAUSE_SECONDS)
             since = time.thread_time()
 
-    PAUSE.set(pause)
+    YIELD_HOOK.set(pause)
     return work()
 
 

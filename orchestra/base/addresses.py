@@ -6,7 +6,7 @@ and gives each of its nodes an address in 127.0.0.0/8.
 
 # A DNS name in every master's TLS certificate. Clients verify it instead of the master's address, which may
 # change.
-CLUSTER_NAME = "orchestra.cluster"
+CLUSTER_TLS_NAME = "orchestra.cluster"
 # A node without a pod network serves Services in one block 127.<number>.0.0/16. These are the possible
 # numbers. They avoid 127.0 and 127.1, which other programs use, and the addresses of the nodes of `orchestra
 # up`.

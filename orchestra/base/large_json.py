@@ -12,21 +12,21 @@ import json.scanner
 from collections.abc import Callable
 from typing import Any, Final
 
-from orchestra.base.offloading import PAUSE
+from orchestra.base.offloading import YIELD_HOOK
 
 # The most JSON values for one call of the C code, which takes about ten milliseconds for this many.
-VALUES_AT_ONCE: Final = 10_000
+VALUES_PER_C_CALL_MAX: Final = 10_000
 _CONTAINERS: Final = (dict, list, tuple)
 
 
 def loads(text: str | bytes, **options: Any) -> Any:
     """Does what `json.loads` does."""
     # YIELD_HOOK is set only in worker threads. On the event loop, the fastest way is the best.
-    if len(text) <= VALUES_AT_ONCE or PAUSE.get() is None:
+    if len(text) <= VALUES_PER_C_CALL_MAX or YIELD_HOOK.get() is None:
         return json.loads(text, **options)
     if isinstance(text, bytes):
         text = text.decode(json.detect_encoding(text), "surrogatepass")
-    if text.count(",") + text.count("[") + text.count("{") <= VALUES_AT_ONCE:
+    if text.count(",") + text.count("[") + text.count("{") <= VALUES_PER_C_CALL_MAX:
         return json.loads(text, **options)
     return _InterruptibleDecoder(**options).decode(text)
 
@@ -51,7 +51,7 @@ def encoder(*, sort_keys: bool = False, **options: Any) -> Callable[[Any], str]:
     python_encoder = json.JSONEncoder(separators=(",", ":"), **options)
 
     def encode(value: Any) -> str:
-        if PAUSE.get() is None or not _has_many_values(value):
+        if YIELD_HOOK.get() is None or not _has_many_values(value):
             return c_encoder.encode(value)
         return "".join(python_encoder.iterencode(_with_sorted_keys(value) if sort_keys else value))
 
@@ -64,7 +64,7 @@ def _has_many_values(value: Any) -> bool:
     count = 0
     while level:
         count += sum(map(len, level))
-        if count > VALUES_AT_ONCE:
+        if count > VALUES_PER_C_CALL_MAX:
             return True
         members = (each.values() if isinstance(each, dict) else each for each in level)
         level = [child for each in members for child in each if isinstance(child, _CONTAINERS)]
@@ -79,7 +79,10 @@ def _with_sorted_keys(value: Any) -> Any:
 
 def _sorted_in_runs(keys: list[str]) -> list[str]:
     """Sorts short runs and merges them in Python, to avoid one long C call."""
-    if len(keys) <= VALUES_AT_ONCE:
+    if len(keys) <= VALUES_PER_C_CALL_MAX:
         return sorted(keys)
-    runs = [sorted(keys[start : start + VALUES_AT_ONCE]) for start in range(0, len(keys), VALUES_AT_ONCE)]
+    runs = [
+        sorted(keys[start : start + VALUES_PER_C_CALL_MAX])
+        for start in range(0, len(keys), VALUES_PER_C_CALL_MAX)
+    ]
     return list(heapq.merge(*runs))

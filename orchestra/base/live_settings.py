@@ -7,7 +7,7 @@ from typing import Generic, TypeVar
 T = TypeVar("T")
 
 
-class Live(Generic[T]):
+class LiveSettings(Generic[T]):
     """The current settings, and the callbacks that apply them."""
 
     def __init__(self, value: T) -> None:
@@ -21,7 +21,7 @@ class Live(Generic[T]):
             subscriber(value)
 
     @contextlib.contextmanager
-    def following(self, subscriber: Callable[[T], None]) -> Iterator[None]:
+    def subscribe(self, subscriber: Callable[[T], None]) -> Iterator[None]:
         """Calls `subscriber` with the current settings, and with every new value until the block ends.
 
         The first call covers a reload that happened before the subscription.

@@ -14,7 +14,7 @@ from contextvars import ContextVar
 from typing import Final
 
 # Work on data whose `estimate_work_bytes` is higher than this runs in a worker thread.
-LONG_BYTES: Final = 32 << 10
+OFFLOAD_THRESHOLD_BYTES: Final = 32 << 10
 # Bytes that indicate the start of a value: protobuf's tags and lengths, which are small numbers, and JSON's
 # punctuation.
 _VALUE_MARKS: Final = bytes(range(32)) + b",[{"
@@ -23,23 +23,23 @@ _BYTES_PER_MARK: Final = 22
 
 # The function that pauses the current worker thread in favor of the event loop. `compute_in_thread` sets it.
 # It is None in the event loop's thread.
-PAUSE: Final[ContextVar[Callable[[], None] | None]] = ContextVar("pause", default=None)
+YIELD_HOOK: Final[ContextVar[Callable[[], None] | None]] = ContextVar("pause", default=None)
 
 
 def yield_to_loop_thread() -> None:
     """In a worker thread, lets the event loop run. Call it after a C call that may have taken long."""
-    pause = PAUSE.get()
+    pause = YIELD_HOOK.get()
     if pause is not None:
         pause()
 
 
-def weight(encoded: bytes) -> int:
+def estimate_work_bytes(encoded: bytes) -> int:
     """Estimates the work to process a protobuf message or a JSON text, in equivalent bytes of plain text.
 
     The length alone is a poor estimate: two bytes encode an empty container of a pod, which takes as long to
     default and validate as a kilobyte of text.
     """
-    if len(encoded) > LONG_BYTES:
+    if len(encoded) > OFFLOAD_THRESHOLD_BYTES:
         return len(encoded)
     marks = len(encoded) - len(encoded.translate(None, _VALUE_MARKS))
     return max(len(encoded), marks * _BYTES_PER_MARK)

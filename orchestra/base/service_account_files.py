@@ -7,7 +7,7 @@ configuration.
 MOUNT_PATH = "/var/run/secrets/kubernetes.io/serviceaccount"
 # An environment variable with the folder's real path. It also works on nodes that cannot mount the folder at
 # MOUNT_PATH.
-VARIABLE = "ORCHESTRA_SERVICE_ACCOUNT"
+FOLDER_VARIABLE = "ORCHESTRA_SERVICE_ACCOUNT"
 
 # The names of the files in the folder.
 TOKEN = "token"

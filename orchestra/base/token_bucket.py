@@ -6,7 +6,7 @@ It never refuses an operation and never sleeps: the caller counts its operations
 from orchestra.base.units import NS_PER_SECOND
 
 
-class Pace:
+class TokenBucketLimiter:
     """A token bucket whose balance may become negative (a debt). Times are monotonic nanoseconds.
 
     It gains `per_second` tokens each second, and holds at most `per_second * burst_seconds`. `debt_limit_ns`

@@ -6,15 +6,15 @@ import orchestra
 
 # The release of Kubernetes whose API Orchestra serves.
 KUBERNETES_VERSION: Final = "1.34.3"
-_BETWEEN: Final = "+orchestra."
+_SEPARATOR: Final = "+orchestra."
 # A semantic version such as v1.34.3+orchestra.0.6.0. Helm charts and operators ignore the part after the plus
 # sign in comparisons.
-SHOWN_VERSION: Final = f"v{KUBERNETES_VERSION}{_BETWEEN}{orchestra.__version__}"
+REPORTED_VERSION: Final = f"v{KUBERNETES_VERSION}{_SEPARATOR}{orchestra.__version__}"
 
 
-def release_in(kubelet_version: str) -> str:
+def orchestra_version_of(kubelet_version: str) -> str:
     """Extracts Orchestra's own version from a node's `kubeletVersion`.
 
     Up to Orchestra 0.4.0, that field had no Kubernetes version, but was just like "v0.4.0".
     """
-    return kubelet_version.rpartition(_BETWEEN)[2].removeprefix("v")
+    return kubelet_version.rpartition(_SEPARATOR)[2].removeprefix("v")

@@ -13,8 +13,8 @@ from typing import Final
 from urllib.parse import urlencode
 
 from orchestra.aio.waiting import first_of
-from orchestra.base.addresses import CLUSTER_NAME, host_and_port
-from orchestra.base.system.local_sockets import other_end
+from orchestra.base.addresses import CLUSTER_TLS_NAME, host_and_port
+from orchestra.base.system.local_sockets import peer_socket_owner
 from orchestra.cli.relay import ANSWER_SECONDS, CHUNK_BYTES, Relay
 
 HOST: Final = "127.0.0.1"
@@ -47,7 +47,7 @@ class BrowserRelay(Relay):
             from orchestra.aio.rpc.contract import Tls
             from orchestra.aio.rpc.http2.certificates import new_client_context
 
-            self._tls = new_client_context(Tls(authorities, server_name=CLUSTER_NAME))
+            self._tls = new_client_context(Tls(authorities, server_name=CLUSTER_TLS_NAME))
             self._tls.set_alpn_protocols(["http/1.1"])
 
     async def _serve(self, peer: socket.socket) -> None:
@@ -63,7 +63,7 @@ class BrowserRelay(Relay):
                 await self._pass_on(peer, first)
 
     def _location_for(self, peer: socket.socket) -> str:
-        owner = other_end(peer.getsockname(), peer.getpeername()) if self._link else None
+        owner = peer_socket_owner(peer.getsockname(), peer.getpeername()) if self._link else None
         if owner is None or owner.uid != os.getuid():
             return "/dashboard/"
         link, self._link = self._link, ""
@@ -76,7 +76,7 @@ class BrowserRelay(Relay):
                 raise ConnectionError("no master answers")
             async with asyncio.timeout(ANSWER_SECONDS):
                 reader, writer = await asyncio.open_connection(
-                    *host_and_port(master), ssl=self._tls, server_hostname=self._tls and CLUSTER_NAME
+                    *host_and_port(master), ssl=self._tls, server_hostname=self._tls and CLUSTER_TLS_NAME
                 )
         except OSError as error:
             why = f"The cluster cannot be reached: {str(error) or 'it does not answer'}.\n"

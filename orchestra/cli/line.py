@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import TextIO
 
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.base.system.portability import IS_LINUX, IS_WINDOWS, needs_linux
+from orchestra.base.system.portability import IS_LINUX, IS_WINDOWS, linux_only_error
 from orchestra.cli.command import Command
 from orchestra.cli.errors import as_typed, sentences
 from orchestra.cli.session import Session
@@ -52,7 +52,7 @@ class Line:
         assert self.command.process is not None
         try:
             if not IS_LINUX:
-                raise needs_linux(f"`orchestra {self.command.name}`", _ELSEWHERE)
+                raise linux_only_error(f"`orchestra {self.command.name}`", _ELSEWHERE)
             return self.command.process(self.session)
         except BrokenPipeError:
             raise

@@ -121,7 +121,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     if IS_WINDOWS and os.isatty(1):
         from orchestra.base.system import windows_console
 
-        with windows_console.escapes():
+        with windows_console.ansi_escapes_enabled():
             return _run_line(arguments)
     return _run_line(arguments)
 

@@ -9,7 +9,7 @@ from typing import Final
 
 from orchestra.aio.waiting import first_of
 from orchestra.base.addresses import host_and_port
-from orchestra.base.system.portability import IS_LINUX, socket_failure
+from orchestra.base.system.portability import IS_LINUX, socket_error_message
 
 # A master that takes longer is given up, if another one is ready.
 ANSWER_SECONDS: Final = 3.0
@@ -81,7 +81,7 @@ async def _problem_of(master: str, seconds: float = ANSWER_SECONDS) -> str:
     except TimeoutError:
         return "no answer"
     except (OSError, ValueError) as error:
-        return socket_failure(error) if isinstance(error, OSError) else str(error)
+        return socket_error_message(error) if isinstance(error, OSError) else str(error)
     return "" if status == [b"200"] else _NOT_READY if status == [b"500"] else "it serves no REST API"
 
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from orchestra.aio.rpc.metadata import AUTHORIZATION, impersonation_metadata
 from orchestra.base import service_account_files
-from orchestra.base.addresses import CLUSTER_NAME, is_loopback
+from orchestra.base.addresses import CLUSTER_TLS_NAME, is_loopback
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.client.contexts import Config, Context, load_config
 
@@ -40,7 +40,7 @@ class Credentials(NamedTuple):
         if self.authorities:
             from orchestra.aio.rpc.contract import Tls
 
-            return Tls(self.authorities, self.certificate, self.key, server_name=CLUSTER_NAME)
+            return Tls(self.authorities, self.certificate, self.key, server_name=CLUSTER_TLS_NAME)
         if self.certificate or ((self.token or self.token_file) and not is_loopback(address)):
             raise UsageError(
                 "credentials need the cluster's authority: set --certificate-authority or "
@@ -96,7 +96,7 @@ def of_context(context: Context) -> Credentials:
 
 def pod_file(name: str, environment: Mapping[str, str]) -> str:
     """The text of a file of this pod's ServiceAccount; "" outside of pods."""
-    folder = environment.get(service_account_files.VARIABLE)
+    folder = environment.get(service_account_files.FOLDER_VARIABLE)
     return read_text(f"{folder}/{name}") if folder else ""
 
 
@@ -120,7 +120,7 @@ def find_credentials(
             # A service may have the HOME of a user whose files it cannot read.
             config = Config("")
     found = of_context(_context_for(target, config, environment))
-    if not any(found) and (folder := environment.get(service_account_files.VARIABLE)):
+    if not any(found) and (folder := environment.get(service_account_files.FOLDER_VARIABLE)):
         authorities = pod_file(service_account_files.AUTHORITIES, environment).encode()
         found = Credentials(authorities, token_file=f"{folder}/{service_account_files.TOKEN}")
     names = ("CA_FILE", "CERT_FILE", "KEY_FILE", "TOKEN")

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from orchestra.aio.supervisor import ActorStatus, Supervisor
 from orchestra.api.grpc.server import ApiServer
-from orchestra.base.live_settings import Live
+from orchestra.base.live_settings import LiveSettings
 from orchestra.images.registry.service import RegistryService
 from orchestra.master.backend import StoreBackend
 from orchestra.master.networking.cluster_ranges import MasterNetwork
@@ -31,7 +31,9 @@ class MasterParts:
     server: ApiServer
     secrets: SealedStore
 
-    def __init__(self, backend: StoreBackend, live: Live[MasterSettings], supervisor: Supervisor) -> None:
+    def __init__(
+        self, backend: StoreBackend, live: LiveSettings[MasterSettings], supervisor: Supervisor
+    ) -> None:
         self.backend = backend
         self.live = live
         self.supervisor = supervisor

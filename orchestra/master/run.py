@@ -24,7 +24,7 @@ from orchestra.api.requests.tokens import first_token_signer
 from orchestra.base.addresses import host_port
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import ApiError
-from orchestra.base.live_settings import Live
+from orchestra.base.live_settings import LiveSettings
 from orchestra.base.log import get_logger
 from orchestra.base.system.open_files_limit import raise_open_files_limit
 from orchestra.base.units import NS_PER_SECOND
@@ -55,7 +55,7 @@ WRITABLE_SECONDS = 2.0
 _ADDRESSES_MAX = 8
 
 
-async def run_master(live: Live[MasterSettings], stop: asyncio.Event) -> None:
+async def run_master(live: LiveSettings[MasterSettings], stop: asyncio.Event) -> None:
     """Runs a master until `stop` is set. Raises: OrchestraError, with a message for the operator."""
     tune_process()
     if live.value.virtual_ips:
@@ -72,7 +72,7 @@ async def run_master(live: Live[MasterSettings], stop: asyncio.Event) -> None:
         try:
             with (
                 LoopMonitor() as turns,
-                live.following(lambda new: backend.gate.reconfigure(new.caller_limits, new.audit)),
+                live.subscribe(lambda new: backend.gate.reconfigure(new.caller_limits, new.audit)),
             ):
                 await serve(backend, live, stop, turns)
         finally:
@@ -121,7 +121,10 @@ async def _open(settings: MasterSettings) -> StoreBackend:
 
 
 async def serve(
-    backend: StoreBackend, live: Live[MasterSettings], stop: asyncio.Event, turns: LoopMonitor | None = None
+    backend: StoreBackend,
+    live: LiveSettings[MasterSettings],
+    stop: asyncio.Event,
+    turns: LoopMonitor | None = None,
 ) -> None:
     """Serves the API on an open store, and takes part in the leader election, until `stop` is set.
 
@@ -165,7 +168,7 @@ async def serve(
 @contextlib.asynccontextmanager
 async def assemble(
     backend: StoreBackend,
-    live: Live[MasterSettings],
+    live: LiveSettings[MasterSettings],
     turns: LoopMonitor | None,
     *,
     started_seconds: int = 0,

@@ -21,7 +21,7 @@ from orchestra.aio.waiting import first_of
 from orchestra.base.addresses import host_port
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.log import get_logger
-from orchestra.base.system.process_sockets import duplicate, endpoint_of, tcp_connections
+from orchestra.base.system.process_sockets import duplicate, socket_address_of, tcp_connections
 from orchestra.linux.machine_address import LocalVirtualIp
 from orchestra.linux.rtnetlink import Link
 from orchestra.master.parts import MasterParts
@@ -196,7 +196,7 @@ def _close_connections(ip: IPv4Address | IPv6Address) -> None:
         if connection.own.ip == ip:
             # An OSError means that the connection has ended by itself.
             with contextlib.suppress(OSError), duplicate(connection.descriptor) as connected:
-                if endpoint_of(connected.getsockname()).ip == ip:
+                if socket_address_of(connected.getsockname()).ip == ip:
                     connected.shutdown(socket.SHUT_RDWR)
 
 

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 import aiohttp
 
 from orchestra.aio.loop_monitor import THRESHOLD_VARIABLE
-from orchestra.base.addresses import CLUSTER_NAME
+from orchestra.base.addresses import CLUSTER_TLS_NAME
 from orchestra.client import Client, Credentials
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.pb import meta, rbac
@@ -94,7 +94,7 @@ class Masters:
         for name, address in self.cluster.servers.items():
             headers = {"Authorization": f"Bearer {self.owner}"}
             url = f"https://{address}/metrics"
-            async with self.http.get(url, headers=headers, server_hostname=CLUSTER_NAME) as response:
+            async with self.http.get(url, headers=headers, server_hostname=CLUSTER_TLS_NAME) as response:
                 text = await response.text()
             [term] = re.findall(r"^orchestra_raft_term\S* (\d+)", text, re.MULTILINE)
             turns = {clock: turns_of(text, metric) for clock, metric in CLOCKS.items()}

@@ -13,7 +13,7 @@ from orchestra.aio.rpc.channel import open_channel
 from orchestra.aio.rpc.contract import CallError
 from orchestra.aio.rpc.services import stub
 from orchestra.api.rest import formats
-from orchestra.base.addresses import CLUSTER_NAME
+from orchestra.base.addresses import CLUSTER_TLS_NAME
 from orchestra.objects import kinds
 from orchestra.objects.codec import from_manifest, to_manifest
 from orchestra.objects.envelopes import envelope
@@ -108,7 +108,7 @@ class Sender:
 
     def _options(self, headers: Mapping[str, str]) -> dict[str, Any]:
         token = {"Authorization": f"Bearer {self.masters.user.token}"}
-        return {"headers": {**token, **headers}, "server_hostname": CLUSTER_NAME}
+        return {"headers": {**token, **headers}, "server_hostname": CLUSTER_TLS_NAME}
 
     async def rest(
         self,

@@ -13,7 +13,7 @@ import aiohttp
 import pytest
 
 from orchestra.base.errors import TooManyRequests
-from orchestra.base.live_settings import Live
+from orchestra.base.live_settings import LiveSettings
 from orchestra.cli.daemons.master_flags import FLAGS, settings_of
 from orchestra.cli.flags import parse
 from orchestra.hosts.local.addresses import free_ports
@@ -163,7 +163,10 @@ async def test_a_master_splits_while_it_runs_and_stops_its_processes(tmp_path):
     at, metrics = (f"127.0.0.1:{port}" for port in free_ports(2))
     flags = f"--data-dir={tmp_path} --listen={at} --metrics-listen={metrics} --processes=3 {PATIENT}"
     parsed = parse(FLAGS, flags.split())
-    live, stop = Live(replace(settings_of(parsed.options, parsed.given), split_nodes=2)), asyncio.Event()
+    live, stop = (
+        LiveSettings(replace(settings_of(parsed.options, parsed.given), split_nodes=2)),
+        asyncio.Event(),
+    )
     backend = await open_embedded(live.value)
     serving = asyncio.create_task(serve(backend, live, stop))
 

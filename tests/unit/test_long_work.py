@@ -9,10 +9,10 @@ import pytest
 from orchestra.base import large_json
 from orchestra.base.errors import TooLarge
 from orchestra.base.memo import RecursiveMemo
-from orchestra.base.offloading import LONG_BYTES, PAUSE, weight
+from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES, YIELD_HOOK, estimate_work_bytes
 from orchestra.objects.syntax.json_values import load_json
 
-MANY = large_json.VALUES_AT_ONCE + 1
+MANY = large_json.VALUES_PER_C_CALL_MAX + 1
 
 
 def in_a_thread(work):
@@ -24,7 +24,7 @@ def in_a_thread(work):
         calls += 1
 
     def run():
-        PAUSE.set(lambda: None)
+        YIELD_HOOK.set(lambda: None)
         sys.setprofile(count)
         try:
             return work()
@@ -65,9 +65,9 @@ def test_too_many_values_are_refused_before_they_are_parsed():
 
 
 def test_weight_counts_values_as_well_as_bytes():
-    assert weight(b"\x12\x00" * 1000) > LONG_BYTES
-    assert weight(b"[" + b"{}," * 1000) > LONG_BYTES
-    assert weight(b"a" * 20_000) == 20_000
+    assert estimate_work_bytes(b"\x12\x00" * 1000) > OFFLOAD_THRESHOLD_BYTES
+    assert estimate_work_bytes(b"[" + b"{}," * 1000) > OFFLOAD_THRESHOLD_BYTES
+    assert estimate_work_bytes(b"a" * 20_000) == 20_000
 
 
 def test_an_unfinished_value_is_not_published():

@@ -10,7 +10,7 @@ from typing import Final
 from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
-from orchestra.base.system.disk_space import Room
+from orchestra.base.system.disk_space import DiskBudget
 from orchestra.images.oci.digests import digest_of
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.references import Reference, parse_reference
@@ -273,12 +273,12 @@ class NodeImages:
 
     async def _make_room(self) -> bool:
         """Removes unused images if that doubles the room, and until it has. Returns whether any has gone."""
-        room = Room(self._layout.root, disk_thresholds(self._layout.root, self.eviction))
-        size, inodes = room.left()
+        room = DiskBudget(self._layout.root, disk_thresholds(self._layout.root, self.eviction))
+        size, inodes = room.remaining()
         unused = sum(each.image.size_bytes for each in self._records.values() if not self._is_needed(each))
         if inodes and unused < size:
             return False
-        removed = await self.prune(lambda: room.left()[0] > 2 * size and room.left()[1] > inodes)
+        removed = await self.prune(lambda: room.remaining()[0] > 2 * size and room.remaining()[1] > inodes)
         for image in removed:
             log.warning("removed an unused image to make room for another", image=image.id)
         return bool(removed)

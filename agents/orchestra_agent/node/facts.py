@@ -7,7 +7,7 @@ from pathlib import Path
 import orchestra
 from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
-from orchestra.base.versions import SHOWN_VERSION
+from orchestra.base.versions import REPORTED_VERSION
 from orchestra.images.oci.labels import VARIANT
 from orchestra.objects.pods.isolation import IDS_LABEL, NAMESPACES, RUNTIME_LABEL, USER_LABEL
 from orchestra.objects.quantity import parse_quantity, quantity_of_bytes
@@ -157,8 +157,8 @@ def system_info(isolation: str) -> core.NodeSystemInfo:
         kernelVersion=os.uname().release,
         osImage=f"{image} ({board})" if board else image,
         containerRuntimeVersion=f"orchestra-{isolation}://{orchestra.__version__}",
-        kubeletVersion=SHOWN_VERSION,
-        kubeProxyVersion=SHOWN_VERSION,
+        kubeletVersion=REPORTED_VERSION,
+        kubeProxyVersion=REPORTED_VERSION,
         operatingSystem="linux",
         architecture=own_platform().architecture,
         swap=swap_status(_read("/proc/meminfo")),

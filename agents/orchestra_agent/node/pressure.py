@@ -11,7 +11,7 @@ from pathlib import Path
 
 from orchestra.base.errors import UsageError
 from orchestra.base.records import dataclass
-from orchestra.base.system.disk_space import BYTES_THRESHOLD, INODES_THRESHOLD, share_of
+from orchestra.base.system.disk_space import BYTES_THRESHOLD, INODES_THRESHOLD, capped_percentage
 from orchestra.objects.pods.resources import pod_amounts
 from orchestra.objects.pods.static_pods import is_static
 from orchestra.objects.quantity import parse_quantity, quantity_of_bytes
@@ -112,7 +112,7 @@ def threshold(signal: Signal, settings: Mapping[Signal, str], capacity: int) -> 
     if not capacity:
         return 0
     if text is None:
-        return share_of(capacity, _DEFAULTS[signal])
+        return capped_percentage(capacity, _DEFAULTS[signal])
     if text.endswith("%"):
         return capacity * parse_quantity(text[:-1]).milli() // 100_000
     return parse_quantity(text).value()

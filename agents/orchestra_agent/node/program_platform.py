@@ -4,7 +4,7 @@ import os
 import re
 import struct
 
-from orchestra.base.system.portability import own_libc
+from orchestra.base.system.portability import local_libc
 from orchestra.images.oci.labels import DEFAULT_PATH
 from orchestra.images.oci.platforms import Platform, platform_of
 from orchestra.images.oci.targets import ARM_ON_64_BITS, NO_PYTHON, Target
@@ -51,4 +51,4 @@ def python_version(path: str = DEFAULT_PATH) -> str:
 
 def own_target() -> Target:
     """This node's kind, as it is now."""
-    return Target(own_platform(), python_version(), own_libc())
+    return Target(own_platform(), python_version(), local_libc())

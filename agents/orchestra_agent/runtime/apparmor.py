@@ -7,7 +7,7 @@ the default profiles of Docker and containerd. Source: apparmor.d(5).
 import subprocess
 from pathlib import Path
 
-from orchestra.base.system.rootless import program
+from orchestra.base.system.rootless import find_program
 from orchestra_agent.runtime.contract import DEFAULT_APPARMOR, NO_APPARMOR
 from orchestra_agent.runtime.spawner.linux import syscalls
 
@@ -72,7 +72,7 @@ def load_default() -> str:
         return NO_APPARMOR
     if not syscalls.is_host_root():
         return "this node's agent runs as an ordinary user"
-    if not (parser := program("apparmor_parser")):
+    if not (parser := find_program("apparmor_parser")):
         return "this node has no apparmor_parser: install the package apparmor"
     try:
         result = subprocess.run(

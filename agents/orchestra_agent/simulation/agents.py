@@ -17,7 +17,7 @@ from orchestra.aio.rpc.limits import AGENT_KEEPALIVE
 from orchestra.aio.rpc.services import channel_of
 from orchestra.aio.rpc.services import stub as stub_of
 from orchestra.aio.waiting import first_of
-from orchestra.base.addresses import CLUSTER_NAME
+from orchestra.base.addresses import CLUSTER_TLS_NAME
 from orchestra.base.clock import Clock, SystemClock
 from orchestra.objects.pods.network import NETWORK_LABEL, POD_NETWORK, PODS, POLICIES_ENFORCED
 from orchestra.objects.pods.service_accounts import account_of
@@ -118,7 +118,7 @@ class SimulatedAgent:
             if error.code is not Code.UNIMPLEMENTED:
                 raise
         else:
-            self.tls = Tls(made.authorities, made.certificate, key, server_name=CLUSTER_NAME)
+            self.tls = Tls(made.authorities, made.certificate, key, server_name=CLUSTER_TLS_NAME)
 
     @contextlib.asynccontextmanager
     async def _dial(self, master: str) -> AsyncIterator["AgentsAsyncStub"]:

@@ -11,7 +11,7 @@ from orchestra.api.grpc import wire
 from orchestra.api.grpc.representation import Form
 from orchestra.base import large_json
 from orchestra.base.errors import BadRequest, NotFound, invalid, too_many_values
-from orchestra.base.offloading import LONG_BYTES, weight
+from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES, estimate_work_bytes
 from orchestra.objects.codec.content import ENVELOPE, encoded_content
 from orchestra.objects.codec.problems import UNKNOWN
 from orchestra.objects.codec.zero_values import clear_zeros
@@ -69,14 +69,16 @@ class CustomForm(Form):
             request.type in (api.PatchRequest.MERGE, api.PatchRequest.APPLY)
             and request.subresource != "scale"
         ):
-            await self._run(weight(request.patch), check)
+            await self._run(estimate_work_bytes(request.patch), check)
 
     async def taken(self, sent: api.Object) -> ApiObject:
-        return await self._run(weight(sent.SerializeToString()), partial(self._stored, sent.custom))
+        return await self._run(
+            estimate_work_bytes(sent.SerializeToString()), partial(self._stored, sent.custom)
+        )
 
     async def _run(self, size: int, step: Callable[[], T]) -> T:
         """Runs a step that applies the schema to so many bytes."""
-        return await run_pure(size > LONG_BYTES or self.version.is_slow_to_load, step)
+        return await run_pure(size > OFFLOAD_THRESHOLD_BYTES or self.version.is_slow_to_load, step)
 
     def _stored(self, given: api.CustomObject) -> ApiObject:
         if given.HasField("fields"):
@@ -111,7 +113,7 @@ class CustomForm(Form):
         def show() -> list[bytes]:
             return [self._message(custom.CustomObject.FromString(item)).SerializeToString() for item in items]
 
-        is_long = self._as_struct and sum(map(weight, items)) > LONG_BYTES
+        is_long = self._as_struct and sum(map(estimate_work_bytes, items)) > OFFLOAD_THRESHOLD_BYTES
         return await run_pure(is_long, show)
 
     async def entries(self, events: Sequence[ObjectEvent]) -> Sequence[bytes]:

@@ -23,7 +23,7 @@ from orchestra.api.requests.objects import (
 )
 from orchestra.api.requests.paging import PAGE_BYTES_MAX, page_of
 from orchestra.base.errors import BadRequest
-from orchestra.base.offloading import LONG_BYTES, weight
+from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES, estimate_work_bytes
 from orchestra.objects.envelopes import envelope
 from orchestra.objects.kinds import POD, ApiObject, wrap
 from orchestra.pb import api_v1_pb2 as api
@@ -166,7 +166,7 @@ class ObjectsService:
         if not request.field_manager:
             raise BadRequest("a patch of the type APPLY needs a field_manager")
         await form.check_patch(request)
-        is_long = weight(request.patch) > LONG_BYTES
+        is_long = estimate_work_bytes(request.patch) > OFFLOAD_THRESHOLD_BYTES
         manifest = await compute_in_thread_if(is_long, partial(parse_patch, request.patch), "decoding")
         applied, _ = await self._objects.server_apply(
             form.kind,

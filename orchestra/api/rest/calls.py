@@ -20,7 +20,7 @@ from orchestra.api.rest.formats import Format, Type
 from orchestra.api.rest.request_info import Target
 from orchestra.api.rest.status import invalid_options
 from orchestra.base.errors import BadRequest, TooLarge, TooManyRequests
-from orchestra.base.offloading import weight
+from orchestra.base.offloading import estimate_work_bytes
 from orchestra.base.records import dataclass
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.kinds.resources import Resource
@@ -30,7 +30,8 @@ from orchestra.security.auth.model import Attributes
 
 # As in Kubernetes: twice the largest object, since JSON is longer than what is stored.
 BODY_BYTES_MAX: Final = 3 << 20
-# A body up to this size is not counted, and one up to this `weight` is decoded within a few milliseconds.
+# A body up to this size is not counted, and one up to this `estimate_work_bytes` is decoded within a few
+# milliseconds.
 SMALL_BYTES: Final = 16 << 10
 _CALLER_BYTES_MAX: Final = 48 << 20
 _ALL_BYTES_MAX: Final = 4 * _CALLER_BYTES_MAX
@@ -244,7 +245,9 @@ class Call:
         # YAML is slow to parse, and its aliases make many values of a few bytes.
         is_slow_yaml = "yaml" in self.media_type and (b"*" in body or len(body) > _SHORT_YAML_BYTES)
         is_long = is_slow_yaml or (resource is not None and resource.is_slow_to_load)
-        return await compute_in_thread_if(is_long or weight(body) > SMALL_BYTES, step, "decoding")
+        return await compute_in_thread_if(
+            is_long or estimate_work_bytes(body) > SMALL_BYTES, step, "decoding"
+        )
 
     async def read_object(self, options: str = "CreateOptions") -> Any:
         """Decodes the body as the route's kind, and treats unknown fields as `fieldValidation` says.

@@ -13,7 +13,7 @@ from orchestra.api.rest.healthz import PROBES, Probes
 from orchestra.api.rest.rendering import small_table
 from orchestra.api.rest.routes import Routes
 from orchestra.base.errors import not_found
-from orchestra.base.versions import KUBERNETES_VERSION, SHOWN_VERSION
+from orchestra.base.versions import KUBERNETES_VERSION, REPORTED_VERSION
 from orchestra.pb import meta
 from orchestra.pb.rest_v1_pb2 import ComponentCondition, ComponentStatus
 
@@ -61,7 +61,7 @@ async def _version(call: Call) -> HttpResponse:
             "minor": minor,
             "emulationMajor": major,
             "emulationMinor": minor,
-            "gitVersion": SHOWN_VERSION,
+            "gitVersion": REPORTED_VERSION,
             "gitCommit": "",
             "gitTreeState": "",
             "buildDate": "",

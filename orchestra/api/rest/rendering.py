@@ -16,7 +16,7 @@ from orchestra.api.rest.terraform import as_seen_by
 from orchestra.base import large_json
 from orchestra.base.clock import Clock
 from orchestra.base.errors import BadRequest
-from orchestra.base.offloading import LONG_BYTES, weight
+from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES, estimate_work_bytes
 from orchestra.objects.codec import to_json
 from orchestra.objects.generic.table import cells, column_definitions
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ApiObject
@@ -101,7 +101,9 @@ class Showing:
 
     async def one(self, encoded: bytes, status: int = 200) -> HttpResponse:
         """Returns the response with one encoded object."""
-        if weight(encoded) > LONG_BYTES and (self.form.media != formats.PROTOBUF or self._resource.is_view):
+        if estimate_work_bytes(encoded) > OFFLOAD_THRESHOLD_BYTES and (
+            self.form.media != formats.PROTOBUF or self._resource.is_view
+        ):
             return await compute_in_thread(partial(self._one, encoded, status), "encoding")
         return self._one(encoded, status)
 

@@ -9,7 +9,7 @@ from datetime import datetime
 from typing import Final
 
 from orchestra.base.go_x509 import der
-from orchestra.base.go_x509.der import CONSTRUCTED, PRIMITIVE, Malformed, Reader
+from orchestra.base.go_x509.der import CONSTRUCTED, PRIMITIVE, DerReader, Malformed
 from orchestra.base.go_x509.extensions import Extensions, parse_extensions
 from orchestra.base.go_x509.signatures import Algorithm, PublicKey, parse_algorithm, parse_public_key
 from orchestra.base.records import dataclass
@@ -52,10 +52,10 @@ class Certificate:
 
 def parse_certificate(encoded: bytes) -> Certificate:
     """Parses a certificate. Raises: Malformed."""
-    whole = Reader(encoded, "certificate")
+    whole = DerReader(encoded, "certificate")
     outer = whole.enter()
     signed = outer.read_encoded()
-    fields = Reader(signed, "tbs certificate").enter()
+    fields = DerReader(signed, "tbs certificate").enter()
     version = fields.enter(CONSTRUCTED, "version").read_int64() + 1 if fields.is_at(CONSTRUCTED) else 1
     if version not in (1, 2, 3):
         raise Malformed("x509: invalid version")
@@ -90,7 +90,7 @@ def parse_certificate(encoded: bytes) -> Certificate:
         not_before=not_before,
         not_after=not_after,
         encoded_key=encoded_key,
-        public_key=parse_public_key(Reader(encoded_key, "public key").enter()),
+        public_key=parse_public_key(DerReader(encoded_key, "public key").enter()),
         extensions=extensions,
         algorithm=parse_algorithm(algorithm),
         signature=outer.read_aligned_bits(),
@@ -101,7 +101,7 @@ def parse_certificate(encoded: bytes) -> Certificate:
 def _common_name(name: bytes) -> str:
     """Checks all attributes of a distinguished name, and returns its last common name. Raises: Malformed."""
     found = ""
-    parts = Reader(name, "distinguished name").enter()
+    parts = DerReader(name, "distinguished name").enter()
     while parts:
         attributes = parts.enter(der.SET)
         while attributes:
@@ -113,7 +113,7 @@ def _common_name(name: bytes) -> str:
     return found
 
 
-def _read_string(attribute: Reader) -> str:
+def _read_string(attribute: DerReader) -> str:
     tag, contents = attribute.read_any()
     if tag == _UTF8_STRING:
         try:

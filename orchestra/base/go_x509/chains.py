@@ -19,11 +19,11 @@ _SIGNATURES_MAX: Final = 100
 # The most comparisons of a name with a name constraint. Go has this limit for each CA. Here it is for the
 # whole search, which bounds its time.
 _COMPARISONS_MAX: Final = 250_000
-_NAMES_TOLD: Final = 10
+_NAMES_IN_ERROR_MAX: Final = 10
 # The bit of keyCertSign in `Extensions.key_usage`.
 _CERT_SIGN: Final = 1 << 3
 # serverAuth and anyExtendedKeyUsage.
-_SERVING: Final = frozenset(("1.3.6.1.5.5.7.3.1", "2.5.29.37.0"))
+_SERVER_USAGES: Final = frozenset(("1.3.6.1.5.5.7.3.1", "2.5.29.37.0"))
 
 # The leaf comes first, and the trusted certificate last.
 Chain = tuple[Certificate, ...]
@@ -37,20 +37,20 @@ def verify(
     now: datetime,
 ) -> None:
     """Checks that `leaf` is a server certificate for `host` with a trusted chain. Raises: Untrusted."""
-    _check_alone(leaf, now)
+    _check_certificate(leaf, now)
     _check_host(leaf, host)
     if any(each.encoded == leaf.encoded for each in trusted):
         chains: list[Chain] = [(leaf,)]
     else:
-        chains = _Search(trusted, intermediates, now).complete((leaf,))
+        chains = _ChainSearch(trusted, intermediates, now).complete((leaf,))
     chains = list(filter(has_valid_policies, chains))
     if not chains:
         raise Untrusted("x509: no valid chains built: all candidate chains have invalid policies")
-    if not any(all(map(_may_serve, chain)) for chain in chains):
+    if not any(all(map(_allows_server_auth, chain)) for chain in chains):
         raise Untrusted("x509: certificate specifies an incompatible key usage")
 
 
-class _Search:
+class _ChainSearch:
     """Finds the chains from a leaf to the trusted certificates, depth first and with limited work."""
 
     def __init__(
@@ -98,7 +98,7 @@ class _Search:
 
     def _check_issuer(self, issuer: Certificate, below: Chain, *, is_trusted: bool) -> None:
         """Checks that `issuer` may extend the partial chain `below`. Raises: Untrusted."""
-        _check_alone(issuer, self._now)
+        _check_certificate(issuer, self._now)
         if issuer.extensions.name_constraints is not None:
             permitted, excluded = issuer.extensions.name_constraints
             for tag, name in (entry for each in below for entry in each.extensions.names):
@@ -145,12 +145,12 @@ def _signing_problem(issuer: Certificate, child: Certificate) -> str:
     return signature_problem(issuer.public_key, child.algorithm, child.signed, child.signature)
 
 
-def _may_serve(certificate: Certificate) -> bool:
+def _allows_server_auth(certificate: Certificate) -> bool:
     usages = certificate.extensions.extended_key_usages
-    return not usages or not _SERVING.isdisjoint(usages)
+    return not usages or not _SERVER_USAGES.isdisjoint(usages)
 
 
-def _check_alone(certificate: Certificate, now: datetime) -> None:
+def _check_certificate(certificate: Certificate, now: datetime) -> None:
     """Applies the rules that hold for every certificate of a chain."""
     if certificate.extensions.has_unhandled_critical:
         raise Untrusted("x509: unhandled critical extension")
@@ -182,7 +182,7 @@ def _check_host(leaf: Certificate, host: str) -> None:
         without_names = f"certificate is not valid for any names, but wanted to match {host}"
     if leaf.extensions.encoded_names is None and names.matches_host(leaf.common_name, host):
         raise Untrusted("x509: certificate relies on legacy Common Name field, use SANs instead")
-    listed_names = ", ".join(name[:253] for name in valid[:_NAMES_TOLD])
+    listed_names = ", ".join(name[:253] for name in valid[:_NAMES_IN_ERROR_MAX])
     if not listed_names:
         raise Untrusted(f"x509: {without_names}")
     raise Untrusted(f"x509: certificate is valid for {listed_names}, not {host}")

@@ -38,7 +38,7 @@ class Malformed(OrchestraError):
     """A certificate cannot be parsed."""
 
 
-class Reader:
+class DerReader:
     """A cursor in a series of DER elements. `bool(reader)` is True while elements are left.
 
     `what` names the part of the certificate for error messages. Every method raises `Malformed`.
@@ -93,9 +93,9 @@ class Reader:
         self.read_any()
         return self.data[start : self._offset]
 
-    def enter(self, tag: int = SEQUENCE, what: str = "") -> "Reader":
+    def enter(self, tag: int = SEQUENCE, what: str = "") -> "DerReader":
         """Returns a reader for the elements inside the next one."""
-        return Reader(self.read(tag), what or self._what)
+        return DerReader(self.read(tag), what or self._what)
 
     def read_boolean(self) -> bool:
         """Reads a BOOLEAN."""

@@ -11,7 +11,7 @@ from dataclasses import field
 from typing import Final
 
 from orchestra.base.go_x509 import der, names
-from orchestra.base.go_x509.der import CONSTRUCTED, PRIMITIVE, Malformed, Reader
+from orchestra.base.go_x509.der import CONSTRUCTED, PRIMITIVE, DerReader, Malformed
 from orchestra.base.go_x509.names import IpAddress
 from orchestra.base.records import dataclass
 
@@ -71,9 +71,9 @@ class Extensions:
     is_partly_understood: bool = False
 
 
-def parse_extensions(extensions: Reader) -> Extensions:
+def parse_extensions(extensions: DerReader) -> Extensions:
     """Parses a certificate's sequence of extensions. Raises: Malformed."""
-    found = Extensions()
+    parsed = Extensions()
     seen = set()
     while extensions:
         extension = extensions.enter()
@@ -85,59 +85,60 @@ def parse_extensions(extensions: Reader) -> Extensions:
         seen.add(oid)
         if is_critical and oid in _NEVER_CRITICAL:
             raise Malformed(f"x509: {_NEVER_CRITICAL[oid]} incorrectly marked critical")
-        found.is_partly_understood = False
+        parsed.is_partly_understood = False
         if oid in _PARSERS:
-            _PARSERS[oid](found, value)
-        if is_critical and (oid not in _PARSERS or found.is_partly_understood):
-            found.has_unhandled_critical = True
-    return found
+            _PARSERS[oid](parsed, value)
+        if is_critical and (oid not in _PARSERS or parsed.is_partly_understood):
+            parsed.has_unhandled_critical = True
+    return parsed
 
 
-def _ascii(contents: bytes, reader: Reader) -> str:
+def _ascii(contents: bytes, reader: DerReader) -> str:
     if not contents.isascii():
         raise reader.malformed()
     return contents.decode()
 
 
-def _key_usage(found: Extensions, value: Reader) -> None:
-    found.key_usage = int.from_bytes(value.read_bits()[0][:2].ljust(2, b"\0")) >> 7
+def _key_usage(parsed: Extensions, value: DerReader) -> None:
+    parsed.key_usage = int.from_bytes(value.read_bits()[0][:2].ljust(2, b"\0")) >> 7
 
 
-def _basic_constraints(found: Extensions, value: Reader) -> None:
+def _basic_constraints(parsed: Extensions, value: DerReader) -> None:
     fields = value.enter()
-    found.is_ca = fields.is_at(der.BOOLEAN) and fields.read_boolean()
+    parsed.is_ca = fields.is_at(der.BOOLEAN) and fields.read_boolean()
     if fields.is_at(der.INTEGER):
-        found.path_length = fields.read_int64()
+        parsed.path_length = fields.read_int64()
 
 
-def _alternative_names(found: Extensions, value: Reader) -> None:
-    found.encoded_names = value.data
+def _alternative_names(parsed: Extensions, value: DerReader) -> None:
+    parsed.encoded_names = value.data
     entries = value.enter()
     while entries:
         tag, contents = entries.read_any()
         if tag == IP:
             if len(contents) not in (4, 16):
                 raise Malformed(f"x509: cannot parse IP address of length {len(contents)}")
-            found.names.append((tag, ipaddress.ip_address(contents)))
+            parsed.names.append((tag, ipaddress.ip_address(contents)))
         elif tag in (EMAIL, DNS, URI):
             name = _ascii(contents, value)
             if tag == URI:
                 names.uri_host(name)  # Only to validate the URI.
-            found.names.append((tag, name))
-    found.is_partly_understood = not found.names
+            parsed.names.append((tag, name))
+    parsed.is_partly_understood = not parsed.names
 
 
-def _name_constraints(found: Extensions, value: Reader) -> None:
+def _name_constraints(parsed: Extensions, value: DerReader) -> None:
     fields = value.enter()
     permitted, excluded = (
-        fields.enter(tag) if fields.is_at(tag) else Reader(b"", "") for tag in (CONSTRUCTED, CONSTRUCTED + 1)
+        fields.enter(tag) if fields.is_at(tag) else DerReader(b"", "")
+        for tag in (CONSTRUCTED, CONSTRUCTED + 1)
     )
     if value or fields or not (permitted or excluded):
         raise value.malformed()
-    found.name_constraints = _subtrees(found, permitted), _subtrees(found, excluded)
+    parsed.name_constraints = _subtrees(parsed, permitted), _subtrees(parsed, excluded)
 
 
-def _subtrees(found: Extensions, entries: Reader) -> Subtrees:
+def _subtrees(parsed: Extensions, entries: DerReader) -> Subtrees:
     subtrees = Subtrees()
     while entries:
         tag, contents = entries.enter().read_any()
@@ -153,11 +154,11 @@ def _subtrees(found: Extensions, entries: Reader) -> Subtrees:
                 raise Malformed(f'x509: failed to parse name constraint "{text:.200}"')
             subtrees.texts.setdefault(tag, []).append(text)
         else:
-            found.is_partly_understood = True
+            parsed.is_partly_understood = True
     return subtrees
 
 
-def _network(contents: bytes, reader: Reader) -> ipaddress.IPv4Network | ipaddress.IPv6Network:
+def _network(contents: bytes, reader: DerReader) -> ipaddress.IPv4Network | ipaddress.IPv6Network:
     """Parses an address that is followed by its mask."""
     if len(contents) not in (8, 32):
         raise reader.malformed()
@@ -169,50 +170,50 @@ def _network(contents: bytes, reader: Reader) -> ipaddress.IPv4Network | ipaddre
     return network((contents[:size], mask.count("1")), strict=False)
 
 
-def _extended_key_usages(found: Extensions, value: Reader) -> None:
+def _extended_key_usages(parsed: Extensions, value: DerReader) -> None:
     entries = value.enter()
     while entries:
-        found.extended_key_usages.append(entries.read_oid())
+        parsed.extended_key_usages.append(entries.read_oid())
 
 
-def _subject_key_id(found: Extensions, value: Reader) -> None:
-    found.subject_key_id = value.read(der.OCTET_STRING)
+def _subject_key_id(parsed: Extensions, value: DerReader) -> None:
+    parsed.subject_key_id = value.read(der.OCTET_STRING)
 
 
-def _authority_key_id(found: Extensions, value: Reader) -> None:
+def _authority_key_id(parsed: Extensions, value: DerReader) -> None:
     fields = value.enter()
     if fields.is_at(PRIMITIVE):
-        found.authority_key_id = fields.read(PRIMITIVE)
+        parsed.authority_key_id = fields.read(PRIMITIVE)
 
 
-def _policies(found: Extensions, value: Reader) -> None:
+def _policies(parsed: Extensions, value: DerReader) -> None:
     entries = value.enter()
     while entries:
-        found.policies.append(entries.enter().read(der.OID))
-    if len(set(found.policies)) < len(found.policies) or not all(map(_POLICY.fullmatch, found.policies)):
+        parsed.policies.append(entries.enter().read(der.OID))
+    if len(set(parsed.policies)) < len(parsed.policies) or not all(map(_POLICY.fullmatch, parsed.policies)):
         raise value.malformed()
 
 
-def _policy_mappings(found: Extensions, value: Reader) -> None:
+def _policy_mappings(parsed: Extensions, value: DerReader) -> None:
     entries = value.enter()
     while entries:
         mapping = entries.enter()
-        found.policy_mappings.append((mapping.read(der.OID), mapping.read(der.OID)))
+        parsed.policy_mappings.append((mapping.read(der.OID), mapping.read(der.OID)))
 
 
-def _policy_constraints(found: Extensions, value: Reader) -> None:
+def _policy_constraints(parsed: Extensions, value: DerReader) -> None:
     fields = value.enter()
     if fields.is_at(PRIMITIVE):
-        found.require_explicit_policy = fields.read_int64(PRIMITIVE)
+        parsed.require_explicit_policy = fields.read_int64(PRIMITIVE)
     if fields.is_at(PRIMITIVE + 1):
-        found.inhibit_policy_mapping = fields.read_int64(PRIMITIVE + 1)
+        parsed.inhibit_policy_mapping = fields.read_int64(PRIMITIVE + 1)
 
 
-def _inhibit_any_policy(found: Extensions, value: Reader) -> None:
-    found.inhibit_any_policy = value.read_int64()
+def _inhibit_any_policy(parsed: Extensions, value: DerReader) -> None:
+    parsed.inhibit_any_policy = value.read_int64()
 
 
-def _distribution_points(found: Extensions, value: Reader) -> None:
+def _distribution_points(parsed: Extensions, value: DerReader) -> None:
     entries = value.enter()
     while entries:
         point = entries.enter()
@@ -222,7 +223,7 @@ def _distribution_points(found: Extensions, value: Reader) -> None:
                 full_name.read(URI)
 
 
-def _authority_info_access(found: Extensions, value: Reader) -> None:
+def _authority_info_access(parsed: Extensions, value: DerReader) -> None:
     entries = value.enter()
     while entries:
         access = entries.enter()
@@ -231,7 +232,7 @@ def _authority_info_access(found: Extensions, value: Reader) -> None:
             access.read(URI)
 
 
-_PARSERS: Final[dict[str, Callable[[Extensions, Reader], None]]] = {
+_PARSERS: Final[dict[str, Callable[[Extensions, DerReader], None]]] = {
     "2.5.29.14": _subject_key_id,
     "2.5.29.15": _key_usage,
     "2.5.29.17": _alternative_names,

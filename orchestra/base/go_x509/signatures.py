@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
 
 from orchestra.base.go_x509 import der
-from orchestra.base.go_x509.der import CONSTRUCTED, Malformed, Reader
+from orchestra.base.go_x509.der import CONSTRUCTED, DerReader, Malformed
 
 RSA_BITS_MIN: Final = 1024
 
@@ -57,12 +57,12 @@ class Algorithm(NamedTuple):
     parameters: bytes
 
 
-def parse_algorithm(fields: Reader) -> Algorithm:
+def parse_algorithm(fields: DerReader) -> Algorithm:
     """Parses the fields of an AlgorithmIdentifier. Raises: Malformed."""
     return Algorithm(fields.read_oid(), fields.read_encoded() if fields else b"")
 
 
-def parse_public_key(fields: Reader) -> PublicKey | None:
+def parse_public_key(fields: DerReader) -> PublicKey | None:
     """Parses a SubjectPublicKeyInfo. Returns None for a key type that Go cannot verify signatures with.
 
     Raises: Malformed.
@@ -71,14 +71,14 @@ def parse_public_key(fields: Reader) -> PublicKey | None:
     key = fields.read_aligned_bits()
     try:
         if algorithm.oid == _RSA:
-            numbers = Reader(key, "RSA public key").enter()
+            numbers = DerReader(key, "RSA public key").enter()
             modulus = numbers.read_integer()
             exponent = numbers.read_int64()
             if algorithm.parameters != der.NULL_ELEMENT or modulus <= 0 or exponent <= 0:
                 raise numbers.malformed()
             return rsa.RSAPublicNumbers(exponent, modulus)
         if algorithm.oid == _ECDSA:
-            curve = _CURVES.get(Reader(algorithm.parameters, "ECDSA parameters").read_oid())
+            curve = _CURVES.get(DerReader(algorithm.parameters, "ECDSA parameters").read_oid())
             if curve is None:
                 raise Malformed("x509: unsupported elliptic curve")
             # Go accepts only uncompressed points.
@@ -135,10 +135,10 @@ def _pss_hash(parameters: bytes) -> hashes.HashAlgorithm | None:
 
     Go requires that MGF1 uses the same hash, and that the salt is as long as the digest. Raises: Malformed.
     """
-    fields = Reader(parameters, "RSA-PSS parameters").enter()
+    fields = DerReader(parameters, "RSA-PSS parameters").enter()
     message_hash = parse_algorithm(fields.enter(CONSTRUCTED).enter())
     mask = parse_algorithm(fields.enter(CONSTRUCTED + 1).enter())
-    mask_hash = parse_algorithm(Reader(mask.parameters, "RSA-PSS parameters").enter())
+    mask_hash = parse_algorithm(DerReader(mask.parameters, "RSA-PSS parameters").enter())
     salt_length = fields.enter(CONSTRUCTED + 2).read_int64()
     trailer = fields.enter(CONSTRUCTED + 3).read_int64() if fields.is_at(CONSTRUCTED + 3) else 1
     digest = _PSS_HASHES.get(message_hash.oid)

@@ -40,7 +40,7 @@ def defer_aiohttp_client() -> None:
         _defer(spec, {"__version__": version[1].decode()})
 
 
-def _defer(spec: ModuleSpec, known_names: dict[str, str]) -> None:
+def _defer(spec: ModuleSpec, preset_attributes: dict[str, str]) -> None:
     """Puts a placeholder into `sys.modules`, which has only the attributes in `preset_attributes`.
 
     The module's code runs at the first access to any other attribute.
@@ -77,5 +77,5 @@ def _defer(spec: ModuleSpec, known_names: dict[str, str]) -> None:
             return getattr(module, name)
         raise AttributeError(f"module {spec.name!r} has no attribute {name!r}")
 
-    vars(module).update(known_names, __getattr__=find_attribute)
+    vars(module).update(preset_attributes, __getattr__=find_attribute)
     sys.modules.setdefault(spec.name, module)

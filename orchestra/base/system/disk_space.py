@@ -20,18 +20,18 @@ _BYTES_MARGIN: Final = (3, 256 << 20)
 _INODES_MARGIN: Final = (3, 10_000)
 
 
-def share_of(capacity: int, percentage_and_maximum: tuple[int, int]) -> int:
+def capped_percentage(capacity: int, percentage_and_maximum: tuple[int, int]) -> int:
     """Returns a percentage of a capacity, but no more than the maximum."""
     percentage, maximum = percentage_and_maximum
     return min(capacity * percentage // 100, maximum)
 
 
-def mebibytes(count: int) -> str:
+def format_mebibytes(count: int) -> str:
     """Formats a number of bytes for a message, as in "1.5 MiB"."""
     return f"{count / (1 << 20):.1f}".removesuffix(".0") + " MiB"
 
 
-class Room:
+class DiskBudget:
     """The space that may still be used on the file system of `path`.
 
     Every call measures the file system again, so several writers can share one budget. The methods raise
@@ -49,9 +49,12 @@ class Room:
         disk = os.statvfs(self._path)
         size = disk.f_blocks * disk.f_frsize
         inodes = disk.f_files
-        thresholds = self.thresholds or (share_of(size, BYTES_THRESHOLD), share_of(inodes, INODES_THRESHOLD))
-        reserved_bytes = thresholds[0] + share_of(size, _BYTES_MARGIN)
-        reserved_inodes = thresholds[1] + share_of(inodes, _INODES_MARGIN)
+        thresholds = self.thresholds or (
+            capped_percentage(size, BYTES_THRESHOLD),
+            capped_percentage(inodes, INODES_THRESHOLD),
+        )
+        reserved_bytes = thresholds[0] + capped_percentage(size, _BYTES_MARGIN)
+        reserved_inodes = thresholds[1] + capped_percentage(inodes, _INODES_MARGIN)
         # A file system without a limit reports a capacity of 0.
         unlimited = 1 << 62, 0
         return [
@@ -59,7 +62,7 @@ class Room:
             (disk.f_favail, reserved_inodes) if inodes else unlimited,
         ]
 
-    def left(self) -> list[int]:
+    def remaining(self) -> list[int]:
         """Returns how much may still be used, as [bytes, inodes]."""
         return [max(0, available - reserved) for available, reserved in self._measure()]
 
@@ -68,6 +71,6 @@ class Room:
         (free_bytes, reserved_bytes), (free_inodes, reserved_inodes) = self._measure()
         lacks_bytes = free_bytes - size < reserved_bytes
         if lacks_bytes or free_inodes <= reserved_inodes:
-            reserve = mebibytes(reserved_bytes) if lacks_bytes else f"{reserved_inodes} inodes"
+            reserve = format_mebibytes(reserved_bytes) if lacks_bytes else f"{reserved_inodes} inodes"
             message = f"not enough room: the last {reserve} of the disk stay free, so that no pod is evicted"
             raise OSError(errno.ENOSPC, message)

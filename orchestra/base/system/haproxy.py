@@ -15,11 +15,11 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
 from orchestra.base.system.portability import cache_folder
 
-OLDEST: Final = (2, 4)
+VERSION_MIN: Final = (2, 4)
 # A bundled HAProxy is at FOLDER/BUNDLE_LINK/BUNDLE_PROGRAM, where BUNDLE_LINK is a symbolic link to the
 # current bundle, and FOLDER is FLEET_FOLDER or `download_folder()`.
-LINK: Final = "haproxy"
-PROGRAM: Final = "bin/haproxy"
+BUNDLE_LINK: Final = "haproxy"
+BUNDLE_PROGRAM: Final = "bin/haproxy"
 # Where `orchestra fleet` installs Orchestra on a host.
 FLEET_FOLDER: Final = "/opt/orchestra"
 # Distributions put HAProxy into an sbin folder, which is not in an ordinary user's PATH.
@@ -31,11 +31,11 @@ INSTALL_COMMANDS: Final = {
     "pacman": "pacman -S haproxy",
     "zypper": "zypper install haproxy",
 }
-_ASKING_S: Final = 20
+_RUN_TIMEOUT_SECONDS: Final = 20
 
 
 @dataclass(frozen=True)
-class HAProxy:
+class HAProxyProgram:
     """An HAProxy program that is recent enough, and has the features that routes need."""
 
     # The start of the command line, before HAProxy's arguments. It stays the same when HAProxy is upgraded in
@@ -57,33 +57,34 @@ class NoHAProxy(OrchestraError):
         self.remedy = remedy
 
 
-def version_in(report: str) -> tuple[int, int] | None:
+def parse_version(report: str) -> tuple[int, int] | None:
     """Returns the version in the output of `haproxy -vv`."""
     found = re.search(r"^HA-?Proxy version (\d{1,4})\.(\d{1,4})", report, re.MULTILINE)
     return (int(found[1]), int(found[2])) if found else None
 
 
-def why_unfit(report: str) -> str:
+def why_unusable(report: str) -> str:
     """Returns why an HAProxy is unusable, as in "is built without PCRE", or "" if it is usable.
 
     report: the output of `haproxy -vv`.
     """
-    version = version_in(report)
+    version = parse_version(report)
     if version is None:
         return "does not run"
-    if version < OLDEST:
-        return f"has version {version[0]}.{version[1]}, and routes need {OLDEST[0]}.{OLDEST[1]} or newer"
+    if version < VERSION_MIN:
+        required = f"{VERSION_MIN[0]}.{VERSION_MIN[1]}"
+        return f"has version {version[0]}.{version[1]}, and routes need {required} or newer"
     features = {"OpenSSL": r"\+OPENSSL\b", "PCRE": r"\+(STATIC_)?PCRE2?\b"}
     lacking = [name for name, pattern in features.items() if not re.search(pattern, report)]
     return f"is built without {' and '.join(lacking)}" if lacking else ""
 
 
-def user_folder() -> str:
+def download_folder() -> str:
     """Returns the folder in which `orchestra up` keeps the HAProxy that it has downloaded."""
     return os.path.join(cache_folder(), "proxy")
 
 
-def find_haproxy() -> HAProxy:
+def find_haproxy() -> HAProxyProgram:
     """Returns the first usable HAProxy in the PATH, in the system's folders, or among the bundled ones.
 
     It blocks while it runs each candidate, so call it in a thread from an event loop. An HAProxy may be
@@ -93,17 +94,17 @@ def find_haproxy() -> HAProxy:
     Raises: NoHAProxy.
     """
     first_problem = ""
-    for program, folder in _programs():
-        report = _report_of(program)
-        problem = why_unfit(report)
-        version = version_in(report)
+    for program, folder in _candidates():
+        report = _version_report(program)
+        problem = why_unusable(report)
+        version = parse_version(report)
         if not problem and version:
-            return HAProxy((program,), version, folder)
+            return HAProxyProgram((program,), version, folder)
         first_problem = first_problem or f"{program} {problem}"
     raise NoHAProxy(first_problem or "HAProxy is not installed", _remedy(is_installed=bool(first_problem)))
 
 
-def _programs() -> list[tuple[str, str]]:
+def _candidates() -> list[tuple[str, str]]:
     """Returns each existing HAProxy as (path, `HAProxyProgram.folder`), in order of preference."""
     # The key is the real path, so that several links to one program count once.
     installed: dict[str, tuple[str, str]] = {}
@@ -114,15 +115,22 @@ def _programs() -> list[tuple[str, str]]:
         # of its bin folder.
         prefix = "" if os.path.dirname(real) in SYSTEM_FOLDERS else re.sub(r"(/s?bin)?/[^/]*$", "", real)
         installed.setdefault(real, (program if folder in SYSTEM_FOLDERS and not prefix else real, prefix))
-    bundled = [(os.path.join(folder, LINK, PROGRAM), folder) for folder in (FLEET_FOLDER, user_folder())]
+    bundled = [
+        (os.path.join(folder, BUNDLE_LINK, BUNDLE_PROGRAM), folder)
+        for folder in (FLEET_FOLDER, download_folder())
+    ]
     return [(path, folder) for path, folder in (*installed.values(), *bundled) if shutil.which(path)]
 
 
-def _report_of(program: str) -> str:
+def _version_report(program: str) -> str:
     """Returns the output of `haproxy -vv`, or "" if the program does not run."""
     try:
         done = subprocess.run(
-            [program, "-vv"], stdin=subprocess.DEVNULL, capture_output=True, timeout=_ASKING_S, check=False
+            [program, "-vv"],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            timeout=_RUN_TIMEOUT_SECONDS,
+            check=False,
         )
     except (OSError, subprocess.TimeoutExpired):
         return ""
@@ -134,7 +142,7 @@ def _remedy(is_installed: bool) -> str:
     if os.path.islink(f"{FLEET_FOLDER}/current"):
         return "run `orchestra fleet up` again, which brings one"
     if is_installed:
-        return f"install HAProxy {OLDEST[0]}.{OLDEST[1]} or newer, with OpenSSL and PCRE"
+        return f"install HAProxy {VERSION_MIN[0]}.{VERSION_MIN[1]} or newer, with OpenSSL and PCRE"
     path = os.pathsep.join(SYSTEM_FOLDERS)
     command = next((line for name, line in INSTALL_COMMANDS.items() if shutil.which(name, path=path)), "")
     return f"run `sudo {command}`" if command else "install the distribution's package haproxy"

@@ -14,9 +14,9 @@ from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
 _NETLINK_SOCK_DIAG: Final = 4
-_BY_FAMILY: Final = 20
-_REQUEST: Final = 1
-_ESTABLISHED: Final = 1
+_SOCK_DIAG_BY_FAMILY: Final = 20
+_NLM_F_REQUEST: Final = 1
+_TCP_ESTABLISHED: Final = 1
 # struct nlmsghdr: length, type, flags, sequence number and port ID.
 _HEADER: Final = struct.Struct("=IHHII")
 _NO_COOKIE: Final = b"\xff" * 8
@@ -25,7 +25,7 @@ _STATE_OFFSET: Final = 1
 _UID_OFFSET: Final = 64
 
 _Ip = ipaddress.IPv4Address | ipaddress.IPv6Address
-_End = tuple[_Ip, int]
+_IpAndPort = tuple[_Ip, int]
 
 
 class SocketOwner(NamedTuple):
@@ -42,11 +42,11 @@ def is_local(connected: Any) -> bool:
     """
     if connected.family == socket.AF_UNIX:
         return True
-    peer, _ = _end(connected.getpeername())
-    return peer.is_loopback or peer == _end(connected.getsockname())[0]
+    peer, _ = _ip_and_port(connected.getpeername())
+    return peer.is_loopback or peer == _ip_and_port(connected.getsockname())[0]
 
 
-def other_end(
+def peer_socket_owner(
     own: tuple[Any, ...], peer: tuple[Any, ...], *, falls_back_to_proc: bool = True
 ) -> SocketOwner | None:
     """Returns the owner of the peer's socket, or None if that socket is not on this machine.
@@ -55,63 +55,69 @@ def other_end(
     falls_back_to_proc: whether to search /proc/net/tcp if netlink finds nothing. That takes time in
     proportion to the number of sockets on the machine.
     """
-    source = _end(peer)
-    destination = _end(own)
+    source = _ip_and_port(peer)
+    destination = _ip_and_port(own)
     try:
-        owner = _by_diagnostics(source, destination)
+        owner = _owner_from_netlink(source, destination)
     except OSError:
         # The kernel, or the sandbox of this service, has no socket diagnostics.
         owner = None
     if owner is None and falls_back_to_proc:
-        return _by_table(source, destination)
+        return _owner_from_proc(source, destination)
     return owner
 
 
-def _end(address: tuple[Any, ...]) -> _End:
+def _ip_and_port(address: tuple[Any, ...]) -> _IpAndPort:
     """Converts a socket address. It drops an IPv6 zone, and turns an IPv4-mapped address into IPv4."""
     ip = ipaddress.ip_address(address[0].partition("%")[0])
     return getattr(ip, "ipv4_mapped", None) or ip, address[1]
 
 
-def _by_diagnostics(source: _End, destination: _End) -> SocketOwner | None:
+def _owner_from_netlink(source: _IpAndPort, destination: _IpAndPort) -> SocketOwner | None:
     family = socket.AF_INET if source[0].version == 4 else socket.AF_INET6
     # struct inet_diag_req_v2, with the struct inet_diag_sockid of the connection.
-    request = struct.pack("=BBxxI", family, socket.IPPROTO_TCP, 1 << _ESTABLISHED)
+    request = struct.pack("=BBxxI", family, socket.IPPROTO_TCP, 1 << _TCP_ESTABLISHED)
     request += struct.pack("!HH16s16s4x", source[1], destination[1], source[0].packed, destination[0].packed)
     request += _NO_COOKIE
     with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_SOCK_DIAG) as kernel:
-        kernel.send(_HEADER.pack(_HEADER.size + len(request), _BY_FAMILY, _REQUEST, 0, 0) + request)
+        kernel.send(
+            _HEADER.pack(_HEADER.size + len(request), _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST, 0, 0) + request
+        )
         answer = kernel.recv(4096, socket.MSG_DONTWAIT)
     # If there is no such connection, the kernel may return a listening socket. A closed socket is reported
     # with uid 0. So the state must be checked.
     message_type = _HEADER.unpack_from(answer)[1]
-    if message_type != _BY_FAMILY or answer[_HEADER.size + _STATE_OFFSET] != _ESTABLISHED:
+    if message_type != _SOCK_DIAG_BY_FAMILY or answer[_HEADER.size + _STATE_OFFSET] != _TCP_ESTABLISHED:
         return None
     return SocketOwner(*struct.unpack_from("=II", answer, _HEADER.size + _UID_OFFSET))
 
 
-def _by_table(source: _End, destination: _End) -> SocketOwner | None:
+def _owner_from_proc(source: _IpAndPort, destination: _IpAndPort) -> SocketOwner | None:
     port = f":{source[1]:04X} "
     for name in ("tcp", "tcp6"):
-        for line in table_lines(name):
+        for line in proc_net_lines(name):
             if port not in line:
                 continue
             # Columns 1 to 3 are the local address, the remote address and the state.
             columns = line.split()
-            connection = (_listed(columns[1]), _listed(columns[2]), int(columns[3], 16))
-            if connection == (source, destination, _ESTABLISHED):
+            connection = (
+                _parse_proc_address(columns[1]),
+                _parse_proc_address(columns[2]),
+                int(columns[3], 16),
+            )
+            if connection == (source, destination, _TCP_ESTABLISHED):
                 return SocketOwner(uid=int(columns[7]), inode=int(columns[9]))
     return None
 
 
-def _listed(text: str) -> _End:
+def _parse_proc_address(text: str) -> _IpAndPort:
     """Parses ADDRESS:PORT of /proc/net/tcp. The address is hex, in 32-bit words of host byte order."""
     words, _, port = text.partition(":")
     packed = b"".join(struct.pack("=I", int(words[at : at + 8], 16)) for at in range(0, len(words), 8))
-    return _end((str(ipaddress.ip_address(packed)), int(port, 16)))
+    return _ip_and_port((str(ipaddress.ip_address(packed)), int(port, 16)))
 
 
-def table_lines(name: str) -> Iterator[str]:
+def proc_net_lines(name: str) -> Iterator[str]:
     """Yields the lines of a file in /proc/net, or none if it is missing, as in a kernel without IPv6."""
     with contextlib.suppress(FileNotFoundError), open(f"/proc/net/{name}", errors="replace") as table:
         yield from table
@@ -119,9 +125,9 @@ def table_lines(name: str) -> Iterator[str]:
 
 def machine_addresses() -> list[str]:
     """Returns the addresses at which other machines may reach this one, IPv4 first."""
-    found: list[str | int] = re.findall(r"([\d.]+)\n\s+/32 host LOCAL", "".join(table_lines("fib_trie")))
+    found: list[str | int] = re.findall(r"([\d.]+)\n\s+/32 host LOCAL", "".join(proc_net_lines("fib_trie")))
     ips = [
         *map(ipaddress.ip_address, found),
-        *(ipaddress.IPv6Address(int(line[:32], 16)) for line in table_lines("if_inet6")),
+        *(ipaddress.IPv6Address(int(line[:32], 16)) for line in proc_net_lines("if_inet6")),
     ]
     return [str(ip) for ip in dict.fromkeys(ips) if not ip.is_loopback and not ip.is_link_local]

@@ -17,9 +17,9 @@ from orchestra.base.errors import OrchestraError
 
 IS_LINUX: Final = sys.platform == "linux"
 IS_WINDOWS: Final = sys.platform == "win32"
-NAME: Final = {"linux": "Linux", "darwin": "macOS", "win32": "Windows"}.get(sys.platform, sys.platform)
+SYSTEM_NAME: Final = {"linux": "Linux", "darwin": "macOS", "win32": "Windows"}.get(sys.platform, sys.platform)
 # Without this flag of os.open, Windows translates line endings.
-BINARY: Final[int] = getattr(os, "O_BINARY", 0)
+O_BINARY: Final[int] = getattr(os, "O_BINARY", 0)
 STANDARD_INPUT: Final = "/dev/stdin"
 
 # Messages for Windows' socket error codes, which `os.strerror` does not know. Source: winerror.h.
@@ -35,12 +35,12 @@ _SOCKET_ERRORS: Final = {
 }
 
 
-def needs_linux(what: str, instead: str) -> OrchestraError:
+def linux_only_error(what: str, instead: str) -> OrchestraError:
     """Returns the error for a feature (`what`) that needs Linux. `instead` is advice for the user."""
-    return OrchestraError(f"{what} needs Linux, and this computer runs {NAME}: {instead}")
+    return OrchestraError(f"{what} needs Linux, and this computer runs {SYSTEM_NAME}: {instead}")
 
 
-def processor() -> str:
+def cpu_architecture() -> str:
     """Returns this computer's CPU architecture as Linux's `uname -m` names it, such as x86_64."""
     import platform
 
@@ -48,7 +48,7 @@ def processor() -> str:
     return {"amd64": "x86_64", "arm64": "aarch64", "x86": "i686"}.get(name, name)
 
 
-def own_libc() -> str:
+def local_libc() -> str:
     """Returns this computer's C library, such as "glibc-2.36" or "musl-1.2"; "" if it has neither."""
     if not IS_LINUX:
         return ""
@@ -67,7 +67,7 @@ def cache_folder() -> str:
     return os.path.abspath(os.path.join(caches, "orchestra"))
 
 
-def socket_failure(error: OSError) -> str:
+def socket_error_message(error: OSError) -> str:
     """Returns the standard message of a socket error, such as "Connection refused", and nothing else."""
     number = getattr(error, "winerror", None) or error.errno or 0
     if IS_WINDOWS:
@@ -166,7 +166,7 @@ def file_name_for(name: str) -> str:
     return f"_{name}" if is_device_name else name
 
 
-def command_words(line: str) -> list[str]:
+def split_command(line: str) -> list[str]:
     """Splits a command line, such as the value of EDITOR. Raises: ValueError for an unclosed quote."""
     import shlex
     import shutil

@@ -12,7 +12,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import NamedTuple
 
 
-class Endpoint(NamedTuple):
+class SocketAddress(NamedTuple):
     """The address of one side of a connection. An IPv4 address is never in its IPv6-mapped form."""
 
     ip: IPv4Address | IPv6Address
@@ -23,14 +23,14 @@ class TcpConnection(NamedTuple):
     """A connected socket. Its owner may close the descriptor, and reuse the number, at any time."""
 
     descriptor: int
-    own: Endpoint
-    peer: Endpoint
+    own: SocketAddress
+    peer: SocketAddress
 
 
-def endpoint_of(address: tuple[str, int]) -> Endpoint:
+def socket_address_of(address: tuple[str, int]) -> SocketAddress:
     """Converts what `getsockname` or `getpeername` returns."""
     ip = ip_address(address[0].partition("%")[0])
-    return Endpoint(getattr(ip, "ipv4_mapped", None) or ip, address[1])
+    return SocketAddress(getattr(ip, "ipv4_mapped", None) or ip, address[1])
 
 
 def duplicate(descriptor: int) -> socket.socket:
@@ -59,4 +59,4 @@ def tcp_connections() -> Iterator[TcpConnection]:
                 peer = connected.getpeername()
         except OSError:
             continue  # The descriptor has been closed, or it is not a connected TCP socket.
-        yield TcpConnection(descriptor, endpoint_of(own), endpoint_of(peer))
+        yield TcpConnection(descriptor, socket_address_of(own), socket_address_of(peer))

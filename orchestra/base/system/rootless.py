@@ -21,14 +21,14 @@ _NETWORK_PROGRAMS: Final = {"slirp4netns": "slirp4netns", "nft": "nftables"}
 # All valid IDs are below this one, which is (uid_t) -1.
 _IDS_END = (1 << 32) - 1
 # The defaults of useradd: the first subordinate ID, and the size of a user's range.
-_FIRST = 100_000
-_USUAL_COUNT = 65_536
+_SUBORDINATE_ID_MIN = 100_000
+_SUBORDINATE_ID_COUNT = 65_536
 # The text that is written to /proc/PID/uid_map must fit into one memory page.
 _RANGES_MAX: Final = 100
 # Part of a message. An agent keeps using a single user ID while it has pods or images from before its user
 # got subordinate IDs. The agent reports that with these words, and `orchestra up` searches the report for
 # them.
-OLDER_THAN_IDS: Final = "are older than its subordinate ids"
+PREDATE_IDS_MESSAGE: Final = "are older than its subordinate ids"
 
 
 class IdRange(NamedTuple):
@@ -43,7 +43,7 @@ class IdRange(NamedTuple):
         return self.first + self.size
 
 
-def ranges_in(text: str, owners: tuple[str, ...] = ()) -> list[IdRange]:
+def parse_id_ranges(text: str, owners: tuple[str, ...] = ()) -> list[IdRange]:
     """Parses a file like /etc/subuid. Returns the ranges of `owners` in file order, or all if that is empty.
 
     Malformed lines are skipped, as newuidmap does. With `owners`, a range that overlaps an earlier one is
@@ -66,13 +66,13 @@ def ranges_in(text: str, owners: tuple[str, ...] = ()) -> list[IdRange]:
     return found
 
 
-def own_ranges() -> tuple[list[IdRange], list[IdRange]]:
+def subordinate_id_ranges() -> tuple[list[IdRange], list[IdRange]]:
     """Returns the subordinate user ids and group ids of this process's user."""
     owners = (_user_name(), str(os.getuid()))
-    return ranges_in(_read(_USERS), owners), ranges_in(_read(_GROUPS), owners)
+    return parse_id_ranges(_read(_USERS), owners), parse_id_ranges(_read(_GROUPS), owners)
 
 
-def program(name: str) -> str:
+def find_program(name: str) -> str:
     """Returns the path of a system program, which an ordinary user's PATH may lack; "" if it is missing."""
     # Importing `shutil` for its `which` would load the bzip2 and xz libraries, which costs memory.
     folders = (*os.environ.get("PATH", os.defpath).split(":"), "/usr/sbin", "/sbin")
@@ -95,25 +95,25 @@ def why_no_namespaces() -> str:
 
 def why_no_ids() -> str:
     """Checks that this user can have a user namespace with subordinate ids."""
-    if not all(own_ranges()):
+    if not all(subordinate_id_ranges()):
         # Suggest a range after all that are in use.
-        ends = [each.end for path in (_USERS, _GROUPS) for each in ranges_in(_read(path))]
-        first = max([_FIRST, *ends])
-        ids = f"{first}-{first + _USUAL_COUNT - 1}"
+        ends = [each.end for path in (_USERS, _GROUPS) for each in parse_id_ranges(_read(path))]
+        first = max([_SUBORDINATE_ID_MIN, *ends])
+        ids = f"{first}-{first + _SUBORDINATE_ID_COUNT - 1}"
         name = _user_name()
         return (
             f"the user {name} has no range in {_USERS} and {_GROUPS}: "
             f"`sudo usermod --add-subuids {ids} --add-subgids {ids} {name}` adds one"
         )
-    if not _to_install(_ID_PROGRAMS):
+    if not _missing_programs_message(_ID_PROGRAMS):
         return ""
     # The message also names the missing network packages, so that one command installs everything.
-    return _to_install(_ID_PROGRAMS | _NETWORK_PROGRAMS)
+    return _missing_programs_message(_ID_PROGRAMS | _NETWORK_PROGRAMS)
 
 
 def why_no_network() -> str:
     """Checks that a network namespace of this user can have Services (nft) and egress (slirp4netns)."""
-    if why := _to_install(_NETWORK_PROGRAMS):
+    if why := _missing_programs_message(_NETWORK_PROGRAMS):
         return why
     if not os.path.exists(_TUN):
         return f"{_TUN} is missing: `sudo modprobe tun` makes it"
@@ -122,7 +122,7 @@ def why_no_network() -> str:
     return ""
 
 
-def is_mended(message: str) -> bool:
+def is_problem_fixed(message: str) -> bool:
     """Whether `message` contains an earlier result of a `why_no_...` check, and that problem is gone now."""
     # Each message of the checks contains one of these.
     markers = (" has no range in ", " missing: ", " may not open ", "AppArmor")
@@ -132,10 +132,10 @@ def is_mended(message: str) -> bool:
     return not any(problem and problem in message for problem in current_problems)
 
 
-def _to_install(packages: dict[str, str]) -> str:
+def _missing_programs_message(packages: dict[str, str]) -> str:
     """Returns a message about the missing programs among the keys of `packages`, or "" if there are none."""
     # The first missing program of each package, by package.
-    missing = {package: name for name, package in reversed(packages.items()) if not program(name)}
+    missing = {package: name for name, package in reversed(packages.items()) if not find_program(name)}
     if not missing:
         return ""
     program_names = ", ".join(sorted(missing.values()))

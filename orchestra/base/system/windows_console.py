@@ -35,7 +35,7 @@ def mode_of(descriptor: int) -> int | None:
 
 
 @contextlib.contextmanager
-def _changed(descriptor: int, on: int, off: int = 0) -> Iterator[None]:
+def _temporary_mode(descriptor: int, on: int, off: int = 0) -> Iterator[None]:
     """Sets the flags `on` and clears the flags `off` of a console's mode during the block."""
     before = mode_of(descriptor)
     if before is not None:
@@ -47,17 +47,17 @@ def _changed(descriptor: int, on: int, off: int = 0) -> Iterator[None]:
             _call("SetConsoleMode", descriptor, before)
 
 
-def escapes() -> contextlib.AbstractContextManager[None]:
+def ansi_escapes_enabled() -> contextlib.AbstractContextManager[None]:
     """Makes standard output interpret ANSI escape sequences during the block."""
-    return _changed(1, _PROCESSED_OUTPUT | _TERMINAL_OUTPUT)
+    return _temporary_mode(1, _PROCESSED_OUTPUT | _TERMINAL_OUTPUT)
 
 
 @contextlib.contextmanager
-def raw(descriptor: int) -> Iterator[None]:
+def raw_mode(descriptor: int) -> Iterator[None]:
     """Puts the console into raw mode during the block: all keys, even Ctrl-C and arrows, arrive as bytes."""
     with (
-        _changed(descriptor, _TERMINAL_INPUT, _PROCESSED_INPUT | _LINE_INPUT | _ECHO_INPUT),
-        _changed(1, _NO_AUTO_RETURN),
+        _temporary_mode(descriptor, _TERMINAL_INPUT, _PROCESSED_INPUT | _LINE_INPUT | _ECHO_INPUT),
+        _temporary_mode(1, _NO_AUTO_RETURN),
     ):
         yield
 

@@ -10,7 +10,7 @@ from orchestra.aio.hangups import listen_for_hangups
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base import log as logging
 from orchestra.base.errors import OrchestraError
-from orchestra.base.live_settings import Live
+from orchestra.base.live_settings import LiveSettings
 from orchestra.cli.daemons.flag_sources import FlagSources, Merged
 
 T = TypeVar("T")
@@ -34,7 +34,7 @@ class Configuration(Generic[T]):
         logging.configure(self.options.v + 1)
         for warning in sources.warnings:
             log.warning(warning)
-        self.live = Live(self._settings(self._in_force))
+        self.live = LiveSettings(self._settings(self._in_force))
 
     @property
     def options(self) -> Any:

@@ -17,9 +17,9 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from orchestra.aio.rpc.http2.sockets import dial
-from orchestra.base.addresses import CLUSTER_NAME, host_and_port, is_loopback
+from orchestra.base.addresses import CLUSTER_TLS_NAME, host_and_port, is_loopback
 from orchestra.base.errors import OrchestraError
-from orchestra.base.system.portability import IS_WINDOWS, socket_failure
+from orchestra.base.system.portability import IS_WINDOWS, socket_error_message
 from orchestra.cli.kubeconfig.files import Entries, Origin
 from orchestra.cli.kubeconfig.plugin import API_GROUP, VERSION_VARIABLE, PortTaken, ask_forwarder
 from orchestra.cli.kubeconfig.profiles import (
@@ -159,7 +159,7 @@ async def _problem_of(address: str, authorities: bytes) -> str:
                 except socket.gaierror:
                     return f"this computer cannot resolve {host}"
                 except OSError as error:
-                    problem = socket_failure(error)
+                    problem = socket_error_message(error)
                     await asyncio.sleep(0.25)
                 else:
                     writer.transport.abort()
@@ -200,7 +200,7 @@ def _cluster(address: str, authorities: bytes, *, is_in_certificate: bool) -> di
     if is_in_certificate or address.startswith(f"{HOST}:"):
         return cluster
     # A master's certificate lacks an address that is new, or that a router translates.
-    return {**cluster, "tls-server-name": CLUSTER_NAME}
+    return {**cluster, "tls-server-name": CLUSTER_TLS_NAME}
 
 
 def _static_user(profile: Profile) -> dict[str, str]:

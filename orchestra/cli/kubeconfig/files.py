@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.files import file_to_replace
-from orchestra.base.system.portability import BINARY
+from orchestra.base.system.portability import O_BINARY
 from orchestra.cli.kubeconfig.locations import MARK_NAME
 from orchestra.client.context_writing import write_file
 from orchestra.objects.syntax.documents import BYTES_MAX, read_value
@@ -220,7 +220,7 @@ def _locked(path: Path) -> Iterator[None]:
     deadline = time.monotonic() + _LOCK_SECONDS
     while True:
         try:
-            os.close(os.open(lock, os.O_CREAT | os.O_EXCL | os.O_WRONLY | BINARY, 0o600))
+            os.close(os.open(lock, os.O_CREAT | os.O_EXCL | os.O_WRONLY | O_BINARY, 0o600))
             break
         except FileExistsError:
             if time.monotonic() > deadline:

@@ -12,7 +12,13 @@ from typing import BinaryIO, Final, Protocol
 
 from orchestra.base.errors import OrchestraError, Reported
 from orchestra.base.system.files import kind_of_file
-from orchestra.base.system.portability import IS_WINDOWS, NAME, file_name_for, is_executable, link_target
+from orchestra.base.system.portability import (
+    IS_WINDOWS,
+    SYSTEM_NAME,
+    file_name_for,
+    is_executable,
+    link_target,
+)
 
 BLOCK_BYTES: Final = 1 << 18
 # The limit of Linux.
@@ -209,7 +215,7 @@ class _Unpacking:
             self._closed.add(str(place))
         else:
             if place != self._target and place.name != posixpath.basename(posixpath.normpath(member.name)):
-                self._warn(f'{NAME} has no file named like "{member.name}": it is {place}')
+                self._warn(f'{SYSTEM_NAME} has no file named like "{member.name}": it is {place}')
             self._make(archive, member, place)
 
     def _stays(self, place: Path, member: tarfile.TarInfo) -> bool:

@@ -78,7 +78,7 @@ def _raw_mode(fd: int) -> Iterator[None]:
     if IS_WINDOWS:
         from orchestra.base.system import windows_console
 
-        with windows_console.raw(fd):
+        with windows_console.raw_mode(fd):
             yield
         return
     import termios

@@ -16,7 +16,7 @@ from orchestra.aio.signals import on_signals
 from orchestra.aio.waiting import first_of, in_daemon_thread
 from orchestra.base.addresses import host_port, is_loopback
 from orchestra.base.errors import ApiError, OrchestraError, UsageError
-from orchestra.base.system.portability import IS_LINUX, socket_failure
+from orchestra.base.system.portability import IS_LINUX, socket_error_message
 from orchestra.cli.command import Command
 from orchestra.cli.dashboard import HOST, OPEN_PATH, BrowserRelay, sign_in_link
 from orchestra.cli.flags import Flag
@@ -74,7 +74,7 @@ async def _dashboard(session: Session) -> int:
     try:
         listener = socket.create_server((HOST, options.port))
     except OSError as error:
-        raise OrchestraError(f"cannot listen on port {options.port}: {socket_failure(error)}") from None
+        raise OrchestraError(f"cannot listen on port {options.port}: {socket_error_message(error)}") from None
     task = asyncio.current_task()
     assert task is not None
     with listener:

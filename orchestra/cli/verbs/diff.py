@@ -23,7 +23,7 @@ from orchestra.base.errors import (
     Unavailable,
     UsageError,
 )
-from orchestra.base.system.portability import command_words, file_name_for
+from orchestra.base.system.portability import file_name_for, split_command
 from orchestra.cli.command import Command
 from orchestra.cli.flags import FIELD_MANAGER, FILENAME, MANAGED_FIELDS, RECURSIVE, SELECTOR
 from orchestra.cli.printing.structured import manifest
@@ -105,7 +105,7 @@ async def _compare(session: Session) -> int:
         (os.environ[name] for name in _EXTERNAL_DIFF_VARIABLES if os.environ.get(name, "").strip()), ""
     )
     if differences and program:
-        await _run_external_diff(session, command_words(program), differences)
+        await _run_external_diff(session, split_command(program), differences)
     else:
         for name, before, after in differences:
             session.say(f"diff -u -N LIVE/{name} MERGED/{name}")

@@ -11,7 +11,7 @@ from dataclasses import field, replace
 
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.records import dataclass
-from orchestra.base.system.portability import IS_LINUX, NAME, needs_linux
+from orchestra.base.system.portability import IS_LINUX, SYSTEM_NAME, linux_only_error
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
 from orchestra.cli.printing.structured import STRUCTURED
@@ -125,7 +125,7 @@ async def _doctor(session: Session) -> int:
     if not set(ROLES).issuperset(options.role):
         raise UsageError("--role must be 'master', 'agent' or 'master,agent'")
     if not IS_LINUX and (options.role or options.fix):
-        raise needs_linux(
+        raise linux_only_error(
             "a master or an agent",
             "run this on that machine, or check hosts with `orchestra fleet up --dry-run`",
         )
@@ -134,7 +134,7 @@ async def _doctor(session: Session) -> int:
     if IS_LINUX:
         report, all_fixed = _examine_machine(session, cluster)
     else:
-        skipped = f"this computer (it runs {NAME}, and masters and agents need Linux)"
+        skipped = f"this computer (it runs {SYSTEM_NAME}, and masters and agents need Linux)"
         report = _DoctorReport([], [], worst_first(cluster.findings), [skipped, *cluster.skipped])
         all_fixed = True
     if options.output:

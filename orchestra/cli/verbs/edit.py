@@ -20,7 +20,7 @@ from orchestra.base.errors import (
     Unavailable,
     UsageError,
 )
-from orchestra.base.system.portability import IS_WINDOWS, command_words, file_name_for
+from orchestra.base.system.portability import IS_WINDOWS, file_name_for, split_command
 from orchestra.cli.command import Command
 from orchestra.cli.errors import sentences
 from orchestra.cli.flags import FIELD_MANAGER, FILENAME, MANAGED_FIELDS, OUTPUT, RECURSIVE, SELECTOR
@@ -55,7 +55,7 @@ def editor_command(environment: dict[str, str]) -> list[str]:
     """
     for name in ("ORCHESTRA_EDITOR", "KUBE_EDITOR", "VISUAL", "EDITOR"):
         if environment.get(name, "").strip():
-            return command_words(environment[name])
+            return split_command(environment[name])
     for program in ("notepad",) if IS_WINDOWS else ("vi", "vim", "nano"):
         if shutil.which(program):
             return [program]

@@ -11,7 +11,7 @@ from functools import partial
 from typing import NamedTuple
 
 from orchestra.base.errors import ApiError, Forbidden, OrchestraError, UsageError
-from orchestra.base.system.portability import socket_failure
+from orchestra.base.system.portability import socket_error_message
 from orchestra.cli.command import Command
 from orchestra.cli.errors import sentences
 from orchestra.cli.flags import Flag
@@ -136,7 +136,7 @@ async def _listen(
         try:
             await stack.enter_async_context(forward)
         except OSError as error:
-            why = socket_failure(error)
+            why = socket_error_message(error)
             message = f"unable to listen on port {local} of {address}: {why}"
             if error.errno == EADDRINUSE:
                 # Connections to that address reach another program. A missing IPv6 address is harmless.

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import Forbidden, NotSupported, OrchestraError, UsageError
 from orchestra.base.system.files import file_to_replace
-from orchestra.base.system.portability import IS_WINDOWS, needs_linux
+from orchestra.base.system.portability import IS_WINDOWS, linux_only_error
 from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.stored_backups import local_backup, print_backups, refuse_keys_among_backups
@@ -164,7 +164,7 @@ def _remind_of_key_file(session: Session, keys: Path | None) -> None:
 async def _save_offline(session: Session, path: Path, resolved_path: Path) -> int:
     """Saves the store of a master that is not running. `resolved_path` is `path` without symbolic links."""
     if IS_WINDOWS:
-        raise needs_linux(_DATA_DIR_DESCRIPTION, "run this on the stopped master")
+        raise linux_only_error(_DATA_DIR_DESCRIPTION, "run this on the stopped master")
     if not session.options.data_dir:
         raise UsageError("--data-dir names no directory")
     if session.options.volumes:
@@ -234,7 +234,7 @@ async def restore(session: Session) -> int:
     options = session.options
     _output_format(session)
     if IS_WINDOWS:
-        raise needs_linux(
+        raise linux_only_error(
             _DATA_DIR_DESCRIPTION, "run this on the new master, or use `orchestra fleet up --restore FILE`"
         )
     if not options.data_dir:

@@ -10,7 +10,7 @@ from urllib.parse import quote
 from orchestra.aio.backoff import Backoff
 from orchestra.base.addresses import host_port
 from orchestra.base.errors import Forbidden
-from orchestra.base.system.portability import socket_failure
+from orchestra.base.system.portability import socket_error_message
 from orchestra.objects.kinds import EVENT, INGRESS
 from orchestra.objects.network.exposing import (
     Route,
@@ -106,7 +106,8 @@ async def why_unreached(address: str, port: int) -> str:
 
 
 def _failure(address: str, port: int, error: OSError) -> str:
-    return f"this computer does not reach {host_port(address, port)} ({socket_failure(error) or 'timed out'})"
+    cause = socket_error_message(error) or "timed out"
+    return f"this computer does not reach {host_port(address, port)} ({cause})"
 
 
 async def _request(address: str, port: int, route: Route) -> tuple[int, str, bool]:

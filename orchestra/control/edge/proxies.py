@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 from google.protobuf.message import DecodeError
 
-from orchestra.base.versions import release_in
+from orchestra.base.versions import orchestra_version_of
 from orchestra.control.agents.feeds.routes import RouteFeed
 from orchestra.objects.names import PROXY_LABEL
 from orchestra.objects.pods.network import HOST, NETWORK_LABEL
@@ -68,7 +68,7 @@ def _summary(node: core.Node) -> _Node:
         for wanted in ("InternalIP", "ExternalIP")
     )
     # A Node without a version has no agent.
-    release = release_in(node.status.nodeInfo.kubeletVersion)
+    release = orchestra_version_of(node.status.nodeInfo.kubeletVersion)
     is_able = bool(release) and not release.startswith(("0.3.", "0.4."))
     label = node.metadata.labels.get(PROXY_LABEL, "")
     has_pod_network = node.metadata.labels.get(NETWORK_LABEL, HOST) != HOST

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.system.haproxy import PROGRAM
+from orchestra.base.system.haproxy import BUNDLE_PROGRAM
 from orchestra.hosts.debian.archive import DebianArchive, download
 from orchestra.hosts.debian.packages import files_of
 from orchestra.images.workplace import Workplace
@@ -138,7 +138,7 @@ def _pack(package_list: bytes, debs: Mapping[str, bytes], archive: Path) -> None
     with tarfile.open(archive, "w:gz", compresslevel=1) as tar:
         for name, content in (
             (_PACKAGE_LIST_PATH, package_list),
-            (PROGRAM, _LAUNCHER_SCRIPT),
+            (BUNDLE_PROGRAM, _LAUNCHER_SCRIPT),
             *_files_to_pack(debs),
         ):
             entry = tarfile.TarInfo(name)

@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 
-from orchestra.base.versions import release_in
+from orchestra.base.versions import orchestra_version_of
 from orchestra.objects.findings.finding import Finding, some
 from orchestra.pb import core
 
@@ -20,7 +20,7 @@ def version_findings(
     for name, version in masters.items():
         by_version[version].append(f"master {name}")
     for node in nodes:
-        if version := release_in(node.status.nodeInfo.kubeletVersion):
+        if version := orchestra_version_of(node.status.nodeInfo.kubeletVersion):
             by_version[version].append(f"node {node.metadata.name}")
     if len(by_version) > 1:
         listed = "; ".join(f"{version} on {some(names)}" for version, names in sorted(by_version.items()))

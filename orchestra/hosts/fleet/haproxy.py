@@ -4,7 +4,7 @@ A node needs HAProxy to serve Ingresses and Gateways. The user's computer downlo
 """
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.system.haproxy import why_unfit
+from orchestra.base.system.haproxy import why_unusable
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.remote import RemoteHost
@@ -24,7 +24,7 @@ async def ensure_haproxy(bundles: BundleBuilder, remote: RemoteHost, *, dry_run:
     try:
         installed, version_outputs = await releases.find_haproxies(remote.shell)
         # The host's own HAProxy is used if the output of its `haproxy -vv` shows that it is suitable.
-        if not installed and not all(map(why_unfit, version_outputs)):
+        if not installed and not all(map(why_unusable, version_outputs)):
             return
         if dry_run:
             remote.show_note("would look for a newer HAProxy" if installed else "would get HAProxy")

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING
 
 from orchestra.aio.waiting import first_of, in_thread
 from orchestra.base.errors import OrchestraError
-from orchestra.base.system.haproxy import LINK, NoHAProxy, find_haproxy, user_folder
-from orchestra.base.system.portability import processor
+from orchestra.base.system.haproxy import BUNDLE_LINK, NoHAProxy, download_folder, find_haproxy
+from orchestra.base.system.portability import cpu_architecture
 from orchestra.client.waiting.watches import follow
 from orchestra.images.workplace import workplace
 from orchestra.objects.kinds import EVENT, POD
@@ -82,7 +82,7 @@ class HAProxyProvider:
     async def _lacks_system_haproxy(self) -> bool:
         """Whether the machine has no HAProxy, or only the one that `up` has downloaded."""
         try:
-            return (await in_thread(find_haproxy)).folder == user_folder()
+            return (await in_thread(find_haproxy)).folder == download_folder()
         except NoHAProxy:
             return True
 
@@ -95,13 +95,15 @@ class HAProxyProvider:
                 await self._install()
                 await in_thread(find_haproxy)
             except OrchestraError as error:
-                why = f"the one in {user_folder()} does not run" if isinstance(error, NoHAProxy) else error
+                why = (
+                    f"the one in {download_folder()} does not run" if isinstance(error, NoHAProxy) else error
+                )
                 self._say(
                     f"warning: Ingresses and Gateways are not served, because HAProxy cannot be downloaded: "
                     f"{why}.\n  To fix that, {missing.remedy}. The cluster finds it without a restart."
                 )
                 return False
-            self._say(f"HAProxy is in {user_folder()}")
+            self._say(f"HAProxy is in {download_folder()}")
         return True
 
     async def _install(self) -> None:
@@ -109,10 +111,10 @@ class HAProxyProvider:
         from orchestra.hosts.debian.archive import DebianArchive
         from orchestra.hosts.debian.haproxy import HAPROXY_NAME_PREFIX, newest_haproxy, unpack
 
-        folder = Path(user_folder())
+        folder = Path(download_folder())
         try:
             with workplace(self._say) as place:
-                packed = await newest_haproxy(processor(), place, self._archive or DebianArchive())
+                packed = await newest_haproxy(cpu_architecture(), place, self._archive or DebianArchive())
                 if not (folder / packed.name).is_dir():
                     scratch_folder = place.new_path()
                     await in_thread(unpack, packed, scratch_folder)
@@ -120,7 +122,7 @@ class HAProxyProvider:
                     folder.chmod(0o755)
                 link = place.new_path()
                 link.symlink_to(packed.name)
-                link.replace(folder / LINK)
+                link.replace(folder / BUNDLE_LINK)
                 for old in folder.glob(f"{HAPROXY_NAME_PREFIX}*"):
                     if old.name != packed.name and not _is_in_use(old.name):
                         # Everything in the scratch folder is deleted at the end of the block.

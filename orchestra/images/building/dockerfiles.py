@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from orchestra.base.system.portability import processor
+from orchestra.base.system.portability import cpu_architecture
 from orchestra.images.building.archives import read_archive
 from orchestra.images.building.dockerignore import DockerIgnore
 from orchestra.images.building.images import BuildError, Image
@@ -155,7 +155,7 @@ class DockerfileBuild:
         if code := await _run(
             [*build, f"--platform={platform}", *more, *self._options, str(self._folder)], say
         ):
-            is_foreign = platform.architecture != platform_of(processor()).architecture
+            is_foreign = platform.architecture != platform_of(cpu_architecture()).architecture
             raise BuildError(
                 f"{builder.name} cannot build {self._dockerfile} for {platform} (exit code {code}): see above"
                 + "\nRUN for another processor needs an emulator, such as the package qemu-user-static; "

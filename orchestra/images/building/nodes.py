@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 
-from orchestra.base.system.portability import processor
+from orchestra.base.system.portability import cpu_architecture
 from orchestra.images.building.images import BuildError, Image
 from orchestra.images.oci import labels
 from orchestra.images.oci.documents import member, string_map
@@ -59,7 +59,7 @@ def platforms_for(nodes: Sequence[Node], given: Sequence[Platform]) -> list[Plat
     return (
         list(given)
         or sorted({built_as(each.target.platform) for each in nodes})
-        or [platform_of(processor())]
+        or [platform_of(cpu_architecture())]
     )
 
 

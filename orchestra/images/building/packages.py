@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from orchestra.aio.python_programs import LEGACY_MANYLINUX_TAGS, linux_markers, run_pip, wheel_platform_tags
-from orchestra.base.system.portability import own_libc, processor
+from orchestra.base.system.portability import cpu_architecture, local_libc
 from orchestra.images.building.folders import executable
 from orchestra.images.building.images import BuildError
 from orchestra.images.building.layers import fingerprint
@@ -75,7 +75,7 @@ async def installed(source: Path, target: Target, place: Workplace) -> Path:
             "wheel", f"--wheel-dir={built}", *what, needed_by=str(source), cwd=source.parent
         ):
             place.keep(built, wheels, _WHEEL_SETS_MAX)
-        has_own_libc = (target.libc_name or "glibc") == own_libc().partition("-")[0]
+        has_own_libc = (target.libc_name or "glibc") == local_libc().partition("-")[0]
         if usable := sorted(wheels.glob("*.whl" if has_own_libc else "*-any.whl")):
             words += [f"--find-links={each}" for each in usable]
             failure = await run_pip(*words, needed_by=str(source), cwd=source.parent, markers=markers)
@@ -135,7 +135,7 @@ def _options_for(target: Target) -> tuple[list[str], dict[str, str]]:
     pip can compile only for the machine that it runs on, so any other target is limited to wheels.
     """
     platform = target.platform
-    own = Target(platform_of(processor()), OWN_PYTHON, own_libc())
+    own = Target(platform_of(cpu_architecture()), OWN_PYTHON, local_libc())
     if sys.platform == "linux" and platform == own.platform and target.serves(own):
         return [], {}
     machine = _MACHINES.get(platform.architecture, platform.architecture)

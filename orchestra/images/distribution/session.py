@@ -16,7 +16,7 @@ from yarl import URL
 from orchestra import __version__
 from orchestra.aio.rpc.contract import Tls
 from orchestra.aio.rpc.http2.certificates import cause_of, client_context
-from orchestra.base.system.portability import socket_failure
+from orchestra.base.system.portability import socket_error_message
 from orchestra.images.distribution import tokens
 from orchestra.images.distribution.endpoints import Endpoint, Login
 from orchestra.images.distribution.errors import RegistryError, words_of
@@ -278,7 +278,7 @@ def failures(server: str) -> Iterator[None]:
         if isinstance(cause, ssl.SSLError):
             why = cause_of(cause, server_side=False)
         else:
-            why = socket_failure(error.os_error) or repr(cause)
+            why = socket_error_message(error.os_error) or repr(cause)
         what = "the proxy " if isinstance(error, aiohttp.ClientProxyConnectionError) else ""
         raise RegistryError(f"cannot connect to {what}{error.host}:{error.port}: {why}") from error
     except TimeoutError as error:

@@ -10,7 +10,7 @@ import aiohttp_socks
 from yarl import URL
 
 from orchestra.aio.rpc.http2.certificates import cause_of
-from orchestra.base.system.portability import socket_failure
+from orchestra.base.system.portability import socket_error_message
 from orchestra.images.distribution.errors import RegistryError
 
 _PORT: Final = 1080
@@ -38,7 +38,7 @@ def failures(proxy: URL, server: URL) -> Iterator[None]:
         cause: BaseException = error
         while cause.__cause__ is not None:
             cause = cause.__cause__
-        why = socket_failure(cause) if isinstance(cause, OSError) else error
+        why = socket_error_message(cause) if isinstance(cause, OSError) else error
         raise RegistryError(f"cannot connect to {name}: {why}") from error
     except (aiohttp_socks.ProxyError, aiohttp_socks.ProxyTimeoutError) as error:
         raise RegistryError(f"{through}: {error}") from error

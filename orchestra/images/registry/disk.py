@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, Final, TypeVar
 
 from orchestra.base.errors import Unavailable
-from orchestra.base.system.disk_space import Room
+from orchestra.base.system.disk_space import DiskBudget
 from orchestra.base.system.portability import sync_data
 from orchestra.base.uuids import uuid4_of
 from orchestra.images.oci.digests import Digester, check_digest
@@ -64,7 +64,7 @@ class Draft:
         if usage.free - len(data) < (reserve := reserve_of(usage.total)):
             raise OSError(errno.ENOSPC, f"its last {reserve >> 20} MiB are for the store: free some space")
         # A master's machine is often a node too.
-        Room(self.path.parent).check(len(data))
+        DiskBudget(self.path.parent).check(len(data))
         with self.path.open("r+b") as file:
             file.seek(self.size)
             file.write(data)

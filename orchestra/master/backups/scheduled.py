@@ -14,7 +14,7 @@ from orchestra.api.grpc.backups import BackupItems
 from orchestra.base.clock import Clock
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
-from orchestra.base.system.disk_space import Room
+from orchestra.base.system.disk_space import DiskBudget
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.master.backups import plan
 from orchestra.master.backups.job import Job, Outcome, run_in_child
@@ -181,7 +181,9 @@ def _append(file: Path, part: bytes, size: int) -> None:
 
 
 def _check_room(file: Path, needed: int) -> None:
-    spare = max(_SPARE_BYTES, (free := shutil.disk_usage(file.parent).free) - Room(file.parent).left()[0])
+    spare = max(
+        _SPARE_BYTES, (free := shutil.disk_usage(file.parent).free) - DiskBudget(file.parent).remaining()[0]
+    )
     if free < needed + spare:
         raise OrchestraError(
             f"{file.parent}: a trial needs room for the backup, the store again, and {spare >> 20} MiB"

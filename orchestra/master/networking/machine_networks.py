@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager
 from ipaddress import IPv4Network, IPv6Network, ip_network
 from typing import Final, NamedTuple
 
-from orchestra.base.system.local_sockets import table_lines
+from orchestra.base.system.local_sockets import proc_net_lines
 from orchestra.objects.network.ranges import Network
 from orchestra.objects.validation.addresses import cidr_problem
 
@@ -53,11 +53,11 @@ def uplink_networks() -> list[Network]:
 
 def _all_routes() -> list[Route]:
     found: list[tuple[Network, str, str]] = []
-    for fields in [line.split() for line in table_lines("route")][1:]:
+    for fields in [line.split() for line in proc_net_lines("route")][1:]:
         address = struct.pack("=I", int(fields[1], 16))
         length = int(fields[7], 16).bit_count()
         found.append((IPv4Network((address, length), strict=False), fields[0], fields[3]))
-    for fields in map(str.split, table_lines("ipv6_route")):
+    for fields in map(str.split, proc_net_lines("ipv6_route")):
         found.append(
             (IPv6Network((int(fields[0], 16), int(fields[1], 16)), strict=False), fields[-1], fields[8])
         )
@@ -97,7 +97,7 @@ class Reservations:
 
 def reserved() -> set[tuple[Network, str]]:
     """The ranges that masters on this machine hold, each with its cluster."""
-    found = re.findall(rf" @{_SOCKET},([0-9a-f.:/]+),(\w+),", "".join(table_lines("unix")))
+    found = re.findall(rf" @{_SOCKET},([0-9a-f.:/]+),(\w+),", "".join(proc_net_lines("unix")))
     return {(ip_network(text, strict=False), cluster) for text, cluster in found if not cidr_problem(text)}
 
 

@@ -28,7 +28,7 @@ from orchestra.aio.prometheus import Metrics
 from orchestra.aio.waiting import first_of
 from orchestra.base import log as logs
 from orchestra.base.errors import OrchestraError
-from orchestra.base.live_settings import Live
+from orchestra.base.live_settings import LiveSettings
 from orchestra.master.parts import MasterParts
 from orchestra.master.processes import connection_handoff
 from orchestra.master.processes.forwarding import Passing
@@ -66,7 +66,7 @@ class Child:
         self._name = name
         self._link = link
         self._welcome = welcome
-        self._live = Live(settings)
+        self._live = LiveSettings(settings)
         self._stop = asyncio.Event()
         self._silent_rounds = 0
         keys = MasterKeys(settings.name, settings.key_file, welcome.hosts, welcome.keys)

@@ -95,7 +95,7 @@ class Parent:
                     tasks.start(f"process/{name}", partial(self._keep, name))
                 if self._stop_own_plane is None:
                     self._serve_apart()
-                with parts.live.following(self._tell_settings):
+                with parts.live.subscribe(self._tell_settings):
                     await self._follow_election()
         finally:
             os.close(self._descriptor)

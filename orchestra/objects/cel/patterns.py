@@ -11,7 +11,7 @@ from functools import lru_cache
 from typing import Any, Final
 
 from orchestra.base.errors import BadRequest
-from orchestra.base.offloading import PAUSE, yield_to_loop_thread
+from orchestra.base.offloading import YIELD_HOOK, yield_to_loop_thread
 from orchestra.objects.cel.values import shown, utf8
 from orchestra.objects.pattern_worker_hook import PatternWorker
 
@@ -148,7 +148,7 @@ def compiled(pattern: str, spend: Spend | None = None, *, is_searched: bool = Tr
     spend(len(pattern) + classes * _INSTRUCTIONS_PER_CLASS)
     try:
         found = _usual(pattern)
-        if is_searched and isinstance(found, _WorkerPattern) and PAUSE.get() is None:
+        if is_searched and isinstance(found, _WorkerPattern) and YIELD_HOOK.get() is None:
             spend(_USUAL_BYTES // _BYTES_PER_INSTRUCTION)
     except _NeedsThread:
         if is_searched:
@@ -175,7 +175,7 @@ def _usual(pattern: str) -> Pattern | str:
     """Raises _NeedsThread, which is not cached."""
     if PatternWorker.ask is None or _is_quick(pattern):
         return _compile(pattern, _USUAL_BYTES)
-    if PAUSE.get() is None:
+    if YIELD_HOOK.get() is None:
         raise _NeedsThread
     return _compile_in_worker(pattern, _USUAL_BYTES)
 

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 
-from orchestra.base.addresses import CLUSTER_NAME
+from orchestra.base.addresses import CLUSTER_TLS_NAME
 from orchestra.base.errors import Unauthorized
 from orchestra.base.uuids import uuid4_of
 from orchestra.security.auth.model import service_account_user
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from joserfc.jwk import ECKey
 
 # The issuer. It is also an audience of the cluster's own API, and the only one that release 0.4.0 knows.
-AUDIENCE: Final = f"https://{CLUSTER_NAME}"
+AUDIENCE: Final = f"https://{CLUSTER_TLS_NAME}"
 # The audiences of a token for which none are named. Programs expect the first, which is kubeadm's.
 DEFAULT_AUDIENCES: Final = ("https://kubernetes.default.svc.cluster.local", AUDIENCE)
 # A token for any of these is for the cluster's own API.

@@ -110,11 +110,11 @@ class SystemDisk:
 
     def create(self, path: Path) -> File:
         return _SystemFile(
-            self, os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | portability.BINARY, 0o600)
+            self, os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | portability.O_BINARY, 0o600)
         )
 
     def append(self, path: Path, offset: int) -> File:
-        descriptor = os.open(path, os.O_WRONLY | portability.BINARY)
+        descriptor = os.open(path, os.O_WRONLY | portability.O_BINARY)
         os.lseek(descriptor, offset, os.SEEK_SET)
         return _SystemFile(self, descriptor)
 

@@ -10,7 +10,7 @@ from orchestra.aio.rpc.channel import open_channel
 from orchestra.aio.rpc.services import stub
 from orchestra.aio.waiting import first_of
 from orchestra.base.errors import Unavailable
-from orchestra.base.live_settings import Live
+from orchestra.base.live_settings import LiveSettings
 from orchestra.cli.daemons.master_flags import FLAGS, settings_of
 from orchestra.cli.flags import parse
 from orchestra.cli.main import run
@@ -112,7 +112,7 @@ async def secure_master(data_dir: Path, *flags: str, owner=NO_CREDENTIALS, addre
     )
     settings, stop = settings_of(parsed.options, parsed.given), asyncio.Event()
     backend = await open_embedded(settings)
-    serving = asyncio.create_task(serve(backend, Live(settings), stop))
+    serving = asyncio.create_task(serve(backend, LiveSettings(settings), stop))
     try:
         async with contextlib.AsyncExitStack() as stack:
             master = Callers(address or api, stack, owner)

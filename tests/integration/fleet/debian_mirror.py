@@ -9,7 +9,7 @@ import tarfile
 from pathlib import Path
 
 from orchestra.base.system.haproxy import find_haproxy
-from orchestra.base.system.portability import processor
+from orchestra.base.system.portability import cpu_architecture
 from orchestra.hosts.debian.archive import DebianArchive
 from orchestra.hosts.debian.haproxy import ARCHITECTURES
 from tests.unit.hosts.debian.signing import clear_signed, key
@@ -66,7 +66,7 @@ class Mirror:
 
     def _publish(self, suffix: str, packages: str) -> None:
         suite, listed = f"debian{suffix}/dists/trixie{suffix}", lzma.compress(packages.encode())
-        name = f"main/binary-{ARCHITECTURES[processor()]}/Packages.xz"
+        name = f"main/binary-{ARCHITECTURES[cpu_architecture()]}/Packages.xz"
         self._write(f"{suite}/{name}", listed)
         text = (
             f"Codename: trixie{suffix}\nSHA256:\n {hashlib.sha256(listed).hexdigest()} {len(listed)} {name}"

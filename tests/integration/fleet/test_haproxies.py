@@ -11,7 +11,7 @@ from aiohttp.test_utils import TestServer
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system import haproxy as finding
-from orchestra.base.system.portability import processor
+from orchestra.base.system.portability import cpu_architecture
 from orchestra.hosts.debian.archive import DebianArchive
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
@@ -98,7 +98,9 @@ async def test_a_mirror_is_asked_once_a_day_and_only_what_debian_has_signed_is_t
             await response.write(bytes(1 << 20))
 
     async def haproxy(archive, *, may_be_old=False):
-        return await BundleBuilder(cache=cache, debian=archive).haproxy(processor(), may_be_old=may_be_old)
+        return await BundleBuilder(cache=cache, debian=archive).haproxy(
+            cpu_architecture(), may_be_old=may_be_old
+        )
 
     app, cache = web.Application(), tmp_path / "cache"
     app.router.add_get("/endless/{rest:.*}", endless)

@@ -21,7 +21,7 @@ from typing import Any, Final
 
 from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import OrchestraError
-from orchestra.base.system.disk_space import Room
+from orchestra.base.system.disk_space import DiskBudget
 from orchestra.images.distribution.client import Registry
 from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.oci import labels
@@ -56,7 +56,7 @@ class Jobs:
 
     def __init__(self, root: Path) -> None:
         self._layout = Layout(root)
-        self._room = Room(root)
+        self._room = DiskBudget(root)
         self._layers = Layers(self._layout, self._room)
         self._tasks: dict[int, asyncio.Task[None]] = {}
         self._peers: dict[int, asyncio.Future[list[str]]] = {}

@@ -14,7 +14,7 @@ from typing import Final
 
 from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
-from orchestra.base.system.disk_space import Room
+from orchestra.base.system.disk_space import DiskBudget
 from orchestra.images.distribution.client import Registry, download
 from orchestra.images.distribution.endpoints import Endpoint
 from orchestra.images.distribution.errors import RegistryError
@@ -42,7 +42,7 @@ _PEER_BYTES_PER_S: Final = 1 << 20
 class _Download:
     """A file that the event loop appends to, and that a thread reads."""
 
-    def __init__(self, path: Path, size: int, room: Room) -> None:
+    def __init__(self, path: Path, size: int, room: DiskBudget) -> None:
         self._path = path
         self._size = size
         self._room = room
@@ -84,7 +84,7 @@ class _Download:
 class Layers:
     """Fetches the layers for all pulls, and limits how many are fetched at once."""
 
-    def __init__(self, layout: Layout, room: Room) -> None:
+    def __init__(self, layout: Layout, room: DiskBudget) -> None:
         self._layout = layout
         self._room = room
         self._fetching: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)

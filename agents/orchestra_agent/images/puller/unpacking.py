@@ -4,7 +4,7 @@ import json
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
-from orchestra.base.system.disk_space import Room
+from orchestra.base.system.disk_space import DiskBudget
 from orchestra.images.oci.digests import Digester
 from orchestra_agent.images.layout import FACTS, FILES
 from orchestra_agent.images.puller.compression import decompressed
@@ -38,7 +38,7 @@ def unpack(chunks: Iterator[bytes], layer: Layer, folder: Path, thresholds: Sequ
     blob = _Meter(layer.blob.digest)
     archive = _Meter(layer.diff_id)
     entries = size_bytes = length = 0
-    room = Room(folder, thresholds)
+    room = DiskBudget(folder, thresholds)
 
     def count() -> None:
         nonlocal entries

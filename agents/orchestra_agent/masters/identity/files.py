@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from orchestra.aio.rpc.contract import Tls
-from orchestra.base.addresses import CLUSTER_NAME
+from orchestra.base.addresses import CLUSTER_TLS_NAME
 from orchestra.pb import identity_v1_pb2 as pb
 from orchestra.store.persistence.disk import SystemDisk, replace_file
 
@@ -57,7 +57,7 @@ class IdentityFiles:
             self.authorities.read_bytes(),
             self.certificate.read_bytes(),
             self.key.read_bytes(),
-            server_name=CLUSTER_NAME,
+            server_name=CLUSTER_TLS_NAME,
         )
 
     def save(self, state: State, issued: pb.Certificate | None = None) -> None:

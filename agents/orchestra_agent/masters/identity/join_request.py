@@ -9,9 +9,9 @@ from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.blocking import BlockingCallError, BlockingChannel
 from orchestra.aio.rpc.contract import Code, Tls
 from orchestra.aio.rpc.metadata import AUTHORIZATION
-from orchestra.base.addresses import CLUSTER_NAME
+from orchestra.base.addresses import CLUSTER_TLS_NAME
 from orchestra.base.errors import BadRequest, OrchestraError
-from orchestra.base.system.local_sockets import other_end
+from orchestra.base.system.local_sockets import peer_socket_owner
 from orchestra.pb import identity_v1_pb2 as pb
 from orchestra.security.auth.tokens import parse_join_string
 from orchestra.security.pki.keys import new_key, public_key_of
@@ -43,7 +43,7 @@ def _join(order: JoinOrder) -> None:
         from orchestra.security.pki.certificates import pinned_authority
 
         join = parse_join_string(order.join_string)
-        tls = Tls(pinned_authority(join.pin), server_name=CLUSTER_NAME)
+        tls = Tls(pinned_authority(join.pin), server_name=CLUSTER_TLS_NAME)
         metadata.append((AUTHORIZATION, f"Bearer {join.token}"))
     request = pb.JoinRequest(name=order.name, public_key=_public_key(files))
     channel = BlockingChannel(order.master, tls, _SECONDS)
@@ -51,7 +51,7 @@ def _join(order: JoinOrder) -> None:
         answer, _ = channel.unary(_JOIN, request.SerializeToString(), tuple(metadata))
     finally:
         # After the call, whatever its answer: the master has accepted the connection by then.
-        owner = other_end(*channel.socket_addresses) if order.only_own_master else None
+        owner = peer_socket_owner(*channel.socket_addresses) if order.only_own_master else None
         channel.close()
         if order.only_own_master and (owner is None or not owner.inode or owner.uid not in (0, os.geteuid())):
             raise BlockingCallError("another user's program, or none, answers there")

@@ -16,7 +16,7 @@ from typing import Final, TypeVar
 
 from dnslib import CLASS, CNAME, NS, PTR, QTYPE, RCODE, RD, RR, SOA, SRV, TXT
 
-from orchestra.base.addresses import CLUSTER_NAME
+from orchestra.base.addresses import CLUSTER_TLS_NAME
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
@@ -35,7 +35,7 @@ _SCHEMA_VERSION: Final = b"1.1.0"
 _NAME_SERVER: Final = (b"ns", b"dns")
 # The host name in the issuer URL of ServiceAccount tokens. Verifiers fetch the signing keys from it, so it
 # resolves like the Service default/kubernetes.
-_ISSUER: Final = parse_name(CLUSTER_NAME)
+_ISSUER: Final = parse_name(CLUSTER_TLS_NAME)
 # The record type for a packed address of each length.
 _TYPE_BY_LENGTH: Final = {4: QTYPE.A, 16: QTYPE.AAAA}
 _NXDOMAIN = DnsAnswer(RCODE.NXDOMAIN)

@@ -3,7 +3,7 @@
 import stat
 from pathlib import Path
 
-from orchestra.base.system.haproxy import HAProxy as Program
+from orchestra.base.system.haproxy import HAProxyProgram as Program
 from orchestra_agent.network.ingress.manifest import USER, Setting
 from orchestra_agent.node import user_ids
 

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from orchestra.base.log import get_logger
-from orchestra.base.system.haproxy import HAProxy as Program
+from orchestra.base.system.haproxy import HAProxyProgram as Program
 from orchestra.base.system.haproxy import NoHAProxy, find_haproxy
 from orchestra.objects.pods.isolation import NAMESPACES
 from orchestra.objects.pods.static_pods import PROXY, RELAY

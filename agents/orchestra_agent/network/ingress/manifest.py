@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from orchestra.base.records import dataclass
-from orchestra.base.system.haproxy import HAProxy as Program
+from orchestra.base.system.haproxy import HAProxyProgram as Program
 from orchestra.objects.pods.static_pods import FROM_FILE, HASH, PROXY_UID, RELAY, SOURCE, proxy_name
 from orchestra.pb import core
 

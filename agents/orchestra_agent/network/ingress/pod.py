@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final, Protocol
 
-from orchestra.base.system.haproxy import HAProxy as Program
+from orchestra.base.system.haproxy import HAProxyProgram as Program
 from orchestra.objects.pods.static_pods import is_proxy
 from orchestra.pb import core
 from orchestra_agent.network.ingress import manifest
@@ -28,7 +28,7 @@ _FIRST_PAUSE_S = 0.002
 
 
 class Server(Protocol):
-    """Configures a HAProxy. `haproxy.proxy.HAProxy` explains the methods."""
+    """Configures a HAProxy. `haproxy.proxy.HAProxyProgram` explains the methods."""
 
     def command(self) -> list[str]: ...
 

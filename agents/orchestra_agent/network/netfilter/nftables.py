@@ -63,7 +63,7 @@ _ERROR_CHARS: Final = 300
 def find_program(name: str = "nft") -> str:
     """Returns the path of nft or of another system tool, or "" if it is not installed."""
     # This lookup also searches the sbin directories, which an ordinary user's PATH may lack.
-    return rootless.program(name)
+    return rootless.find_program(name)
 
 
 @netns.in_pod_network

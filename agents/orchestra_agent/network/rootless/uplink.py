@@ -60,7 +60,7 @@ def start(network: int, alive: int, *, with_tunnel: bool) -> "subprocess.Popen[b
 def _run(network: int, alive: int, *flags: str) -> "subprocess.Popen[bytes]":
     ready, say_ready = os.pipe()
     words = [
-        rootless.program("slirp4netns") or "slirp4netns", "--enable-sandbox", "--enable-seccomp",
+        rootless.find_program("slirp4netns") or "slirp4netns", "--enable-sandbox", "--enable-seccomp",
         *flags, f"--cidr={_RANGE}", f"--ready-fd={say_ready}", f"--exit-fd={alive}",
         "--netns-type=path", f"/proc/self/fd/{network}", _DEVICE,
     ]  # fmt: skip

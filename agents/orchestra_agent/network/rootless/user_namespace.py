@@ -33,7 +33,7 @@ def open_spawner_namespace(data_dir: Path) -> int | None:
         # With more ids the node would have to pull them again, and their users could not write their volumes.
         raise UserNamespaceUnavailable(
             rootless.why_no_ids()
-            or f"the agent's images {rootless.OLDER_THAN_IDS}: stop their pods, run "
+            or f"the agent's images {rootless.PREDATE_IDS_MESSAGE}: stop their pods, run "
             "`orchestra image prune`, and start the agent again"
         )
     files = SpawnerFiles(data_dir)
@@ -51,7 +51,7 @@ def open_spawner_namespace(data_dir: Path) -> int | None:
         os.close(namespace)
         raise UserNamespaceUnavailable(
             rootless.why_no_ids()
-            or f"the agent's pods {rootless.OLDER_THAN_IDS}: run it once with --stop-pods"
+            or f"the agent's pods {rootless.PREDATE_IDS_MESSAGE}: run it once with --stop-pods"
         )
     return None
 
@@ -111,8 +111,10 @@ def _expect(answers: int) -> None:
 
 def _map(pid: int) -> None:
     firsts = (os.getuid(), os.getgid())
-    for name, first, ranges in zip(("newuidmap", "newgidmap"), firsts, rootless.own_ranges(), strict=True):
-        words = [rootless.program(name), pid, 0, first, 1]
+    for name, first, ranges in zip(
+        ("newuidmap", "newgidmap"), firsts, rootless.subordinate_id_ranges(), strict=True
+    ):
+        words = [rootless.find_program(name), pid, 0, first, 1]
         inside = 1
         for each in ranges:
             words += [inside, *each]

@@ -133,7 +133,7 @@ def container_spec(
         source = str(context.account)
         mounts.append(VolumeMount(source, service_account_files.MOUNT_PATH, True, source, kind="token"))
         environment.setdefault(
-            service_account_files.VARIABLE, service_account_files.MOUNT_PATH if mounted else source
+            service_account_files.FOLDER_VARIABLE, service_account_files.MOUNT_PATH if mounted else source
         )
     argv = image_settings.with_image_command(container, config, command_of(container, environment))
     if not argv:

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.system.disk_space import Room
+from orchestra.base.system.disk_space import DiskBudget
 from orchestra.objects.volumes import DATA_FOLDER
 from orchestra.objects.volumes.copies import COPY_FOLDER, RESTORED_FOLDER, SNAPSHOTS_FOLDER
 from orchestra_agent.node.tree_removal import mounts_below, remove_tree
@@ -39,7 +39,7 @@ class Home:
 
     def __init__(self, path: Path, thresholds: Sequence[int] = ()) -> None:
         self._path = path
-        self.room = Room(path, thresholds)
+        self.room = DiskBudget(path, thresholds)
         self.draft = path / "draft"
         self._next = path / "next-copy"
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.system.disk_space import Room
+from orchestra.base.system.disk_space import DiskBudget
 from orchestra.pb.trees_v1_pb2 import Block, Entry, Frame
 from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.volumes.copier import tree
@@ -28,7 +28,7 @@ _FSYNCS_MAX: Final = 200
 _ITSELF: Final = os.O_PATH | os.O_NOFOLLOW
 
 
-def receive_tree(frames: Frames, root: Path, hashes: Path, room: Room) -> str:
+def receive_tree(frames: Frames, root: Path, hashes: Path, room: DiskBudget) -> str:
     """Makes `root` equal to the sender's tree, and returns its checksum.
 
     It returns once the copy is on disk and has the same checksum as the sender's. The caller then sends that
@@ -41,7 +41,7 @@ def receive_tree(frames: Frames, root: Path, hashes: Path, room: Room) -> str:
     ours, known = _read(root, tree.load_hashes(hashes), set())
     for entry in ours.values():
         frames.send(entry=entry)
-    frames.send(end="", room=room.left())
+    frames.send(end="", room=room.remaining())
     hashes.unlink(missing_ok=True)
     tree.sync_directory(hashes.parent)
     with contextlib.closing(_Writer(root, ours, room)) as writer:
@@ -78,7 +78,7 @@ def _read(root: Path, known: dict[str, bytes], touched: set[bytes]) -> tuple[tre
 class _Writer:
     """Applies the sender's frames to the directory."""
 
-    def __init__(self, root: Path, entries: tree.Tree, room: Room) -> None:
+    def __init__(self, root: Path, entries: tree.Tree, room: DiskBudget) -> None:
         self._root = root
         self._entries = entries
         self._room = room

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.system.disk_space import mebibytes
+from orchestra.base.system.disk_space import format_mebibytes
 from orchestra.pb.copies_v1_pb2 import CopyResult
 from orchestra.pb.trees_v1_pb2 import Block, Entry
 from orchestra_agent.runtime.spawner.linux import mountinfo
@@ -85,7 +85,7 @@ class _Sender:
         if (needed := len(sizes) - len(self.theirs)) > files:
             raise tree.NoRoom(_NO_ROOM.format(f"{needed} inodes", files))
         if sum(sizes) - held > size and (needed := self._bytes_in_blocks() - held) > size:
-            raise tree.NoRoom(_NO_ROOM.format(mebibytes(needed), mebibytes(size)))
+            raise tree.NoRoom(_NO_ROOM.format(format_mebibytes(needed), format_mebibytes(size)))
 
     def _bytes_in_blocks(self) -> int:
         """Counts the bytes that a copy takes, in which zeros are holes."""

@@ -16,7 +16,7 @@ from typing import Final
 
 from orchestra.aio.rpc.http2.sockets import acknowledges
 from orchestra.aio.rpc.limits import Keepalive
-from orchestra.base.system.process_sockets import Endpoint, duplicate, endpoint_of, tcp_connections
+from orchestra.base.system.process_sockets import SocketAddress, duplicate, socket_address_of, tcp_connections
 
 # tcp_info up to its field tcpi_last_data_recv, in milliseconds. Source: linux/tcp.h.
 _TCP_INFO: Final = struct.Struct("=52xI")
@@ -27,7 +27,7 @@ _RECHECK_SECONDS: Final = 5.0
 class _Connection:
     """A connection with open streaming calls. Its timer runs until `stop` or until the peer is overdue."""
 
-    def __init__(self, descriptor: int, peer: Endpoint, keepalive: Keepalive) -> None:
+    def __init__(self, descriptor: int, peer: SocketAddress, keepalive: Keepalive) -> None:
         self._descriptor = descriptor
         self._peer = peer
         self._keepalive = keepalive
@@ -40,7 +40,7 @@ class _Connection:
     def _check(self) -> None:
         # An OSError means that grpcio has closed the connection. Its calls are ending then.
         with contextlib.suppress(OSError), duplicate(self._descriptor) as connected:
-            if endpoint_of(connected.getpeername()) != self._peer:
+            if socket_address_of(connected.getpeername()) != self._peer:
                 return
             info = connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
             (silent_ms,) = _TCP_INFO.unpack(info)
@@ -57,7 +57,7 @@ class KeepaliveMonitor:
     """Enforces keep-alive timeouts on the connections of one server, as long as they have streaming calls."""
 
     def __init__(self) -> None:
-        self._connections: dict[tuple[Endpoint, Keepalive], _Connection] = {}
+        self._connections: dict[tuple[SocketAddress, Keepalive], _Connection] = {}
 
     @contextlib.contextmanager
     def watching(self, address: str, keepalive: Keepalive) -> Iterator[None]:
@@ -66,7 +66,7 @@ class KeepaliveMonitor:
         if address.startswith("unix") or not port.isdecimal():
             yield
             return
-        peer = endpoint_of((host.strip("[]"), int(port)))
+        peer = socket_address_of((host.strip("[]"), int(port)))
         key = peer, keepalive
         if key not in self._connections:
             descriptor = next((each.descriptor for each in tcp_connections() if each.peer == peer), -1)

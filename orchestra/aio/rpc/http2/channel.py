@@ -28,7 +28,7 @@ from orchestra.aio.rpc.limits import (
     Keepalive,
 )
 from orchestra.base.addresses import host_and_port
-from orchestra.base.system.portability import socket_failure
+from orchestra.base.system.portability import socket_error_message
 
 if TYPE_CHECKING:
     import ssl
@@ -274,4 +274,4 @@ def _cause(error: Exception) -> str:
         return str(error)
     if isinstance(error, socket.gaierror):
         return f"{causes.UNKNOWN_HOST}: {str(error.strerror).lower()}"
-    return socket_failure(error).lower() if error.errno else str(error)
+    return socket_error_message(error).lower() if error.errno else str(error)

@@ -6,7 +6,7 @@ An agent needs them to route traffic to the pods of other nodes.
 from collections.abc import Callable, Hashable
 from typing import Final
 
-from orchestra.base.versions import release_in
+from orchestra.base.versions import orchestra_version_of
 from orchestra.control.agents.delivery.rounds import Rounds
 from orchestra.control.agents.delivery.shared_table import ALL_PODS, ALWAYS
 from orchestra.control.agents.sessions import Sessions
@@ -35,7 +35,7 @@ def is_awake(node: core.Node) -> bool:
     """Whether other nodes may expect answers to their probes."""
     conditions = {each.type: each for each in node.status.conditions}
     is_ready = "Ready" in conditions and conditions["Ready"].status == "True"
-    is_old = release_in(node.status.nodeInfo.kubeletVersion).startswith(("0.3.", "0.4."))
+    is_old = orchestra_version_of(node.status.nodeInfo.kubeletVersion).startswith(("0.3.", "0.4."))
     return is_ready and not is_old and gives_pods_addresses(node)
 
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from orchestra.aio.time_slicing import run_time_sliced
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.records import dataclass
-from orchestra.base.token_bucket import Pace
+from orchestra.base.token_bucket import TokenBucketLimiter
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.framework.contract import (
     DONE,
@@ -115,7 +115,7 @@ class EndpointsReconciler:
         self._slices.add_index(BY_SERVICE, service_of)
         self._selectors = Selectors(context.selections, self._pod_changed)
         self._progress: dict[Key, _Progress] = {}
-        self._pace = Pace(context.settings.slice_writes_per_second, _BURST_SECONDS, _GATHER_NS)
+        self._pace = TokenBucketLimiter(context.settings.slice_writes_per_second, _BURST_SECONDS, _GATHER_NS)
         self._lane = SlowLane(context.clock, context.bursts.is_on, self.queue.add)
         self._sleepers = sleepers
         sleepers.on_service = self._plan_anew

@@ -6,7 +6,7 @@ Endpoints into slices. It has a queue of its own, so that agents never wait for 
 
 from orchestra.aio.time_slicing import run_time_sliced
 from orchestra.aio.workqueue import WorkQueue
-from orchestra.base.token_bucket import Pace
+from orchestra.base.token_bucket import TokenBucketLimiter
 from orchestra.control.controllers.framework.contract import (
     DONE,
     ControllerContext,
@@ -49,7 +49,7 @@ class MirroringReconciler:
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._recorder = context.recorder("endpoint-slice-mirroring-controller")
         self._now_ns = context.clock.monotonic_ns
-        self._pace = Pace(max(1, context.settings.slice_writes_per_second // 2), _BURST_SECONDS)
+        self._pace = TokenBucketLimiter(max(1, context.settings.slice_writes_per_second // 2), _BURST_SECONDS)
         # The Services that have waited for their turn.
         self._waited: set[Key] = set()
         self._lane = SlowLane(context.clock, context.bursts.is_on, self.queue.add)

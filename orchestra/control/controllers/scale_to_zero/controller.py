@@ -8,7 +8,7 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.base.errors import BadRequest, Conflict, Forbidden, InternalError, Invalid
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.base.versions import release_in
+from orchestra.base.versions import orchestra_version_of
 from orchestra.control.controllers.framework.contract import (
     DONE,
     ControllerContext,
@@ -118,7 +118,7 @@ class SleepReconciler:
             is_ready(new) or any(it.reason == RESTARTING for it in new.status.conditions)
         ):
             self._serving_nodes.add(name)
-            if release_in(new.status.nodeInfo.kubeletVersion).startswith(("0.3.", "0.4.")):
+            if orchestra_version_of(new.status.nodeInfo.kubeletVersion).startswith(("0.3.", "0.4.")):
                 self._old_nodes.add(name)
         if had_old != bool(self._old_nodes):
             for uid in self.all_keys():

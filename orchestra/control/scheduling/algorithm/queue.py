@@ -7,7 +7,7 @@ parked (no node fits: it is tried again when a change may help it, and after PAR
 import heapq
 
 from orchestra.base.records import dataclass
-from orchestra.base.token_bucket import Pace
+from orchestra.base.token_bucket import TokenBucketLimiter
 from orchestra.base.units import NS_PER_MS
 
 BACKOFF_INITIAL_MS = 50
@@ -47,7 +47,7 @@ class SchedulingQueue:
         self._parked: dict[str, None] = {}
         # A heap of the woken pods: by priority, then in the order in which they were woken.
         self._woken: list[tuple[int, int, _Entry]] = []
-        self._pace = Pace(RETRIES_PER_SECOND, _BURST_SECONDS)
+        self._pace = TokenBucketLimiter(RETRIES_PER_SECOND, _BURST_SECONDS)
         # When the pace lets the next of them go on.
         self._turn_ns = 0
         self._arrivals = 0

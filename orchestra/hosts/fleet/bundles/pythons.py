@@ -16,7 +16,7 @@ from typing import Final
 
 from orchestra.aio.python_programs import run_pip, run_python
 from orchestra.base.errors import OrchestraError
-from orchestra.base.system.portability import processor
+from orchestra.base.system.portability import cpu_architecture
 from orchestra.hosts.fleet.bundles.archives import CACHED_ARCHIVES_MAX, BundlePart, short_hash
 from orchestra.hosts.fleet.bundles.platform import HostPlatform, dotted
 from orchestra.hosts.fleet.bundles.releases import PARTS
@@ -91,7 +91,7 @@ async def _ensure_rattler(place: Workplace) -> list[str]:
     """
     if importlib.util.find_spec("rattler"):
         return []
-    folder = place.cached("rattler", (_RATTLER, sys.version, processor()))
+    folder = place.cached("rattler", (_RATTLER, sys.version, cpu_architecture()))
     if not folder.exists():
         scratch_path = place.new_path()
         arguments = "--only-binary=:all:", f"--target={scratch_path}", _RATTLER

@@ -17,8 +17,8 @@ from typing import Final
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
-from orchestra.base.system.haproxy import LINK, SYSTEM_FOLDERS
-from orchestra.base.system.haproxy import PROGRAM as HAPROXY
+from orchestra.base.system.haproxy import BUNDLE_LINK, SYSTEM_FOLDERS
+from orchestra.base.system.haproxy import BUNDLE_PROGRAM as HAPROXY
 from orchestra.hosts.fleet.bundles.archives import BundlePart
 from orchestra.hosts.fleet.bundles.platform import HostPlatform, dotted
 from orchestra.hosts.fleet.ssh.shell import RemoteShell
@@ -35,7 +35,7 @@ _SCRIPT_SECONDS: Final = 1200.0
 # Every script below runs after this prelude of variables and functions.
 _PRELUDE: Final = (
     f"""set -eu
-root={ROOT} program={PROGRAM} command=/usr/local/bin/orchestra haproxy={LINK} haproxy_program={HAPROXY}
+root={ROOT} program={PROGRAM} command=/usr/local/bin/orchestra haproxy={BUNDLE_LINK} haproxy_program={HAPROXY}
 """
     + r"""
 umask 022

@@ -18,7 +18,7 @@ from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 from orchestra.aio.rpc.contract import RequestOrigin
-from orchestra.base.system.local_sockets import other_end
+from orchestra.base.system.local_sockets import peer_socket_owner
 from orchestra.security.auth.model import AUTHENTICATED, LOCAL_PREFIX, SUPERUSERS, User
 
 _UNLIMITED: Final = [b"unlimited", b"unlimited"]
@@ -54,13 +54,13 @@ class LocalCallers:
 
     def _ask_last(self, own: tuple[Any, ...], peer: tuple[Any, ...]) -> User | None:
         """Tries the newest caller without a thread, which waits for a busy loop after each system call."""
-        owner = other_end(own, peer, falls_back_to_proc=False)
+        owner = peer_socket_owner(own, peer, falls_back_to_proc=False)
         if owner is None or owner.uid != os.geteuid():
             return None
         return _user(owner.uid) if _vouches(self._recent[0], owner.inode, _DESCRIPTORS_IN_LOOP) else None
 
     def _search(self, own: tuple[Any, ...], peer: tuple[Any, ...]) -> User | None:
-        owner = other_end(own, peer)
+        owner = peer_socket_owner(own, peer)
         if owner is None or owner.uid not in (0, os.geteuid()):
             return None
         if owner.uid != os.geteuid():

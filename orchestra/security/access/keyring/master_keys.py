@@ -8,7 +8,7 @@ from typing import Final
 
 from orchestra.aio.rpc.contract import Tls
 from orchestra.aio.waiting import in_thread
-from orchestra.base.addresses import CLUSTER_NAME, is_loopback
+from orchestra.base.addresses import CLUSTER_TLS_NAME, is_loopback
 from orchestra.base.errors import BadRequest, NotSupported, OrchestraError, Unavailable
 from orchestra.objects.aggregation import FRONT_PROXY
 from orchestra.pb import identity_v1_pb2 as identity
@@ -35,7 +35,7 @@ class MasterKeys:
         self.name = name
         self.path = path
         self.hosts = tuple(hosts)
-        self._hosts = (CLUSTER_NAME, *hosts)
+        self._hosts = (CLUSTER_TLS_NAME, *hosts)
         # It waits until the master's other processes use a version of the Trust record, if it has any.
         self.share: Callable[[int], Awaitable[None]] | None = None
         self._service_hosts: Sequence[str] = ()
@@ -68,7 +68,7 @@ class MasterKeys:
                 requires_client=False,
                 # For the peer rule, and to tell a plain client what it lacks.
                 allows_plain_text=True,
-                server_name=CLUSTER_NAME,
+                server_name=CLUSTER_TLS_NAME,
             )
 
     def adopt(self, trust: pb.Trust) -> None:

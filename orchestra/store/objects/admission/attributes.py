@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from orchestra.base import large_json
 from orchestra.base.errors import BadRequest, Forbidden, forbidden
-from orchestra.base.offloading import LONG_BYTES
+from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES
 from orchestra.base.records import dataclass
 from orchestra.objects.codec import decode, served_json
 from orchestra.objects.copying import copy_of
@@ -111,7 +111,11 @@ class Attributes:
     @property
     def is_large(self) -> bool:
         """Whether an object is so large that it should be processed in a thread."""
-        return any(weight_of(each) > LONG_BYTES for each in (self.obj, self.old) if hasattr(each, "metadata"))
+        return any(
+            weight_of(each) > OFFLOAD_THRESHOLD_BYTES
+            for each in (self.obj, self.old)
+            if hasattr(each, "metadata")
+        )
 
     def type_in(self, form: Resource) -> ObjectType:
         """The apiVersion and the kind that the objects have for a rule that matches `form`."""

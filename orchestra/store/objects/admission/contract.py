@@ -14,7 +14,7 @@ from google.protobuf.message import Message
 
 from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.base.errors import Forbidden, Violation, forbidden
-from orchestra.base.offloading import LONG_BYTES, weight
+from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES, estimate_work_bytes
 from orchestra.base.records import dataclass
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, Kind, ObjectT, ObjectT_co
@@ -27,8 +27,8 @@ T = TypeVar("T")
 
 
 def weight_of(*objects: Message | None) -> int:
-    """Estimates the work on the objects, in bytes. Work above LONG_BYTES belongs in a thread."""
-    return sum(weight(each.SerializeToString()) for each in objects if each is not None)
+    """Estimates the work on the objects, in bytes. Work above OFFLOAD_THRESHOLD_BYTES belongs in a thread."""
+    return sum(estimate_work_bytes(each.SerializeToString()) for each in objects if each is not None)
 
 
 def is_crd_or_custom(kind: Kind) -> bool:
@@ -127,7 +127,7 @@ class Request(Generic[ObjectT_co]):
     @property
     def is_large(self) -> bool:
         """Whether the new or the old object is so large that it should be processed in a thread."""
-        return weight_of(self.obj) > LONG_BYTES or weight_of(self.old) > LONG_BYTES
+        return weight_of(self.obj) > OFFLOAD_THRESHOLD_BYTES or weight_of(self.old) > OFFLOAD_THRESHOLD_BYTES
 
     async def run_pure_step(self, step: Callable[[], T]) -> T:
         """Runs a pure step that walks the objects, in a thread if they are large."""

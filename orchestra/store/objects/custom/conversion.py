@@ -13,7 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from orchestra.base.errors import InternalError
-from orchestra.base.offloading import LONG_BYTES
+from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES
 from orchestra.objects.copying import copy_of
 from orchestra.objects.custom import Version
 from orchestra.objects.custom.conversion_review import Review, WrongAnswer
@@ -87,12 +87,16 @@ class Converter:
         webhook = form.definition.webhook
         review = Review(webhook.conversionReviewVersions, self._new_uid(), objects, form.api_version)
         try:
-            body = await run_pure(sum(obj.ByteSize() for obj in objects) > LONG_BYTES, review.request)
+            body = await run_pure(
+                sum(obj.ByteSize() for obj in objects) > OFFLOAD_THRESHOLD_BYTES, review.request
+            )
             with AUTHOR.get().waiting():
                 response_body = await self._remote.post(
                     webhook.clientConfig, body, seconds=WEBHOOK_SECONDS, limit=2 * len(body) + _GROWTH_BYTES
                 )
-            return await run_pure(len(response_body) > LONG_BYTES, partial(review.converted, response_body))
+            return await run_pure(
+                len(response_body) > OFFLOAD_THRESHOLD_BYTES, partial(review.converted, response_body)
+            )
         except RemoteError as error:
             why = f"failed: {error}. {_advice(form, error.why)}"
         except WrongAnswer as error:
@@ -114,7 +118,7 @@ def batches(items: Sequence[T], size_of: Callable[[T], int]) -> Iterator[Sequenc
 def _is_long(pairs: "Sequence[tuple[Version, custom.CustomObject]]") -> bool:
     """Returns whether pruning these objects, each by its version, is slow enough to need a thread."""
     size = sum(obj.ByteSize() for _, obj in pairs)
-    return size > LONG_BYTES or any(form.is_slow_to_load for form, _ in pairs)
+    return size > OFFLOAD_THRESHOLD_BYTES or any(form.is_slow_to_load for form, _ in pairs)
 
 
 def _prune_and_default(pairs: "Sequence[tuple[Version, custom.CustomObject]]") -> "list[custom.CustomObject]":

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Self, TypeVar
 
 from orchestra.base.errors import BadRequest, Violation
-from orchestra.base.offloading import LONG_BYTES, weight
+from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES, estimate_work_bytes
 from orchestra.objects.codec.problems import UNKNOWN
 from orchestra.objects.copying import copy_field, copy_of
 from orchestra.objects.custom import Version, rules
@@ -114,7 +114,7 @@ class _CustomWrite(WriteRequest[CustomObject]):
         obj = self.obj
         obj.schemaHash = self.form.schema_hash if obj.content == self._settled else 0
         [obj] = await self.converter.converted([obj], storage)
-        is_long = weight(obj.content) > LONG_BYTES or storage.is_slow_to_load
+        is_long = estimate_work_bytes(obj.content) > OFFLOAD_THRESHOLD_BYTES or storage.is_slow_to_load
         as_read: CustomObject = await run_pure(is_long and not obj.schemaHash, lambda: storage.read(obj))
         # Defaults that the write has not set, such as those of a new object's status, are not stored.
         self.obj = as_read if as_read.content == obj.content else obj

@@ -14,7 +14,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from orchestra.base.offloading import LONG_BYTES, weight
+from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES, estimate_work_bytes
 from orchestra.objects.copying import copy_of
 from orchestra.objects.custom import Version, selection
 from orchestra.objects.field_selectors import FieldSelector
@@ -86,7 +86,9 @@ class CustomReader:
 
 async def _content_matches(obj: "custom.CustomObject", selector: FieldSelector) -> bool:
     """Returns whether an object's content matches the selector. Large content is parsed in a thread."""
-    return await run_pure(weight(obj.content) > LONG_BYTES, partial(selection.meets, obj, selector))
+    return await run_pure(
+        estimate_work_bytes(obj.content) > OFFLOAD_THRESHOLD_BYTES, partial(selection.meets, obj, selector)
+    )
 
 
 def _with_value_of(kv: KeyValue, obj: "custom.CustomObject") -> KeyValue:

@@ -15,7 +15,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from orchestra.base.errors import InternalError, NotFound
-from orchestra.base.offloading import LONG_BYTES
+from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES
 from orchestra.objects.custom import Definition, Version
 from orchestra.objects.kinds import Kind
 from orchestra.objects.kinds.registry import Registry
@@ -116,7 +116,7 @@ class CustomWriter:
         if is_unconverted:
             new, managers = make(scope, write_options, old)
         else:
-            is_long = weight_of(old) > LONG_BYTES or size > LONG_BYTES
+            is_long = weight_of(old) > OFFLOAD_THRESHOLD_BYTES or size > OFFLOAD_THRESHOLD_BYTES
             new, managers = await self.run_with_conversions(
                 scope, is_long, lambda scope: make(scope, write_options, old)
             )

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any, Literal
 
 from orchestra.base.errors import AlreadyExists, BadRequest, Conflict, NotFound
-from orchestra.base.offloading import LONG_BYTES
+from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES
 from orchestra.objects.generic import lifecycle
 from orchestra.objects.kinds import ApiObject, Kind, ObjectT, kind_of
 from orchestra.objects.kinds.resources import Resource
@@ -122,8 +122,8 @@ class ApplyingWriter(Writer):
         elif kind.is_built_in:
             lifecycle.check_has(kind, subresource, name)
         scope = self._managers.scope(kind, subresource, write_options)
-        # Any size over LONG_BYTES makes the steps run in a thread.
-        size = LONG_BYTES + 1 if is_longer(body, _SHORT_BODY_BYTES) else 0
+        # Any size over OFFLOAD_THRESHOLD_BYTES makes the steps run in a thread.
+        size = OFFLOAD_THRESHOLD_BYTES + 1 if is_longer(body, _SHORT_BODY_BYTES) else 0
 
         def parse_manifest() -> dict[str, Any]:
             if not kind.is_built_in:

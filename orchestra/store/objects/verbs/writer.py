@@ -5,8 +5,8 @@ the request through the write chain (defaulting, admission, validation and commi
 calls it again after a conflict.
 
 `write_options.view` is the API version of the request. A "strict" write is validated exactly as in
-Kubernetes. The `size` or "weight" of data is an estimate of the work on it, in bytes; work above LONG_BYTES
-runs in a thread.
+Kubernetes. The `size` or "weight" of data is an estimate of the work on it, in bytes; work above
+OFFLOAD_THRESHOLD_BYTES runs in a thread.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from orchestra.base.clock import Clock
 from orchestra.base.errors import AlreadyExists, Forbidden, NotFound
-from orchestra.base.offloading import LONG_BYTES, weight
+from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES, estimate_work_bytes
 from orchestra.base.uuids import uuid4_of
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic import lifecycle, strict
@@ -150,7 +150,7 @@ class Writer:
         It uses a thread if `size` is large, or a large schema must be compiled.
         """
         is_slow = write_options.view is not None and write_options.view.is_slow_to_load
-        return await run_pure_for_kind(kind, size > LONG_BYTES or is_slow, step)
+        return await run_pure_for_kind(kind, size > OFFLOAD_THRESHOLD_BYTES or is_slow, step)
 
     def new_uid(self) -> str:
         """Returns a new random uid."""
@@ -300,7 +300,7 @@ class Writer:
                 )
             # Without a size, `make` stays on the event loop: either it only copies an object, or it is a
             # controller's function, which may read caches that are not thread-safe.
-            is_long = size > 0 and max(size, weight_of(old)) > LONG_BYTES
+            is_long = size > 0 and max(size, weight_of(old)) > OFFLOAD_THRESHOLD_BYTES
             new = (
                 await run_pure_for_kind(kind, True, partial(make, old, write_options))
                 if is_long
@@ -330,10 +330,10 @@ class Writer:
         """
         write_options = self._with_custom_version(kind, write_options)
         read = partial(patching.read_patch, patch, patch_type)
-        body, parse_problems = await self._run_pure(kind, write_options, weight(patch), read)
+        body, parse_problems = await self._run_pure(kind, write_options, estimate_work_bytes(patch), read)
         # A short JSON patch with "copy" operations can make an object large. An escape could hide that word.
         may_copy = patch_type == "json" and (b"copy" in patch or b"\\u" in patch)
-        size = LONG_BYTES + 1 if may_copy else weight(patch)
+        size = OFFLOAD_THRESHOLD_BYTES + 1 if may_copy else estimate_work_bytes(patch)
         patched = patching.patched_scale if subresource == "scale" else patching.patched
 
         def make(old: ObjectT, write_options: WriteOptions) -> ObjectT:

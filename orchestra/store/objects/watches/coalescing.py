@@ -8,7 +8,7 @@ import asyncio
 from typing import Final
 
 from orchestra.base.clock import Clock
-from orchestra.base.token_bucket import Pace
+from orchestra.base.token_bucket import TokenBucketLimiter
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.kinds import ObjectT
 from orchestra.store.objects.watches.object_watch import ObjectBatch, ObjectEvent, ObjectWatch
@@ -26,7 +26,7 @@ class Coalescer:
 
     def __init__(self, clock: Clock) -> None:
         self._now_ns = clock.monotonic_ns
-        self._pace = Pace(CHANGES_PER_SECOND, 2, NS_PER_SECOND)
+        self._pace = TokenBucketLimiter(CHANGES_PER_SECOND, 2, NS_PER_SECOND)
         # The watch, while `coalesce` reads ahead in it. Setting this to None ends the reading.
         self._watch: ObjectWatch | None = None
 

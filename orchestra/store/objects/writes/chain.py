@@ -37,7 +37,7 @@ from orchestra.base.errors import (
     not_found,
     too_many_values,
 )
-from orchestra.base.offloading import LONG_BYTES
+from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.codec.wire import count_values
 from orchestra.objects.inline_validation import NeedsTime, quickly
@@ -233,7 +233,7 @@ class WriteChain:
             return WriteConflict(kv)
         if request.write_options.hidden_annotations and request.operation is UPDATE:
             _keep_hidden_annotations(request)
-        is_large = (kv is not None and len(kv.value) > LONG_BYTES) or request.is_large
+        is_large = (kv is not None and len(kv.value) > OFFLOAD_THRESHOLD_BYTES) or request.is_large
         if is_large:
             await run_pure_for_kind(request.kind, True, partial(self._default_large, request))
         else:

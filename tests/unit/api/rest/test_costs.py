@@ -10,7 +10,7 @@ import yaml
 
 from orchestra.api.rest import formats
 from orchestra.base.errors import Forbidden, TooLarge
-from orchestra.base.offloading import PAUSE
+from orchestra.base.offloading import YIELD_HOOK
 from orchestra.control.controllers.network.plans import endpoint_slices
 from orchestra.control.scheduling.model.placement_rules import rules_of, tags_of
 from orchestra.control.scheduling.model.pod_shape import shape_of
@@ -43,7 +43,7 @@ def few_calls_on_the_loop() -> Iterator[None]:
 
     def count(frame, event, argument) -> None:
         nonlocal calls
-        if event in ("call", "c_call") and PAUSE.get() is None:
+        if event in ("call", "c_call") and YIELD_HOOK.get() is None:
             calls += 1
 
     sys.setprofile(count)

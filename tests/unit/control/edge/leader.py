@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import Unavailable
-from orchestra.base.versions import SHOWN_VERSION
+from orchestra.base.versions import REPORTED_VERSION
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.master.control_plane import LeaderRunner
 from orchestra.objects.kinds import EVENT, INGRESS, INGRESS_CLASS
@@ -74,7 +74,7 @@ def decide(hosts, url):
 class Agent:
     """orders: all that it has got about routes, as (what, removed). report: replaces the true one."""
 
-    def __init__(self, name, address, version=SHOWN_VERSION):
+    def __init__(self, name, address, version=REPORTED_VERSION):
         self.register = wire.Register(name=name, instance=name, node_info={"kubeletVersion": version})
         self.register.addresses.add(type="InternalIP", address=address)
         self.fronts, self.hosts, self.certificates, self.orders = {}, {}, {}, []

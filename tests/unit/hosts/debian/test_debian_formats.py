@@ -6,7 +6,7 @@ from itertools import pairwise
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.system.haproxy import why_unfit
+from orchestra.base.system.haproxy import why_unusable
 from orchestra.hosts.debian.packages import version_order, with_libraries
 from orchestra.hosts.debian.signatures import DEBIAN_KEYS, signed_text
 from tests.unit.hosts.debian.signing import clear_signed, key
@@ -68,4 +68,4 @@ def test_a_package_comes_with_the_newest_of_its_libraries():
     ],
 )
 def test_what_an_haproxy_lacks(report, why):
-    assert why_unfit(report) == why
+    assert why_unusable(report) == why

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from orchestra.aio.long_work import CURRENT_FLOW_ACCOUNT, LongStepPacer, compute_in_thread_if
 from orchestra.base.errors import ApiError, InternalError
 from orchestra.base.log import get_logger
-from orchestra.base.offloading import LONG_BYTES
+from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES
 from orchestra.base.records import dataclass
 from orchestra.base.uuids import uuid4_of
 from orchestra.objects.kinds.resources import Resource
@@ -158,7 +158,7 @@ class WebhookCaller:
                     response.patch, max(values_max(form), _PATCH_VALUES)
                 )
 
-            return await compute_in_thread_if(len(response_body) > LONG_BYTES, read, "decoding")
+            return await compute_in_thread_if(len(response_body) > OFFLOAD_THRESHOLD_BYTES, read, "decoding")
         finally:
             state.call_slots.release()
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from orchestra.aio.loading import import_in_thread
 from orchestra.base.errors import ApiError, BadRequest, Invalid
-from orchestra.base.offloading import LONG_BYTES
+from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.patches import json_patch
 from orchestra.objects.patches.values import is_longer
@@ -115,7 +115,7 @@ class WebhookReviewer(Reviewer):
             raise internal_error(f'admission webhook "{hook.name}" {why}')
         is_long = (
             attributes.is_large
-            or is_longer(operations, LONG_BYTES)
+            or is_longer(operations, OFFLOAD_THRESHOLD_BYTES)
             or any(each.get("op") == "copy" for each in operations)
         )
 

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from orchestra.base.system.haproxy import HAProxy
+from orchestra.base.system.haproxy import HAProxyProgram
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.pods.critical import is_critical
@@ -12,7 +12,7 @@ from orchestra.objects.pods.static_pods import PROXY, RELAY, is_proxy, is_static
 from orchestra_agent.network.ingress.manifest import Setting, manifest
 from orchestra_agent.pod_model.spec.admission import refusal
 
-ROOT = Setting("n1", HAProxy(("/usr/sbin/haproxy",), (2, 6)), (), True, True, True)
+ROOT = Setting("n1", HAProxyProgram(("/usr/sbin/haproxy",), (2, 6)), (), True, True, True)
 ROOTLESS = replace(ROOT, is_root=False, shown=("/opt/orchestra",), sockets="/data/proxy/sockets")
 
 

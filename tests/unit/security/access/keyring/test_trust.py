@@ -6,7 +6,7 @@ import pytest
 
 from orchestra.aio.rpc.contract import Tls
 from orchestra.aio.rpc.http2.certificates import client_context, server_context
-from orchestra.base.addresses import CLUSTER_NAME
+from orchestra.base.addresses import CLUSTER_TLS_NAME
 from orchestra.objects.aggregation import FRONT_PROXY
 from orchestra.objects.copying import copy_of
 from orchestra.pb import trust_v1_pb2 as pb
@@ -35,7 +35,7 @@ def arrive(trust, name, members=NAMES):
 def shake_hands(client, server):
     up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
     ends = (
-        client_context(client).wrap_bio(down, up, False, CLUSTER_NAME),
+        client_context(client).wrap_bio(down, up, False, CLUSTER_TLS_NAME),
         server_context(server).wrap_bio(up, down, True),
     )
     for end in ends:
@@ -70,19 +70,21 @@ def test_a_node_that_has_missed_fifteen_authorities_still_connects():
     trusts.publish(trust, keyring, ["m1"])
     hear(trust, master)
     assert master.certificate().authorities != issued.authorities
-    shake_hands(Tls(issued.authorities, issued.certificate, key, server_name=CLUSTER_NAME), master.server_tls)
+    shake_hands(
+        Tls(issued.authorities, issued.certificate, key, server_name=CLUSTER_TLS_NAME), master.server_tls
+    )
 
 
 def test_a_user_named_like_the_cluster_cannot_pose_as_a_master():
     key = new_key()
-    issued = arrive(pb.Trust(stage=pb.SECURE), "m1", ["m1"]).certificate(CLUSTER_NAME, public_key_of(key))
+    issued = arrive(pb.Trust(stage=pb.SECURE), "m1", ["m1"]).certificate(CLUSTER_TLS_NAME, public_key_of(key))
     with pytest.raises(ssl.SSLCertVerificationError):
-        shake_hands(Tls(issued.authorities, server_name=CLUSTER_NAME), Tls(b"", issued.certificate, key))
+        shake_hands(Tls(issued.authorities, server_name=CLUSTER_TLS_NAME), Tls(b"", issued.certificate, key))
 
 
 def test_the_front_proxy_has_an_authority_of_its_own_which_follows_a_rotation():
     def is_taken(client, authorities) -> bool:
-        own = replace(client, authorities=first.certificate().authorities, server_name=CLUSTER_NAME)
+        own = replace(client, authorities=first.certificate().authorities, server_name=CLUSTER_TLS_NAME)
         try:
             shake_hands(own, replace(first.server_tls, authorities=authorities, requires_client=True))
         except ssl.SSLCertVerificationError:
