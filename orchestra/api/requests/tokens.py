@@ -85,7 +85,7 @@ def signed_token(
     """Returns a new token of an account, and what it says. The master's keys have to be ready.
 
     The token ends with the object `bound`, and with the credential `holder` of the node that asks for it.
-    `node_author` is the Node of a bound pod, if that exists.
+    `node` is the Node of a bound pod, if that exists.
     """
     keys = gate.keys
     now = gate.records.now_seconds()
