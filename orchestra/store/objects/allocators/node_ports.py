@@ -47,6 +47,27 @@ def _node_ports_of(service: core.Service | None) -> dict[int, str]:
     return found
 
 
+def _share_node_ports(
+    spec: core.ServiceSpec, lacking: list[core.ServicePort]
+) -> list[list[core.ServicePort]]:
+    """Lets the protocols of one port number, such as 53/TCP and 53/UDP, share a node port.
+
+    A port in `lacking` gets the node port that the user has chosen for its number, if there is one. The
+    remaining ports are returned, grouped by their number. Source: `initNodePorts` in kube-apiserver.
+    """
+    chosen = {port.port: port.nodePort for port in reversed(spec.ports) if port.nodePort}
+    used = {(port.nodePort, port.protocol) for port in spec.ports}
+    groups: dict[int, list[core.ServicePort]] = {}
+    for port in lacking:
+        node_port = chosen.get(port.port)
+        if node_port and (node_port, port.protocol) not in used:
+            port.nodePort = node_port
+            used.add((node_port, port.protocol))
+        else:
+            groups.setdefault(port.port, []).append(port)
+    return list(groups.values())
+
+
 def _owner(service: core.Service) -> bytes:
     return f"{service.metadata.namespace}/{service.metadata.name}".encode()
 
@@ -92,15 +113,18 @@ class NodePortAllocator:
                 )
             )
         lacking = [port for port in spec.ports if not port.nodePort and allocates_node_ports(spec)]
+        # Each group gets one free node port. Kubernetes shares node ports only when a Service is created.
+        groups = _share_node_ports(spec, lacking) if old is None else [[port] for port in lacking]
         lacks_health_check_port = has_health_check(spec) and not spec.healthCheckNodePort
-        if lacking or lacks_health_check_port:
-            count = len(lacking) + (1 if lacks_health_check_port else 0)
+        if groups or lacks_health_check_port:
+            count = len(groups) + (1 if lacks_health_check_port else 0)
             free = await self._pick_free_ports(count, {*held, *named})
             reservations += [Reservation(port_key(number), _owner(new)) for number in free]
             if lacks_health_check_port:
                 spec.healthCheckNodePort = free.pop()
-            for port, number in zip(lacking, free, strict=True):
-                port.nodePort = number
+            for group, number in zip(groups, free, strict=True):
+                for port in group:
+                    port.nodePort = number
         return ReservationSet(reservations, () if old is None else release_node_ports(old, new))
 
     async def _pick_free_ports(self, count: int, own: set[int]) -> list[int]:

@@ -135,6 +135,27 @@ async def _ports(store: MemoryStore) -> dict[int, str]:
     return {int(kv.key.rpartition(b"/")[2]): kv.value.decode() for kv in found.kvs}
 
 
+@pytest.mark.parametrize(("tcp", "udp"), [(0, 0), (30_053, 0), (0, 30_053)])
+async def test_protocols_of_one_port_share_a_node_port(
+    objects: ObjectStore, store: MemoryStore, tcp: int, udp: int
+) -> None:
+    dns = service("dns", "NodePort")
+    dns.spec.ports.add(name="tcp", port=53, protocol="TCP", nodePort=tcp or None)
+    dns.spec.ports.add(name="udp", port=53, protocol="UDP", nodePort=udp or None)
+    http, first, second = (await objects.create(dns)).spec.ports
+    assert first.nodePort == second.nodePort != http.nodePort
+    assert (await _ports(store)).keys() == {first.nodePort, http.nodePort}
+    await objects.delete(SERVICE, "default", "dns")
+    assert await _ports(store) == {}
+
+
+async def test_a_node_port_is_not_shared_twice_for_one_protocol(objects: ObjectStore) -> None:
+    web = service("web", "NodePort", 30_080)
+    web.spec.ports.add(name="quic", port=80, protocol="UDP")
+    web.spec.ports.add(name="other", port=81, protocol="UDP", nodePort=30_080)
+    assert (await objects.create(web)).spec.ports[1].nodePort not in (0, 30_080)
+
+
 async def test_node_ports_are_claimed_and_released(objects: ObjectStore, store: MemoryStore) -> None:
     created = await objects.create(service("web", "NodePort"))
     port = created.spec.ports[0].nodePort
