@@ -86,18 +86,24 @@ def build_service(
     service.metadata.namespace = obj.metadata.namespace
     service.metadata.labels.update(obj.metadata.labels)
     service.spec.selector.update(selector or _pod_selector_of(obj))
-    declared = dict(_declared_ports(obj))
+    # The protocols of each declared port number. A DNS server, for example, has two.
+    declared: dict[int, list[str]] = {}
+    for port, declared_protocol in dict.fromkeys(_declared_ports(obj)):
+        declared.setdefault(port, []).append(declared_protocol)
     wanted = list(ports) or list(declared)
     if not wanted:
         raise OrchestraError("couldn't find port via --port flag or introspection")
     for number, port in enumerate(wanted, 1):
-        service_port = service.spec.ports.add(port=port, protocol=protocol or declared.get(port, "TCP"))
-        if len(wanted) > 1:
-            service_port.name = f"port-{number}"
-        if target:
-            service_port.targetPort.CopyFrom(intstr.of(port_number(target) if target.isdecimal() else target))
-        else:
-            service_port.targetPort.CopyFrom(intstr.of(port))
+        protocols = [protocol] if protocol else declared.get(port, ["TCP"])
+        for port_protocol in protocols:
+            service_port = service.spec.ports.add(port=port, protocol=port_protocol)
+            # These are kubectl's names. A Service's only port needs none.
+            if len(protocols) > 1:
+                service_port.name = f"port-{number}-{port_protocol.lower()}"
+            elif len(wanted) > 1:
+                service_port.name = f"port-{number}"
+            target_port = port_number(target) if target.isdecimal() else target
+            service_port.targetPort.CopyFrom(intstr.of(target_port or port))
     return service
 
 

@@ -28,6 +28,20 @@ def test_declared_ports_and_labels_are_exposed() -> None:
     }
 
 
+def test_a_port_with_two_protocols_is_exposed_with_both() -> None:
+    pod = obj("""
+        apiVersion: v1
+        kind: Pod
+        metadata: {name: dns, labels: {app: dns}}
+        spec: {containers: [{name: a, ports: [{containerPort: 53}, {containerPort: 53, protocol: UDP}]}]}
+    """)
+    assert to_json(build_service(pod).spec)["ports"] == [
+        {"name": "port-1-tcp", "port": 53, "targetPort": 53, "protocol": "TCP"},
+        {"name": "port-1-udp", "port": 53, "targetPort": 53, "protocol": "UDP"},
+    ]
+    assert [port.protocol for port in build_service(pod, protocol="UDP").spec.ports] == ["UDP"]
+
+
 def test_flags_of_expose_win() -> None:
     made = build_service(DEPLOYMENT, name="out", selector={"a": "b"}, ports=[53], target="dns")
     assert to_json(made.spec) == {
