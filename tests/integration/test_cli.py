@@ -311,6 +311,33 @@ async def test_watch_prints_each_change(shell: Shell) -> None:
     assert out.getvalue().count("NAME") == 1
 
 
+async def test_watch_of_an_object_that_is_older_than_the_history(shell: Shell) -> None:
+    await shell.good("create configmap old")
+    await shell.good("create configmap newer")
+    await shell.good("create configmap newest")
+    await shell.master.store.compact(shell.master.store.revision)
+    out = io.StringIO()
+    words = [
+        "get",
+        "cm",
+        "old",
+        "-w",
+        "-o",
+        "jsonpath=label {.metadata.labels.a}",
+        "-s",
+        shell.master.address,
+    ]
+    line = asyncio.create_task(run(words, out=out, err=io.StringIO()))
+    await until(out.getvalue, bool)
+    await shell.good("get configmaps")
+    await shell.good("label configmap old a=b")
+    await until(out.getvalue, lambda shown: "label b" in shown)
+    line.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await line
+    assert out.getvalue() == "label \nlabel b\n"
+
+
 async def test_delete_waits_until_the_object_is_gone(shell: Shell) -> None:
     client = shell.master.client
     made = core.Pod()

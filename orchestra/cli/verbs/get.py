@@ -214,11 +214,21 @@ async def _watch(session: Session, output: Output, selection: Selection) -> int:
     kind = selection.kinds[0]
     name = selection.targets[0][1] if selection.targets else ""
     printer = _WatchPrinter(session, output, kind)
+    # The resourceVersion that the named object had when it was last fetched.
+    fetched_version: str | None = None
+    revision: int | None
     while True:
         if name:
             obj = await session.client.get(kind, scope(kind, session.namespace), name)
-            revision = int(obj.metadata.resourceVersion or 0)
-            initial = [obj]
+            if obj.metadata.resourceVersion != fetched_version:
+                fetched_version = obj.metadata.resourceVersion
+                revision = int(fetched_version or 0)
+                initial = [obj]
+            else:
+                # The watch has expired because the object's last change is older than the server's history.
+                # A watch without a revision starts now, with an event that repeats the object.
+                revision = None
+                initial = []
         else:
             listed = await session.client.list(
                 kind,
@@ -232,7 +242,10 @@ async def _watch(session: Session, output: Output, selection: Selection) -> int:
             printer.show(initial)
         try:
             async for event in _watch_events(session, kind, name, revision):
-                if event.obj is not None:
+                if event.obj is None:
+                    continue
+                is_repeat = event.type == "ADDED" and event.obj.metadata.resourceVersion == fetched_version
+                if not is_repeat:
                     printer.show([event.obj], event.type)
         except Expired:
             # The missed changes are compacted: list everything again and watch from there.
