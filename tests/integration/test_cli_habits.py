@@ -68,6 +68,21 @@ async def test_taint(shell: Shell) -> None:
     assert (await shell("taint node n1 c-"))[2] == 'error: node n1 taint "c" not found\n'
 
 
+async def test_a_client_side_dry_run_prints_the_changed_object(shell: Shell) -> None:
+    node = core.Node()
+    node.metadata.name = "n1"
+    stored = await shell.master.client.create(node)
+    for line, path in (
+        ("label node n1 a=b", ".metadata.labels.a"),
+        ("annotate node n1 a=b", ".metadata.annotations.a"),
+        ("taint node n1 a=b:NoSchedule", ".spec.taints[0].value"),
+        ("patch node n1 -p '{spec: {providerID: b}}'", ".spec.providerID"),
+    ):
+        assert await shell.good(f"{line} --dry-run=client -o jsonpath={{{path}}}") == "b", line
+    version = await shell.good("get node n1 -o jsonpath={.metadata.resourceVersion}")
+    assert version == stored.metadata.resourceVersion
+
+
 async def test_names_may_follow_two_dashes(shell: Shell) -> None:
     await shell.good("create configmap one --from-literal=a=1")
     await shell.good("create configmap two --from-literal=a=1")

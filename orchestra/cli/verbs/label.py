@@ -137,7 +137,11 @@ async def _update_object(
         if key not in getattr(metadata, field):
             session.warn(f'{field.removesuffix("s")} "{key}" not found.')
     updated = obj
-    if patch and not changes.client_only:
+    if patch and changes.client_only:
+        from orchestra.cli.verbs.patch import patch_locally
+
+        updated = patch_locally(obj, {"metadata": {field: patch}}, "merge")
+    elif patch:
         body: dict[str, object] = {field: patch}
         if options.resource_version:
             body["resourceVersion"] = options.resource_version

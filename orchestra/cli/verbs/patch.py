@@ -13,7 +13,7 @@ from orchestra.cli.resources.changes import Changes
 from orchestra.cli.resources.files import read_bytes
 from orchestra.cli.resources.finding import find, scope
 from orchestra.cli.session import Session
-from orchestra.objects.kinds import kind_of
+from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.syntax.documents import read_value
 from orchestra.objects.syntax.tree import Unreadable
 
@@ -37,6 +37,22 @@ def parse_patch(text: bytes, patch_type: str) -> Any:
     return patch
 
 
+def patch_locally(obj: ApiObject, patch: Any, patch_type: str) -> ApiObject:
+    """Returns a patched copy of an object, for --dry-run=client. Raises: ApiError for an invalid patch."""
+    from orchestra.cli.printing.structured import manifest
+    from orchestra.cli.resources.custom import custom_object
+    from orchestra.objects.kinds.served import CustomKind
+    from orchestra.objects.patches import json_patch, merge_patch
+    from orchestra.store.objects.verbs.patching import patched
+
+    kind = kind_of(obj)
+    if isinstance(kind, CustomKind):
+        apply_patch = json_patch if patch_type == "json" else merge_patch
+        return custom_object(kind, apply_patch(manifest(obj, managed_fields=True), patch))
+    result: ApiObject = patched(kind, obj, patch_type, patch)
+    return result
+
+
 async def _patch(session: Session) -> int:
     options = session.options
     changes = Changes(session)
@@ -48,11 +64,12 @@ async def _patch(session: Session) -> int:
     patch = parse_patch(text, options.type)
     found = await find(session, custom=True)
     for obj in found.objects:
-        result = obj
-        if not changes.client_only:
-            kind = kind_of(obj)
-            if options.type == "strategic" and not kind.is_built_in:
-                raise UsageError(f"{kind.resource} take no strategic merge patch: add --type=merge")
+        kind = kind_of(obj)
+        if options.type == "strategic" and not kind.is_built_in:
+            raise UsageError(f"{kind.resource} take no strategic merge patch: add --type=merge")
+        if changes.client_only:
+            result = patch_locally(obj, patch, options.type)
+        else:
             result = await session.client.patch(
                 kind,
                 scope(kind, obj.metadata.namespace),

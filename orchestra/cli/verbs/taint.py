@@ -14,6 +14,7 @@ from orchestra.cli.resources.changes import Changes
 from orchestra.cli.resources.finding import find
 from orchestra.cli.session import Session
 from orchestra.objects.codec import to_json
+from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import NODE
 from orchestra.pb import core
 
@@ -90,8 +91,11 @@ async def _taint(session: Session) -> int:
         except OrchestraError as error:
             error_lines.append(f"error: node {name} {error}")
             continue
-        updated = node
-        if not changes.client_only:
+        if changes.client_only:
+            updated = copy_of(node)
+            del updated.spec.taints[:]
+            updated.spec.taints.extend(taints)
+        else:
             # The patch replaces the whole list, so it must fail if the node has changed in the meantime.
             patch = {
                 "metadata": {"resourceVersion": node.metadata.resourceVersion},
