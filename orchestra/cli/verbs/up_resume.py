@@ -15,9 +15,8 @@ from orchestra.aio.waiting import first_of
 from orchestra.base import log as logging
 from orchestra.base.startup.garbage_collection import skip_last_collections
 from orchestra.cli.line import PIPE_CLOSED, report
-from orchestra.cli.verbs.up_progress import run_and_report
+from orchestra.cli.verbs.up_progress import ProgressPrinter, run_and_report
 from orchestra.hosts.local.haproxy_provider import HAProxyProvider
-from orchestra.cli.verbs.up_progress import ProgressPrinter
 from orchestra.hosts.local.hibernation import (
     SavedState,
     hibernate_when_idle,
