@@ -117,6 +117,7 @@ class ClusterChecks:
             return
         remedy = "check the address in `orchestra config view`, and run `orchestra doctor` on a master"
         if isinstance(error, Unauthorized) or not isinstance(error, ApiError):
+            # An error that is not the API's comes from this machine, such as unusable credentials.
             remedy = (
                 "get credentials with `orchestra user create` on a master, and `orchestra config import` them"
             )

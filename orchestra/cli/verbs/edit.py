@@ -228,7 +228,7 @@ async def _edit(session: Session) -> int:
 COMMANDS = (
     Command(
         "edit",
-        "Edit a resource with the first that is set of $ORCHESTRA_EDITOR, $KUBE_EDITOR, $VISUAL, $EDITOR.",
+        "Edit a resource in $EDITOR. $ORCHESTRA_EDITOR, $KUBE_EDITOR and $VISUAL take precedence over it.",
         "(TYPE NAME | TYPE/NAME | -f FILE) [options]",
         (FIELD_MANAGER, FILENAME, MANAGED_FIELDS, OUTPUT, RECURSIVE, SELECTOR),
         """

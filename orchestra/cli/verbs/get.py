@@ -251,7 +251,7 @@ async def _watch(session: Session, output: Output, selection: Selection) -> int:
             # The missed changes are compacted: list everything again and watch from there.
             continue
         except NotFound:
-            # The kind is no longer served: its CustomResourceDefinition was deleted.
+            # The server does not serve the kind any more, as after the deletion of its definition.
             return 0
         return 0
 

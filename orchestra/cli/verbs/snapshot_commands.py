@@ -2,8 +2,7 @@
 
 A backup file begins with a snapshot of the Raft-replicated key-value store of the masters (control plane
 servers). Its "annex" follows, with the images of the masters' registry and the data of persistent volumes.
-The
-"keyring" has the keys of the cluster's certificate authority and of encrypted Secrets, and is saved in a
+The "keyring" has the keys of the cluster's certificate authority and of encrypted Secrets, and is saved in a
 separate key file. An "open" cluster has neither TLS nor encryption, and its keyring is empty, with version 0.
 """
 
