@@ -1,4 +1,8 @@
-"""Builds the Node conditions PodNetwork and PoliciesEnforced, which say how a node's pods are connected."""
+"""Builds the Node conditions PodNetwork and PoliciesEnforced, which describe how a node's pods are connected.
+
+`NodeNetwork` calls these functions, and the agent reports the results in the Node's status. A node has a pod
+network if its pods get addresses of their own. docs/network.md lists the reasons for users.
+"""
 
 from collections.abc import Sequence
 
@@ -8,20 +12,25 @@ from orchestra.pb import core
 from orchestra_agent.network.addressing.layout import NetworkLayout
 from orchestra_agent.network.routing.peers import RoutingState
 
+# A message lists at most this many node names.
 _NAMES_SHOWN = 3
 
 
 def host_network(why: str) -> core.NodeCondition:
-    """Returns the condition of a node that has no pod network, for the reason `why`."""
+    """Returns the condition PodNetwork of a node that has no pod network, for the reason `why`."""
     message = f"pods share the node's network, and a userspace proxy serves Services: {why}"
     return core.NodeCondition(type=POD_NETWORK, status="False", reason="HostNetwork", message=message)
 
 
 def rootless_network(layout: NetworkLayout) -> core.NodeCondition:
-    """Returns the condition of an ordinary user's node that has a pod network."""
-    ranges = " and ".join(str(family.node_cidr) for family in layout.families)
+    """Returns the condition PodNetwork of a node with a working pod network whose agent is not root.
+
+    Orchestra can also run a pod without an image, as programs of the machine. On such a node, these pods stay
+    in the machine's network.
+    """
     message = (
-        f"pods with an image get addresses of {ranges} in a user namespace, and slirp4netns leads out of it; "
+        f"pods with an image get addresses of {_pod_cidrs(layout)} in a user namespace, which slirp4netns "
+        "connects to the machine's network; "
         "other pods share the node's network, and a userspace proxy serves Services there"
     )
     return core.NodeCondition(type=POD_NETWORK, status="True", reason=USER_NAMESPACE, message=message)
@@ -29,48 +38,58 @@ def rootless_network(layout: NetworkLayout) -> core.NodeCondition:
 
 def pod_network(
     layout: NetworkLayout,
-    paths: RoutingState,
-    error: str,
-    firewall: str,
+    routing: RoutingState,
+    rules_error: str,
+    firewall_problem: str,
     faults: Sequence[PathFault],
-    deaf: Sequence[str],
+    send_only_nodes: Sequence[str],
 ) -> core.NodeCondition:
-    """Returns the condition of a node that has a pod network.
+    """Returns the condition PodNetwork of a node that has a pod network.
 
-    `error` says why the node's rules cannot be changed, and `firewall` what that drops; each may be "".
-    `deaf` are nodes that are not ready, which is no fault of this one. The message does not count the other
-    nodes, because each node that joins would then change every Node object.
+    `rules_error` is why the node's nftables rules cannot be updated, and `firewall_problem` describes the
+    packets that the machine's firewall drops. Each is "" if there is no such problem. `faults` are those that
+    probes have found on the paths to other nodes. `send_only_nodes` are nodes that are not ready, and that
+    send packets but receive none. They are mentioned, but do not count as a fault of this node.
+
+    The message does not count the other nodes, because each node that joins would then change every Node.
     """
-    if error:
-        message = f"Services do not follow changes on this node: {error}"
+    if rules_error:
+        message = f"changes of Services are not applied on this node: {rules_error}"
         return core.NodeCondition(type=POD_NETWORK, status="False", reason="RulesFailed", message=message)
-    if firewall:
-        return core.NodeCondition(type=POD_NETWORK, status="False", reason=FIREWALL, message=firewall)
+    if firewall_problem:
+        return core.NodeCondition(type=POD_NETWORK, status="False", reason=FIREWALL, message=firewall_problem)
     if faults:
         reason, message = describe_faults(faults)
-        message = "; ".join(filter(None, [message, paths.error]))
+        if routing.error:
+            message += f"; {routing.error}"
         return core.NodeCondition(type=POD_NETWORK, status="False", reason=reason, message=message)
-    reason = "Routes"
-    way = "plain routes"
-    if paths.tunnelled:
-        reason, way = ("Mixed", "plain routes and VXLAN") if paths.direct else ("VXLAN", "VXLAN")
-    ranges = " and ".join(str(family.node_cidr) for family in layout.families)
-    parts = [f"pods get addresses of {ranges} with MTU {paths.mtu}, and reach other nodes by {way}"]
-    parts.append("nftables serves Services")
-    if any(way.tunnel for way in paths.ways.values()):
+    reason, transport = _describe_transport(routing)
+    parts = [
+        f"pods get addresses of {_pod_cidrs(layout)} with MTU {routing.mtu}, "
+        f"and reach other nodes by {transport}",
+        "nftables serves Services",
+    ]
+    if any(override.use_tunnel for override in routing.overrides.values()):
         parts.append("the network drops packets with pods' addresses, so they take the tunnel")
-    if any(way.mtu for way in paths.ways.values()):
-        parts.append("the network carries only smaller packets than the node's device")
-    if deaf:
-        parts.append(describe_faults(PathFault(PathFaultType.PacketsDoNotArrive, name) for name in deaf)[1])
-    if paths.unreachable:
-        parts.append(f"no route leads to {_some(paths.unreachable)}")
-    message = "; ".join(filter(None, [*parts, paths.error]))
-    return core.NodeCondition(type=POD_NETWORK, status="True", reason=reason, message=message)
+    if any(override.mtu for override in routing.overrides.values()):
+        parts.append("the network has a smaller MTU than the node's device")
+    if send_only_nodes:
+        one_way = (PathFault(PathFaultType.PacketsDoNotArrive, name) for name in send_only_nodes)
+        _, description = describe_faults(one_way)
+        parts.append(description)
+    if routing.unroutable_nodes:
+        parts.append(f"there is no route to {_list_names(routing.unroutable_nodes)}")
+    if routing.error:
+        parts.append(routing.error)
+    return core.NodeCondition(type=POD_NETWORK, status="True", reason=reason, message="; ".join(parts))
 
 
-def policies(why_no_network: str, error: str) -> core.NodeCondition:
-    """Returns the condition PoliciesEnforced. `error` says why the policies' rules cannot be changed."""
+def policies(why_no_network: str, rules_error: str) -> core.NodeCondition:
+    """Returns the condition PoliciesEnforced.
+
+    `why_no_network` is why the node has no pod network, and `rules_error` is why the nftables rules for
+    NetworkPolicies cannot be updated. Each is "" if there is no such problem.
+    """
     status = "True"
     reason = "Nftables"
     message = "nftables enforces network policies"
@@ -78,12 +97,26 @@ def policies(why_no_network: str, error: str) -> core.NodeCondition:
         status = "False"
         reason = "HostNetwork"
         message = f"network policies need a pod network, and the node has none: {why_no_network}"
-    elif error:
+    elif rules_error:
         status = "False"
         reason = "RulesFailed"
-        message = f"network policies do not follow changes: {error}"
+        message = f"changes of network policies are not applied: {rules_error}"
     return core.NodeCondition(type=POLICIES_ENFORCED, status=status, reason=reason, message=message)
 
 
-def _some(names: Sequence[str]) -> str:
-    return ", ".join(names[:_NAMES_SHOWN]) + " and others" * (len(names) > _NAMES_SHOWN)
+def _describe_transport(routing: RoutingState) -> tuple[str, str]:
+    """Returns the condition's reason, and the words for how packets reach other nodes."""
+    if not routing.uses_tunnel:
+        return "Routes", "plain routes"
+    if routing.uses_direct_routes:
+        return "Mixed", "plain routes and VXLAN"
+    return "VXLAN", "VXLAN"
+
+
+def _pod_cidrs(layout: NetworkLayout) -> str:
+    return " and ".join(str(family.node_cidr) for family in layout.families)
+
+
+def _list_names(names: Sequence[str]) -> str:
+    shown = ", ".join(names[:_NAMES_SHOWN])
+    return f"{shown} and others" if len(names) > _NAMES_SHOWN else shown

@@ -1,7 +1,12 @@
-"""Creates and removes the devices of a node's pod network. All functions block, and raise OSError.
+"""Creates and removes the network devices of a node's pod network. All functions block, and raise OSError.
 
-Each pod has a veth pair and a route to it. There is no bridge between pods: every packet is routed, so that
-answers from a Service pass connection tracking without the module br_netfilter.
+The gateway device holds the node's own addresses in its pod CIDRs. Each pod has a veth pair and a route to
+it. Its device name and its addresses follow from its pod number, the offset of its address in the node's
+CIDR. There is no bridge between pods: every packet is routed, so that replies from a Service pass through
+connection tracking without the kernel module br_netfilter.
+
+`NodeNetwork` creates and removes the whole network, `PodLinks` connects pods, and `routing/device_repair.py`
+repeats single steps when another program has undone them.
 """
 
 import array
@@ -38,10 +43,11 @@ from orchestra_agent.runtime.spawner.linux import process_tags
 
 log = get_logger("agent.network")
 
-_SETTINGS = Path("/proc/sys/net")
-_IN_POD = "eth0"
-# The number of the loopback device in every network namespace.
-_LOOPBACK = 1
+_SYSCTL_ROOT = Path("/proc/sys/net")
+# The name of a pod's end of its veth pair.
+_POD_INTERFACE = "eth0"
+# The ifindex of the loopback device in every network namespace.
+_LOOPBACK_IFINDEX = 1
 # Source: linux/sockios.h and ethtool.h.
 _SIOCETHTOOL = 0x8946
 _ETHTOOL_STXCSUM = 0x17
@@ -49,15 +55,16 @@ _ETHTOOL_STXCSUM = 0x17
 
 @netns.in_pod_network
 def make_gateway(layout: NetworkLayout) -> None:
-    """Makes the device with the node's own addresses in its ranges, and lets the machine forward packets."""
+    """Creates or repairs the gateway device, and turns on IP forwarding."""
     name = layout.names.gateway_device
     with Rtnetlink() as kernel:
-        # The device is a bridge without ports, because every kernel has bridges but not every one has dummy
+        # The device is a bridge without ports, because all kernels support bridges, but some lack dummy
         # devices.
         with contextlib.suppress(FileExistsError):
             kernel.add_bridge(name)
         link = kernel.link(name).ifindex
         set_ipv6_sysctls(name, layout)
+        # `remove_abandoned` reads the node's tag from the end of this alias.
         kernel.set_alias(link, f"orchestra {layout.node[:63]} {layout.names.tag}")
         kernel.set_up(link)
         for family in layout.families:
@@ -67,24 +74,32 @@ def make_gateway(layout: NetworkLayout) -> None:
 
 
 def start_forwarding(layout: NetworkLayout) -> list[str]:
-    """Lets the machine forward packets, and returns the settings that it had to change."""
+    """Turns on IP forwarding for the node's IP families. Returns the sysctls that it had to change."""
     names = [
         "ipv4/ip_forward" if each.version == 4 else "ipv6/conf/all/forwarding" for each in layout.families
     ]
-    changed = [name for name in names if not _setting(name)]
+    changed = [name for name in names if not _read_sysctl(name)]
     for name in changed:
-        # A router ignores advertisements unless accept_ra is 2: the machine would lose its default route.
-        for device in os.listdir(_SETTINGS / "ipv6/conf") if name.startswith("ipv6") else ():
-            with ignore_missing_device():
-                if _setting(f"ipv6/conf/{device}/accept_ra") == 1:
-                    set_sysctl(f"ipv6/conf/{device}/accept_ra", 2)
+        if name.startswith("ipv6"):
+            _keep_router_advertisements()
         set_sysctl(name, 1)
     return changed
 
 
+def _keep_router_advertisements() -> None:
+    """Makes the devices that accept IPv6 router advertisements go on accepting them with forwarding on.
+
+    A machine that forwards ignores advertisements unless accept_ra is 2, and would lose its default route.
+    """
+    for device in os.listdir(_SYSCTL_ROOT / "ipv6/conf"):
+        with ignore_missing_device():
+            if _read_sysctl(f"ipv6/conf/{device}/accept_ra") == 1:
+                set_sysctl(f"ipv6/conf/{device}/accept_ra", 2)
+
+
 @contextlib.contextmanager
 def ignore_missing_device() -> Iterator[None]:
-    """Ends a `with` block quietly if the device that it works on has gone."""
+    """Suppresses the error of a `with` block whose device has been deleted meanwhile."""
     try:
         yield
     except OSError as error:
@@ -93,7 +108,7 @@ def ignore_missing_device() -> Iterator[None]:
 
 
 def set_ipv6_sysctls(name: str, layout: NetworkLayout) -> None:
-    """Sets the IPv6 sysctls of a new device.
+    """Turns IPv6 on or off for a new device, depending on whether pods have IPv6 addresses.
 
     The device ignores router advertisements, so that no pod can make itself the machine's router.
     """
@@ -106,19 +121,24 @@ def set_ipv6_sysctls(name: str, layout: NetworkLayout) -> None:
             set_sysctl(f"ipv6/conf/{name}/disable_ipv6", 1)
 
 
-def set_checksum_offload(name: str, is_allowed: bool) -> None:
-    """Says whether a device may leave checksums and the splitting of packets to the device below it.
+def set_checksum_offload(name: str, is_enabled: bool) -> None:
+    """Sets whether a device may leave checksums and segmentation to the device below it (`ethtool -K tx`).
 
-    A virtual network never does that work, because kernels do not need it. But slirp4netns does.
+    A virtual network never does that work, and a receiving kernel does not need it done. But slirp4netns,
+    which receives the packets of a node whose agent is not root, needs valid checksums.
     """
-    value = array.array("I", (_ETHTOOL_STXCSUM, is_allowed))
+    # struct ethtool_value, and a struct ifreq that points to it.
+    value = array.array("I", (_ETHTOOL_STXCSUM, is_enabled))
     with socket.socket(type=socket.SOCK_DGRAM) as control:
         fcntl.ioctl(control, _SIOCETHTOOL, struct.pack("16sP16x", name.encode(), value.buffer_info()[0]))
 
 
 @netns.in_pod_network
 def connect_pod(layout: NetworkLayout, number: int, namespace: int, mtu: int) -> None:
-    """Connects a pod's network namespace to the node, and gives it the addresses of its pod number."""
+    """Connects a pod to the node with a veth pair, and gives it the addresses of the pod number `number`.
+
+    `namespace` is a file descriptor of the pod's network namespace.
+    """
     name = layout.names.pod_device(number)
     primary = layout.families[0]
     node_mac = mac_of(primary.gateway)
@@ -127,50 +147,54 @@ def connect_pod(layout: NetworkLayout, number: int, namespace: int, mtu: int) ->
         # A device of this name may be left from an interrupted attempt, or from a pod that has ended: the
         # kernel deletes a namespace and its devices with a delay.
         node.delete_link(name)
-        node.add_veth(((name, node_mac), (_IN_POD, pod_mac)), mtu, namespace)
-        outer = bring_up_pod_link(node, layout, name)
+        node.add_veth(((name, node_mac), (_POD_INTERFACE, pod_mac)), mtu, namespace)
+        host_end = bring_up_pod_link(node, layout, name)
         with netns.entered(namespace), Rtnetlink() as pod:
-            inner = pod.link(_IN_POD).ifindex
-            set_ipv6_sysctls(_IN_POD, layout)
-            pod.set_up(_LOOPBACK)
-            pod.set_up(inner)
+            pod_end = pod.link(_POD_INTERFACE).ifindex
+            set_ipv6_sysctls(_POD_INTERFACE, layout)
+            pod.set_up(_LOOPBACK_IFINDEX)
+            pod.set_up(pod_end)
             for family in layout.families:
-                pod.add_address(inner, family.node_cidr[number])
+                pod_ip = family.node_cidr[number]
+                pod.add_address(pod_end, pod_ip)
                 if family.version == 6:
-                    # The kernel adds this route in the background, and drops the pod's packets until then.
-                    pod.set_route(
-                        Route(ip_network(family.node_cidr[number]), inner, kind=LOCAL, table=LOCAL_TABLE)
-                    )
-                pod.set_neighbour(Neighbour(inner, family.gateway, node_mac))
-                pod.set_route(Route(family.node_cidr.supernet(new_prefix=0), inner, family.gateway))
+                    # The kernel would add this route in the background, and drop the pod's packets until
+                    # then.
+                    pod.set_route(Route(ip_network(pod_ip), pod_end, kind=LOCAL, table=LOCAL_TABLE))
+                pod.set_neighbour(Neighbour(pod_end, family.gateway, node_mac))
+                # The default route.
+                pod.set_route(Route(family.node_cidr.supernet(new_prefix=0), pod_end, family.gateway))
                 if family.version == 4 and layout.loopback_ranges:
-                    set_sysctl(f"ipv4/conf/{_IN_POD}/route_localnet", 1)
-                    for each in layout.loopback_ranges:
-                        pod.set_route(Route(each, inner, family.gateway, table=LOCAL_TABLE))
-        route_to_pod(node, layout, number, outer)
+                    # In a local cluster, the nodes and the API server have loopback addresses. The routes to
+                    # them are in the local table, in order to take precedence over its route for 127.0.0.0/8.
+                    set_sysctl(f"ipv4/conf/{_POD_INTERFACE}/route_localnet", 1)
+                    for cidr in layout.loopback_ranges:
+                        pod.set_route(Route(cidr, pod_end, family.gateway, table=LOCAL_TABLE))
+        route_to_pod(node, layout, number, host_end)
 
 
 def bring_up_pod_link(node: Rtnetlink, layout: NetworkLayout, name: str) -> int:
-    """Switches on the node's end of a pod's link, and returns its number."""
+    """Configures and brings up the host end of a pod's veth pair. Returns its ifindex."""
     link = node.link(name)
     mac = mac_of(layout.families[0].gateway)
     set_ipv6_sysctls(name, layout)
     if layout.family(4):
+        # This lets Services and hostPorts forward between pods and loopback addresses.
         set_sysctl(f"ipv4/conf/{name}/route_localnet", 1)
     node.set_up(link.ifindex, mac=mac if link.mac != mac else b"")
     return link.ifindex
 
 
 def route_to_pod(node: Rtnetlink, layout: NetworkLayout, number: int, link: int) -> None:
-    """Leads the addresses of a pod number to the pod's link."""
+    """Adds the routes and neighbour entries for a pod's addresses. `link` is the ifindex of its host end."""
     # The device drops packets until the kernel has noticed its carrier. Querying the device makes the kernel
     # notice at once.
     node.link(link)
+    pod_mac = mac_of(layout.families[0].node_cidr[number])
     for family in layout.families:
-        node.set_neighbour(
-            Neighbour(link, family.node_cidr[number], mac_of(layout.families[0].node_cidr[number]))
-        )
-        node.set_route(Route(ip_network(family.node_cidr[number]), link, source=family.gateway))
+        pod_ip = family.node_cidr[number]
+        node.set_neighbour(Neighbour(link, pod_ip, pod_mac))
+        node.set_route(Route(ip_network(pod_ip), link, source=family.gateway))
 
 
 @netns.in_pod_network
@@ -182,7 +206,7 @@ def exists(names: KernelNames) -> bool:
 
 @netns.in_pod_network
 def remove(names: KernelNames) -> None:
-    """Removes a node's devices, routes and rules. Forwarding stays on: other programs may need it."""
+    """Removes a node's devices, routes and rules. Forwarding stays on, as other programs may need it."""
     if not exists(names):
         return
     with Rtnetlink() as kernel:
@@ -199,44 +223,48 @@ def remove(names: KernelNames) -> None:
             iptables.remove_rules(names)
         except OSError as error:
             log.warning("cannot remove the node's rules from iptables", why=error)
-        # The gateway goes last, because `exists` takes it as the sign that something is left to remove.
+        # The gateway device is deleted last, because `exists` treats it as the sign that anything is left.
         kernel.delete_link(names.gateway_device)
 
 
 @netns.in_pod_network
-def remove_abandoned(own: KernelNames) -> None:
-    """Removes the networks of other nodes on this machine whose spawner has ended, and so have no pods."""
+def remove_abandoned(own_names: KernelNames) -> None:
+    """Removes the pod networks that other nodes have left behind on this machine.
+
+    A node's spawner is the parent process of all its containers, so a node without a spawner has no pods. The
+    spawner is found by the node's tag, a random number that identifies the node.
+    """
     with Rtnetlink() as kernel:
-        tags = [
-            link.alias.rpartition(" ")[2]
-            for link in kernel.links()
-            if link.name.startswith(GATEWAY_DEVICE_PREFIX)
-        ]
-    for tag in (int(text) for text in tags if text.isdecimal()):
-        if tag != own.tag and not process_tags.spawners(tag):
+        gateways = [link for link in kernel.links() if link.name.startswith(GATEWAY_DEVICE_PREFIX)]
+    for gateway in gateways:
+        text = gateway.alias.rpartition(" ")[2]
+        if not text.isdecimal():
+            continue
+        tag = int(text)
+        if tag != own_names.tag and not process_tags.spawners(tag):
             remove(KernelNames(tag))
 
 
 @netns.in_pod_network
 def track_half_closed_connections() -> None:
-    """Makes the kernel track a connection that one peer has closed for an hour, as kube-proxy does.
+    """Makes the kernel track half-closed TCP connections for at least an hour, as kube-proxy does.
 
-    The kernel's default is a minute. After that, the other peer's late answer would lose its address
-    translation. The setting exists only once a rule has loaded connection tracking.
+    The kernel's default is a minute. After that, a late response would no longer have its address translated.
+    The sysctl exists only once a rule has loaded connection tracking.
     """
     name = "netfilter/nf_conntrack_tcp_timeout_close_wait"
     try:
-        if _setting(name) < CLOSE_WAIT_SECONDS:
+        if _read_sysctl(name) < CLOSE_WAIT_SECONDS:
             set_sysctl(name, CLOSE_WAIT_SECONDS)
     except OSError as error:
         log.warning("cannot raise the time for which half-closed connections are tracked", why=error)
 
 
-def _setting(name: str) -> int:
-    return int((_SETTINGS / name).read_bytes())
+def _read_sysctl(name: str) -> int:
+    return int((_SYSCTL_ROOT / name).read_bytes())
 
 
 def set_sysctl(name: str, value: int) -> None:
-    """Writes a file below /proc/sys/net."""
-    with open(f"{_SETTINGS}/{name}", "wb", buffering=0) as file:
+    """Sets a sysctl of this thread's network namespace. `name` is a path below /proc/sys/net."""
+    with open(f"{_SYSCTL_ROOT}/{name}", "wb", buffering=0) as file:
         file.write(b"%d" % value)

@@ -1,6 +1,15 @@
-"""Decides whether a node's pods get addresses of their own, and coordinates the parts of its network.
+"""The top of the agent's networking: decides how the node's pods are connected, and coordinates all parts.
 
-Devices, routes and rules live in the kernel, so they keep working while the agent restarts.
+A node is in one of two modes. With a pod network, each pod has addresses of its own, and nftables serves
+Services. Without a pod network, pods share the node's network, and a userspace proxy in the agent serves
+Services together with the fallback, which gives each Service a loopback address. A rootless agent (one that
+is not root) combines both: its pod network is in a separate network namespace, and the proxy serves the
+machine.
+
+The layout is the node's address ranges and device names, and is None without a pod network. It follows from
+the topology, which a master (a control-plane server) sends. `daemon/updates.py` passes those updates to
+`handle`, and calls `sync` when Services have changed. Devices, routes and rules live in the kernel, so they
+keep working while the agent restarts.
 """
 
 import asyncio
@@ -47,25 +56,22 @@ log = get_logger("agent.network")
 class NetworkListener:
     """The callbacks through which the network reports to the agent."""
 
-    # Called when the condition PodNetwork or PoliciesEnforced has changed.
-    changed: Callable[[], None]
-    # Saves the topology for the next agent. Its argument is the method `Topology.dump`.
-    save: Callable[[Callable[[], bytes]], None]
-    # Saves the network policies in the same way.
+    # Called when the Node condition PodNetwork or PoliciesEnforced has changed.
+    conditions_changed: Callable[[], None]
+    # Saves the topology to disk. Its argument is the function that encodes the topology.
+    save_topology: Callable[[Callable[[], bytes]], None]
+    # Saves the NetworkPolicies in the same way.
     save_policies: Callable[[Callable[[], bytes]], None]
-    # Sends an event about a pod or a Service, or with None about the node.
-    record: Callable[[core.Pod | core.Service | None, RecordEvent], None]
-    # Called when the node's ranges may have changed, so that pods may have addresses that lead nowhere.
+    # Records an Event about a pod or a Service, or with None about the node.
+    record_event: Callable[[core.Pod | core.Service | None, RecordEvent], None]
+    # Called when the node's pod CIDRs may have changed, so that the addresses of running pods may be invalid.
     ranges_changed: Callable[[], Awaitable[None]]
-    # Says whether a master is connected.
+    # Returns whether the agent is connected to a master.
     is_connected: Callable[[], bool]
 
 
 class NodeNetwork:
-    """The network of one node: a pod network if the machine can have one, and otherwise the fallback.
-
-    Call `open`, then `start`.
-    """
+    """The network of one node. Call `open`, then `start`, and finally `close`."""
 
     def __init__(
         self,
@@ -77,6 +83,7 @@ class NodeNetwork:
         listener: NetworkListener,
     ) -> None:
         self._node = settings.name
+        # The names of devices and tables derive from a random number in the node's data directory.
         self._names = KernelNames(SpawnerFiles(settings.data_dir).node_tag())
         self._address = address
         self._proxy = proxy
@@ -87,65 +94,88 @@ class NodeNetwork:
         self.topology = Topology()
         self.pods = PodLinks(self.catalog, proxy)
         self._rules = self.pods.rules
-        self._rules.on_error = self._report
-        self.firewall = FirewallMonitor(self.pods, self._report)
-        self.policies = gate = self.pods.policies
-        gate.save = listener.save_policies
-        gate.record = listener.record
-        gate.changed = listener.changed
-        self._unable = prerequisites.check_agent(settings.network, runtime.isolation)
-        # The value of the Node's network label.
-        needs_tunnel = settings.network == VXLAN or netns.pod_network.tunnel_source is not None
-        self.label = HOST if self._unable else VXLAN if needs_tunnel else PODS
-        self._changing = asyncio.Lock()
+        self._rules.on_error = self._report_condition
+        self.firewall = FirewallMonitor(self.pods, self._report_condition)
+        self.policies = self.pods.policies
+        self.policies.save = listener.save_policies
+        self.policies.record = listener.record_event
+        self.policies.changed = listener.conditions_changed
+        # Why this agent can never have a pod network, whatever the topology is; "" if it can.
+        self._why_unsupported = prerequisites.check_agent(settings.network, runtime.isolation)
+        # The value of the Node label orchestra.dev/network.
+        self.label: str = PODS
+        if self._why_unsupported:
+            self.label = HOST
+        elif settings.network == VXLAN or netns.pod_network.tunnel_source is not None:
+            self.label = VXLAN
+        # Held while the layout changes, and by the background tasks that need it to stay the same.
+        self._layout_lock = asyncio.Lock()
         peers = PeerRoutes(always_vxlan=self.label == VXLAN)
         self._routes = NodeRoutes(
-            peers, self.topology, self.pods, self._changing, listener.is_connected, self._report
+            peers, self.topology, self.pods, self._layout_lock, listener.is_connected, self._report_condition
         )
         self._servers = NetworkServers(
-            self._node, runtime, address, self.catalog, self._rules, listener.record, self._routes.alarm
+            self._node,
+            runtime,
+            address,
+            self.catalog,
+            self._rules,
+            listener.record_event,
+            self._routes.probe_now,
         )
-        self._covered = ShadowedPortReporter(self.catalog, lambda: self.pods.layout, listener.record)
+        self._shadowed_ports = ShadowedPortReporter(
+            self.catalog, lambda: self.pods.layout, listener.record_event
+        )
         self.health_ports = HealthPorts(settings.health_port, self._health)
-        # The wall time at which the agent started, or at which the condition last changed.
-        self._changed_at = time.time()
-        self._why_not = self._unable or NO_RANGE
-        # The ranges with which the setup has failed on this machine. They are not tried again.
-        self._refused: tuple[FamilyRanges, ...] = ()
-        # The condition that was last reported.
-        self._said = self.condition()
-        # Whether pods of the previous agent still run, and so may be using its network.
-        self._takes_over = False
-        # Whether the topology has a change that is not in effect. A session may end in the middle of that.
-        self._is_behind = False
-        self._has_layout = asyncio.Event()
-        self._syncs: set[asyncio.Task[None]] = set()
+        # The wall time at which the condition PodNetwork last changed, or else at which the agent started.
+        self._condition_changed_at = time.time()
+        # Why the node has no pod network now. Meaningful only while `pods.layout` is None.
+        self._why_no_pod_network = self._why_unsupported or NO_RANGE
+        # The address ranges with which the setup has failed on this machine. They are not tried again.
+        self._failed_ranges: tuple[FamilyRanges, ...] = ()
+        self._reported_condition = self.condition()
+        # Whether pods from before the agent's restart still run, and so may be using the existing network. It
+        # is cleared once the network has been configured.
+        self._has_inherited_pods = False
+        # Whether the topology has a change that is not applied yet. This outlasts a call of `handle` that is
+        # cancelled because the connection to the master has ended.
+        self._has_pending_topology = False
+        # Set with the first layout, and never cleared. Most background tasks wait for it.
+        self._had_layout = asyncio.Event()
+        # The running tasks that `sync` has started.
+        self._sync_tasks: set[asyncio.Task[None]] = set()
 
     @property
     def is_mode_known(self) -> bool:
-        """Whether the node knows which network its pods get. It may not know until a master has told it."""
-        return bool(self._unable or self.topology.cluster.pod_cidrs)
+        """Whether it is known if the node has a pod network. That usually needs the CIDRs from a master."""
+        return bool(self._why_unsupported or self.topology.cluster.pod_cidrs)
 
     def condition(self) -> core.NodeCondition:
         """Returns the Node condition PodNetwork, without its timestamps."""
         if self.pods.layout is None:
-            return condition.host_network(self._why_not)
+            return condition.host_network(self._why_no_pod_network)
         layout = self.pods.layout
         routes = self._routes
-        if netns.pod_network.is_rootless and not (self._rules.error or routes.faults or routes.paths.error):
+        if netns.pod_network.is_rootless and not (self._rules.error or routes.faults or routes.state.error):
             return condition.rootless_network(layout)
         return condition.pod_network(
-            layout, routes.paths, self._rules.error, self.firewall.problem, routes.faults, routes.deaf_nodes
+            layout,
+            routes.state,
+            self._rules.error,
+            self.firewall.problem,
+            routes.faults,
+            routes.send_only_nodes,
         )
 
     def policies_condition(self) -> core.NodeCondition:
         """Returns the Node condition PoliciesEnforced, without its timestamps."""
-        return condition.policies(self._why_not if self.pods.layout is None else "", self.policies.error)
+        why_no_network = self._why_no_pod_network if self.pods.layout is None else ""
+        return condition.policies(why_no_network, self.policies.error)
 
     def _health(self) -> ServiceHealth:
-        """Returns how well the node serves Services, for the health checks of load balancers."""
+        """Returns the state for the health checks of load balancers, like kube-proxy's /healthz."""
         layout = self.pods.layout
-        # Every cluster has the masters' Service, so a node without it has yet to learn of any Service.
+        # Every cluster has the Service `kubernetes`, so a node without it has not received any Service yet.
         is_healthy = self.is_mode_known and self.catalog.service(KUBERNETES_SERVICE) is not None
         if layout is None:
             mode = "userspace"
@@ -154,28 +184,29 @@ class NodeNetwork:
             mode = "nftables"
             versions = [family.version for family in layout.families]
             is_healthy = is_healthy and not (self._rules.error or self.firewall.problem)
+        failing_since = None if is_healthy else self._condition_changed_at
+        # Whether the node is about to be deleted.
         is_leaving = self.topology.node(self._node).is_leaving
-        return ServiceHealth(None if is_healthy else self._changed_at, is_leaving, mode, tuple(versions))
+        return ServiceHealth(failing_since, is_leaving, mode, tuple(versions))
 
-    async def open(self, stored: bytes, policies: bytes | None, *, has_pods: bool) -> None:
-        """Sets up the network from what the previous agent knew.
+    async def open(self, saved_topology: bytes, saved_policies: bytes | None, *, has_pods: bool) -> None:
+        """Sets up the network from the state that the agent saved before it restarted.
 
-        `stored` is that agent's `Topology.dump`, `policies` is for `PolicyLoader.open`, and `has_pods` says
-        whether some of its pods still run.
+        `has_pods` means that some pods from before the restart still run.
         """
-        self._takes_over = has_pods
-        await self.policies.open(policies, [] if self._unable else self._inherited_tables())
-        self.topology.handle(wire.Orders.FromString(stored))
+        self._has_inherited_pods = has_pods
+        await self.policies.open(saved_policies, [] if self._why_unsupported else self._inherited_tables())
+        self.topology.handle(wire.Orders.FromString(saved_topology))
         await self.configure()
 
     def _inherited_tables(self) -> list[str]:
-        """Returns the previous agent's tables for policies, after deleting them if they guard no pod."""
+        """Returns the names of the existing NetworkPolicy tables. Deletes them first if no pod needs them."""
         try:
-            if not self._takes_over:
+            if not self._has_inherited_pods:
                 nftables.delete_policy_tables(self._names)
             return nftables.policy_tables(self._names)
         except OSError as error:
-            # The setup of the pod network fails too, and tells the user why.
+            # The setup of the pod network will fail too, and will report the reason to the user.
             log.debug("cannot look for the tables of network policies", why=error)
             return []
 
@@ -185,71 +216,73 @@ class NodeNetwork:
         supervisor.start("network-fallback", self._fallback.run)
         supervisor.start("network-health", self.health_ports.run)
         supervisor.start("network-policies", self.policies.run)
+        # These tasks are needed only with a pod network.
         tasks: dict[str, Callable[[], Awaitable[None]]] = {
             "rules": self._rules.run,
-            "peers": self._routes.follow_kernel,
+            "peers": self._routes.watch_kernel,
             "probes": self._routes.check_paths,
-            "paths": self._routes.follow_checks,
+            "paths": self._routes.apply_check_results,
         }
         if netns.pod_network.is_rootless:
             from orchestra_agent.network.rootless.setup import supervise_holder
 
-            supervisor.start("network-keeper", supervise_holder)
+            supervisor.start("network-namespace-holder", supervise_holder)
         else:
             tasks |= {
                 "host": self._routes.serve_host,
-                "firewall": partial(self.firewall.run, self._changing),
-                "covered-ports": self._covered.run,
+                "firewall": partial(self.firewall.run, self._layout_lock),
+                "shadowed-ports": self._shadowed_ports.run,
                 "loopback": self.pods.loopback.run,
             }
         for name, run in tasks.items():
-            supervisor.start(f"network-{name}", partial(self._with_layout, run))
+            supervisor.start(f"network-{name}", partial(self._run_after_first_layout, run))
 
-    async def _with_layout(self, run: Callable[[], Awaitable[None]]) -> None:
-        await self._has_layout.wait()
+    async def _run_after_first_layout(self, run: Callable[[], Awaitable[None]]) -> None:
+        await self._had_layout.wait()
         await run()
 
-    async def handle(self, orders: wire.Orders) -> bool:
-        """Carries out the orders about ranges and other nodes. Returns whether there were any."""
-        self._is_behind |= self.topology.handle(orders)
-        if not self._is_behind:
+    async def handle(self, updates: wire.Orders) -> bool:
+        """Applies a master's updates about CIDRs and other nodes. Returns whether the topology changed."""
+        self._has_pending_topology |= self.topology.handle(updates)
+        if not self._has_pending_topology:
             return False
-        self._listener.save(self.topology.dump)
+        self._listener.save_topology(self.topology.dump)
         await self.configure()
-        self._is_behind = False
+        self._has_pending_topology = False
         return True
 
     async def sync(self) -> asyncio.Task[None] | None:
-        """Begins to put changed Services into effect.
+        """Begins to apply the changes of Services to the userspace proxy and to the nftables rules.
 
-        Returns a task that ends when they are in effect, or None if they already are.
+        Returns a task that ends when the changes are in effect, or None if they already are.
         """
-        answers = await self._proxy.sync()
+        # This task ends when the endpoints that the proxy has removed have answered their connections.
+        proxy_drained = await self._proxy.sync()
         if self.pods.layout is None:
-            return answers
+            return proxy_drained
 
-        async def settle() -> None:
+        async def finish_sync() -> None:
             await self._rules.sync()
-            if answers is not None:
-                await answers
+            if proxy_drained is not None:
+                await proxy_drained
 
-        task = asyncio.create_task(settle())
-        self._syncs.add(task)
-        task.add_done_callback(self._syncs.discard)
+        task = asyncio.create_task(finish_sync())
+        self._sync_tasks.add(task)
+        task.add_done_callback(self._sync_tasks.discard)
         return task
 
     async def close(self, *, remove: bool) -> None:
         """Stops managing the network.
 
-        With `remove` the devices and rules are deleted too, which is right once the pods have ended.
+        With `remove`, the devices and rules are deleted too. Use that only after all pods have ended.
         """
         self._fallback.turn_off()
-        for task in self._syncs:
+        for task in self._sync_tasks:
             task.cancel()
         await self._rules.set_layout(None)
         await self.policies.use(None)
         if remove:
-            await self._remove()
+            await self._remove_from_kernel()
 
     # -- the layout --------------------------------------------------------------------------------
 
@@ -258,30 +291,31 @@ class NodeNetwork:
         self.health_ports.move(self._address.value)
         if not self.is_mode_known:
             return
-        async with self._changing:
+        async with self._layout_lock:
             before = self.pods.layout
             self.pods.domain = self.topology.cluster.domain or self.pods.domain
-            layout = await self._choose_layout(before)
+            layout = await self._establish_layout(before)
             await self.policies.use(layout)
             if layout is None:
                 await self._rules.set_layout(None)
-                await self._servers.use(None, self.topology.cluster)
+                await self._servers.configure(None, self.topology.cluster)
                 await self._routes.sync(None)
-                await self._remove()
+                await self._remove_from_kernel()
             else:
                 await self._routes.sync(layout)
-                self._has_layout.set()
+                self._had_layout.set()
             self._switch_fallback(layout)
+            # New pods use the layout from here on, so this comes after the network is ready.
             self.pods.layout = layout
-            self._takes_over = False
+            self._has_inherited_pods = False
             if layout != before:
                 self._proxy.zone = layout.zone if layout is not None else ""
                 self._proxy.serve_only(self._needs_proxy)
         await self._listener.ranges_changed()
-        self._report()
+        self._report_condition()
 
     def _switch_fallback(self, layout: NetworkLayout | None) -> None:
-        """The fallback serves the machine's network wherever the kernel's rules do not."""
+        """Turns the fallback on, unless the nftables rules serve the machine's own network namespace."""
         if layout is not None and not netns.pod_network.is_rootless:
             self._fallback.turn_off()
             return
@@ -290,96 +324,107 @@ class NodeNetwork:
         )
         self._fallback.turn_on(self._runtime, self.topology.nodes.values(), self.pods.domain)
 
-    async def _choose_layout(self, before: NetworkLayout | None) -> NetworkLayout | None:
-        """Sets up the layout that the topology asks for, and returns it.
+    async def _establish_layout(self, before: NetworkLayout | None) -> NetworkLayout | None:
+        """Computes the layout from the topology, sets it up in the kernel, and returns it.
 
-        If the node can have no pod network, it returns None and leaves the reason in `_why_not`.
+        If the node can have no pod network, it returns None and stores the reason in `_why_no_pod_network`.
         """
-        if self._unable:
+        if self._why_unsupported:
             return None
         try:
             layout = self.topology.layout(self._names, self._node, self._address.value)
         except ValueError as error:
-            self._why_not = str(error)
+            self._why_no_pod_network = str(error)
             return None
-        if why := prerequisites.check_address(layout):
-            self._why_not = why
+        if obstacle := prerequisites.check_address(layout):
+            self._why_no_pod_network = obstacle
             return None
-        if layout.families == self._refused:
+        if layout.families == self._failed_ranges:
             return None
-        if before is not None and _own_ranges(before) == _own_ranges(layout):
-            await self._use(layout, sync=layout != before)
+        if before is not None and _node_cidrs(before) == _node_cidrs(layout):
+            # The devices stay as they are.
+            await self._configure_services(layout, sync=layout != before)
             return layout
         try:
-            why = await self._set_up(layout)
+            obstacle = await self._set_up(layout)
         except OSError as error:
-            why = f"the kernel cannot make a pod network: {error}"
-        self._refused, self._why_not = (layout.families, why) if why else ((), "")
-        return None if why else layout
+            obstacle = f"the kernel cannot make a pod network: {error}"
+        self._why_no_pod_network = obstacle
+        self._failed_ranges = layout.families if obstacle else ()
+        return None if obstacle else layout
 
     async def _set_up(self, layout: NetworkLayout) -> str:
         """Creates the pod network in the kernel. Returns what prevents that, or "". Raises: OSError."""
+        # The gateway address is the node's own address in its pod CIDR.
         gateway = str(layout.families[0].gateway)
         has_gateway = devices.exists(self._names) and netns.in_pod_network(is_assigned)(gateway)
-        if has_gateway and (self._takes_over or self.pods.layout is not None):
+        if has_gateway and (self._has_inherited_pods or self.pods.layout is not None):
+            # Pods may be using this network, so it is taken over without further checks.
             await in_thread(devices.make_gateway, layout)
             # The kernel's rules are newer than the Services on the disk, so they stay until a master has sent
             # the current Services.
-            await self._use(layout, sync=not has_tables(layout))
+            await self._configure_services(layout, sync=not has_tables(layout))
             return ""
         if not has_gateway:
+            # This node may still have devices for an earlier pod CIDR.
             await in_thread(devices.remove, self._names)
         await in_thread(devices.remove_abandoned, self._names)
-        if why := await in_thread(prerequisites.check_overlap, layout):
-            return why
+        if overlap := await in_thread(prerequisites.check_overlap, layout):
+            return overlap
         await in_thread(devices.make_gateway, layout)
-        await self._use(layout, sync=True)
+        await self._configure_services(layout, sync=True)
         if self._rules.error or netns.pod_network.is_rootless:
             return self._rules.error
-        # A firewall for the second IP family is no reason to do without the first.
-        why = await self.firewall.check(replace(layout, families=layout.families[:1]))
-        return f"{why}, and restart the agent" if why else ""
+        # Only the primary IP family is checked: a firewall that blocks the second is no reason to give up
+        # both.
+        problem = await self.firewall.check(replace(layout, families=layout.families[:1]))
+        return f"{problem}, and restart the agent" if problem else ""
 
-    async def _use(self, layout: NetworkLayout, *, sync: bool) -> None:
-        nodes = [ip for node in self.topology.nodes.values() if (ip := address_of(node)) is not None]
-        await self._servers.use(layout, self.topology.cluster)
-        await self._rules.set_layout(layout, nodes)
+    async def _configure_services(self, layout: NetworkLayout, *, sync: bool) -> None:
+        """Passes the layout to the DNS server, the announcer and the rules. `sync` writes the rules now."""
+        node_addresses = [ip for ip in map(address_of, self.topology.nodes.values()) if ip is not None]
+        await self._servers.configure(layout, self.topology.cluster)
+        await self._rules.set_layout(layout, node_addresses)
         if sync:
             await self._rules.sync()
         if not self._rules.error:
             devices.track_half_closed_connections()
 
-    async def _remove(self) -> None:
+    async def _remove_from_kernel(self) -> None:
         try:
             await in_thread(devices.remove, self._names)
         except OSError as error:
             log.warning("cannot remove the node's network devices and rules", why=error)
 
     def _needs_proxy(self, service: core.Service) -> bool:
+        """Returns whether the userspace proxy has to serve a Service's node ports."""
         layout = self.pods.layout
         key = (service.metadata.namespace, service.metadata.name)
         return layout is None or not kernel_serves_node_ports(service, self.catalog.slices(key), layout)
 
     # -- the condition -----------------------------------------------------------------------------
 
-    def _report(self) -> None:
-        """Tells the agent of a changed condition, and records an event when a fault begins or ends."""
-        before = self._said
-        now = self.condition()
-        if now == before:
+    def _report_condition(self) -> None:
+        """Reports the condition PodNetwork if it has changed, with an Event when a fault begins or ends."""
+        before = self._reported_condition
+        current = self.condition()
+        if current == before:
             return
-        self._said = now
+        self._reported_condition = current
         has_network = self.pods.layout is not None
-        self._changed_at = time.time()
-        is_faulty = has_network and now.status != "True"
-        (log.warning if self._refused or is_faulty else log.info)(now.message)
+        self._condition_changed_at = time.time()
+        is_faulty = has_network and current.status != "True"
+        if self._failed_ranges or is_faulty:
+            log.warning(current.message)
+        else:
+            log.info(current.message)
         if is_faulty:
-            self._listener.record(None, RecordEvent("Warning", now.reason, now.message, ""))
+            self._listener.record_event(None, RecordEvent("Warning", current.reason, current.message, ""))
         elif has_network and before.status != "True" and before.reason != "HostNetwork":
-            self._listener.record(None, RecordEvent("Normal", "PodNetworkWorks", now.message, ""))
+            self._listener.record_event(None, RecordEvent("Normal", "PodNetworkWorks", current.message, ""))
         self._servers.set_can_serve(not self.firewall.problem)
-        self._listener.changed()
+        self._listener.conditions_changed()
 
 
-def _own_ranges(layout: NetworkLayout) -> list[IpNetwork]:
+def _node_cidrs(layout: NetworkLayout) -> list[IpNetwork]:
     return [family.node_cidr for family in layout.families]

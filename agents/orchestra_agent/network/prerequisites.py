@@ -1,6 +1,8 @@
-"""Checks whether something keeps a machine from having a pod network.
+"""Checks whether a machine can have a pod network, in which pods get addresses of their own.
 
-Each check returns a sentence that tells users what is in the way, or "" if nothing is.
+`NodeNetwork` runs these checks, and lets pods share the node's network if one of them fails. Each check
+returns a message for users about the obstacle, or "" if there is none. A rootless agent runs as an ordinary
+user, and has its pod network in a separate network namespace.
 """
 
 from collections.abc import Iterable, Mapping
@@ -15,18 +17,21 @@ from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.node import user_ids
 from orchestra_agent.runtime.spawner.linux.syscalls import is_host_root
 
-# Routes with shorter prefixes count as default routes, which VPNs split in halves.
-_NETWORK_BITS_MIN: Final = 8
+# A route with a shorter prefix counts as a default route, which VPNs often split into two /1 routes.
+_PREFIX_LENGTH_MIN: Final = 8
+# The names of the devices of all agents begin with this.
+_AGENT_DEVICE_PREFIX: Final = "orch"
 
 
-def check_agent(wanted: str, isolation: str) -> str:
-    """Checks that the agent is allowed and equipped to make a pod network.
+def check_agent(network_flag: str, isolation: str) -> str:
+    """Checks that the agent's flags, privileges and tools allow a pod network.
 
-    `wanted` is the value of the flag --network, and `isolation` is how the runtime isolates pods.
+    `network_flag` is the value of --network, and `isolation` is how the container runtime isolates pods.
     """
-    if wanted == HOST:
+    if network_flag == HOST:
         return "the agent runs with --network=host"
     if not is_host_root() and not netns.pod_network.is_rootless:
+        # An ordinary user needs a user namespace first, and then a network namespace within it.
         return user_ids.own.why_not or netns.pod_network.unavailable_reason or NOT_ROOT
     if isolation != NAMESPACES:
         return "the agent runs pods without namespaces"
@@ -36,52 +41,50 @@ def check_agent(wanted: str, isolation: str) -> str:
 
 
 def check_address(layout: NetworkLayout) -> str:
-    """Checks that an ordinary user's pod network can serve a node at the layout's address."""
-    if netns.pod_network.is_rootless and layout.address.version == 6:
+    """Checks that a rootless agent's pod network works with the node's address."""
+    if not netns.pod_network.is_rootless:
+        return ""
+    if layout.address.version == 6:
         return "an ordinary user's pod network needs a node with an IPv4 address"
-    if (
-        netns.pod_network.is_rootless
-        and not layout.address.is_loopback
-        and netns.pod_network.tunnel_source is None
-    ):
-        return "the node has left the machine's loopback: run the agent once with --stop-pods"
+    # A namespace that was created for a cluster on loopback has no tunnel to other machines.
+    if not layout.address.is_loopback and netns.pod_network.tunnel_source is None:
+        return "the node's address is no longer on loopback: run the agent once with --stop-pods"
     return ""
 
 
 @netns.in_pod_network
 def check_overlap(layout: NetworkLayout) -> str:
-    """Checks that the cluster's ranges overlap none of the machine's networks. Blocks. Raises: OSError."""
+    """Checks that the cluster's CIDRs overlap none of the machine's networks. Blocks. Raises: OSError."""
     with Rtnetlink() as kernel:
         routes = kernel.routes()
         return find_overlap(layout, routes, {link.ifindex: link.name for link in kernel.links()})
 
 
 def find_overlap(layout: NetworkLayout, routes: Iterable[Route], links: Mapping[int, str]) -> str:
-    """Makes the check of `check_overlap` against the given routes. `links` maps device numbers to names."""
+    """Does the work of `check_overlap` for the given routes. `links` maps each ifindex to a device name."""
     for route in routes:
         family = layout.family(route.to.version)
         device = links.get(route.link, "")
-        if family is None or route.protocol == ORCHESTRA_PROTOCOL or route.to.prefixlen < _NETWORK_BITS_MIN:
+        if family is None or route.protocol == ORCHESTRA_PROTOCOL or route.to.prefixlen < _PREFIX_LENGTH_MIN:
             continue
-        if (
-            device.startswith(GATEWAY_DEVICE_PREFIX)
-            and device != layout.names.gateway_device
-            and family.gateway in route.to
-        ):
+        # A node's gateway device has the node's own address in its pod CIDR.
+        is_other_gateway = device.startswith(GATEWAY_DEVICE_PREFIX) and device != layout.names.gateway_device
+        if is_other_gateway and family.gateway in route.to:
             return (
                 f"another cluster on this machine uses {family.node_cidr}: "
                 "give one of them another --pod-cidr"
             )
-        if not device or device.startswith("orch"):
+        if not device or device.startswith(_AGENT_DEVICE_PREFIX):
             continue
-        for flag, ours in (
+        for flag, cidr in (
             ("--pod-cidr", family.cluster_cidr),
             *(("--service-cidr", each) for each in family.service_cidrs),
         ):
-            # A wider route through a router, such as a VPN's 10.0.0.0/8, does not say that anything is there.
-            if route.to[0] in ours or (ours[0] in route.to and route.via is None):
+            # A wider route conflicts only if it is directly on a link. One through a router, such as a VPN's
+            # 10.0.0.0/8, does not mean that the cluster's addresses are in use there.
+            if route.to[0] in cidr or (cidr[0] in route.to and route.via is None):
                 return (
-                    f"the cluster's {flag} {ours} overlaps this machine's network {route.to} on {device}: "
+                    f"the cluster's {flag} {cidr} overlaps this machine's network {route.to} on {device}: "
                     "change one of them, and restart the agent"
                 )
     return ""

@@ -1,13 +1,15 @@
-"""Runs the servers that the agent itself provides on a pod network.
+"""Runs the two servers that the agent itself provides on a pod network.
 
-They answer DNS, and ARP and NDP for LoadBalancer addresses. Their code is loaded only on nodes that need it.
+The DNS server resolves the cluster's names at the node's gateway address, which is the node's own address in
+its pod CIDR. The announcer replies to ARP and NDP for the addresses of LoadBalancer Services. `NodeNetwork`
+creates and configures `NetworkServers`. The code of each server is imported only on nodes that need it.
 """
 
 import asyncio
 import contextlib
 import socket
-from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import first_of
@@ -29,15 +31,16 @@ if TYPE_CHECKING:
     from orchestra_agent.network.dns.server import DnsServer
     from orchestra_agent.network.load_balancer.announcer import Announcer
 
-# After a start, queries wait up to this long for a master to send the Services. The stored Services lack the
-# last changes, and a client would believe a wrong "no such name". glibc waits for 5 s.
-_MASTERS_WAIT_S: Final = 3.0
+# After a start, DNS queries wait up to this long for the control plane to send the Services. The Services on
+# disk lack the latest changes, and a client would believe a wrong NXDOMAIN. glibc's own timeout is 5 s.
+_INITIAL_SYNC_WAIT_SECONDS: Final = 3.0
 
 
 class NetworkServers:
     """Runs the DNS server and the LoadBalancer announcer while the node has a pod network.
 
-    `record` sends an event about a Service. `alarm` is called when a node seems to be out of reach.
+    `record_event` records an Event about a Service. The announcer calls `on_peer_silent` when another node
+    seems to have become unreachable.
     """
 
     def __init__(
@@ -47,26 +50,31 @@ class NetworkServers:
         address: NodeAddress,
         catalog: ServiceCatalog,
         rules: KernelServices,
-        record: Callable[[core.Service, RecordEvent], None],
-        alarm: Callable[[], None],
+        record_event: Callable[[core.Service, RecordEvent], None],
+        on_peer_silent: Callable[[], None],
     ) -> None:
         self._node = node
         self._runtime = runtime
         self._address = address
         self._catalog = catalog
         self._rules = rules
-        self._record = record
-        self._alarm = alarm
+        self._record_event = record_event
+        self._on_peer_silent = on_peer_silent
+        # The last values for `Announcer.set_can_serve` and `set_pool`, because it may be created later.
         self._can_serve = True
-        self._pool: str | None = None
+        self._load_balancer_pool: str | None = None
+        # The gateway address of the primary IP family; None while the node has no pod network.
         self._gateway: Ip | None = None
-        # This event is set, and replaced by a new one, whenever the gateway changes.
-        self._moved = asyncio.Event()
+        # This event is set, and replaced by a new one, whenever `_gateway` changes.
+        self._gateway_changed = asyncio.Event()
+        # The cluster's CIDRs and DNS domain.
         self._cluster = wire.ClusterNetwork()
         self._dns: DnsServer | None = None
-        # The DNS server's port for each protocol.
+        # The port on which the DNS server listens, by protocol number.
         self._dns_ports: dict[int, int] = {}
-        self._own_dns_sockets: dict[str, list[int]] = {}
+        # Only for a rootless agent: the file descriptors of the DNS sockets, by the address they are bound
+        # to.
+        self._rootless_dns_sockets: dict[str, list[int]] = {}
         self._announcer: Announcer | None = None
         self._has_load_balancer = asyncio.Event()
         catalog.subscribe(self._service_changed)
@@ -76,54 +84,62 @@ class NetworkServers:
         if service is not None and service.spec.type == "LoadBalancer":
             self._has_load_balancer.set()
         if key == DNS_SERVICE and self._dns_ports:
+            # The cluster IP of kube-dns may have changed, so its rules are computed again.
             self._rules.set_extra_frontends(DNS_SERVER, self._dns_frontends)
 
-    async def use(self, layout: NetworkLayout | None, cluster: wire.ClusterNetwork) -> None:
-        """Moves the servers to the layout's gateway, or stops them if the layout is None.
+    async def configure(self, layout: NetworkLayout | None, cluster: wire.ClusterNetwork) -> None:
+        """Moves the servers to the gateway address in `layout`, or stops them if the layout is None.
 
-        The machine must already have the gateway's address. Raises: OSError.
+        The machine must already have that address. Raises: OSError.
         """
         if self._dns is not None and cluster != self._cluster:
             self._dns.set_network(cluster)
         self._cluster = cluster
         if layout is not None:
-            self._pool = layout.load_balancer_pool
+            self._load_balancer_pool = layout.load_balancer_pool
             if self._announcer is not None:
-                self._announcer.set_pool(self._pool)
+                self._announcer.set_pool(self._load_balancer_pool)
         gateway = layout.families[0].gateway if layout is not None else None
         if gateway == self._gateway:
             return
         if gateway is not None:
-            await self._lead_to_dns(gateway)
+            await self._forward_dns_port(gateway)
         self._gateway = gateway
-        self._moved.set()
-        self._moved = asyncio.Event()
+        self._gateway_changed.set()
+        self._gateway_changed = asyncio.Event()
 
-    async def _lead_to_dns(self, gateway: Ip) -> None:
+    async def _forward_dns_port(self, gateway: Ip) -> None:
         """Adds rules that forward port 53 of the gateway, and of kube-dns, to the DNS server's sockets.
 
         The server itself uses other ports, so that a resolver such as Pi-hole can listen on 0.0.0.0:53.
         """
         ports: dict[int, int] = {}
         sockets = await self._dns_sockets(str(gateway))
-        for protocol, bound in zip((socket.IPPROTO_UDP, socket.IPPROTO_TCP), sockets, strict=True):
-            with bound:
-                ports[protocol] = bound.getsockname()[1]
+        for protocol, sock in zip((socket.IPPROTO_UDP, socket.IPPROTO_TCP), sockets, strict=True):
+            with sock:
+                ports[protocol] = sock.getsockname()[1]
         self._dns_ports = ports
         self._rules.set_extra_frontends(DNS_SERVER, self._dns_frontends)
 
     async def _dns_sockets(self, host: str) -> tuple[socket.socket, socket.socket]:
+        """Returns duplicates of the DNS server's UDP and TCP sockets, which stay open elsewhere.
+
+        Normally the container runtime's process (the spawner) holds them, so that queries wait in them while
+        the agent restarts.
+        """
         if not netns.pod_network.is_rootless:
             return await self._runtime.dns_sockets(host)
-        # The spawner is in the machine's network.
-        udp, tcp = netns.in_pod_network(dns_sockets.bind)(self._own_dns_sockets, host)
+        # An agent that is not root has its pod network in a separate network namespace. The spawner is not in
+        # that namespace, so the agent holds the sockets itself.
+        udp, tcp = netns.in_pod_network(dns_sockets.bind)(self._rootless_dns_sockets, host)
         return socket.socket(fileno=udp), socket.socket(fileno=tcp)
 
     def _dns_frontends(self, layout: NetworkLayout) -> dict[NatFrontend, NatTarget]:
+        """Returns the addresses and ports that the nftables rules translate to the DNS server."""
         return dns_frontends(layout, self._dns_ports, self._catalog.service(DNS_SERVICE))
 
     def set_can_serve(self, can_serve: bool) -> None:
-        """Says whether the node forwards packets to pods. If not, it leaves LoadBalancers to others."""
+        """Sets whether this node can forward packets to pods. If not, other nodes announce its addresses."""
         self._can_serve = can_serve
         if self._announcer is not None:
             self._announcer.set_can_serve(can_serve)
@@ -132,26 +148,31 @@ class NetworkServers:
         return self._can_serve and not self._rules.error
 
     def start(self, supervisor: Supervisor, synced: asyncio.Event) -> None:
-        """Starts a task for each server. `synced` is set once a master has sent all Services."""
+        """Starts a task for each server. `synced` is set once the control plane has sent all Services."""
         supervisor.start("dns", lambda: self._run_dns(synced))
         supervisor.start("dns-flows", self._rules.delete_stale_dns_flows)
         if not netns.pod_network.is_rootless:
-            supervisor.start("load-balancers", lambda: self._at_each_gateway(self._serve_load_balancers))
+            supervisor.start("load-balancers", lambda: self._run_with_gateway(self._serve_load_balancers))
 
     async def _run_dns(self, synced: asyncio.Event) -> None:
         with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(synced.wait(), _MASTERS_WAIT_S)
-        await self._at_each_gateway(self._serve_dns)
+            await asyncio.wait_for(synced.wait(), _INITIAL_SYNC_WAIT_SECONDS)
+        await self._run_with_gateway(self._serve_dns)
 
-    async def _at_each_gateway(self, serve: Callable[[], Coroutine[Any, Any, None]]) -> None:
+    async def _run_with_gateway(self, serve: Callable[[], Awaitable[None]]) -> None:
+        """Runs `serve` while the node has a gateway address, and restarts it when that address changes."""
         while True:
-            moved = self._moved.wait()
-            await (moved if self._gateway is None else first_of(moved, serve()))
+            gateway_changed = self._gateway_changed.wait()
+            if self._gateway is None:
+                await gateway_changed
+            else:
+                await first_of(gateway_changed, serve())
 
     async def _serve_dns(self) -> None:
         from orchestra_agent.network.dns.server import DnsServer
 
-        self._dns = self._dns or DnsServer(self._catalog, self._cluster)
+        if self._dns is None:
+            self._dns = DnsServer(self._catalog, self._cluster)
         await self._dns.serve(*await self._dns_sockets(str(self._gateway)))
 
     async def _serve_load_balancers(self) -> None:
@@ -163,10 +184,10 @@ class NetworkServers:
                 self._catalog,
                 self._node,
                 lambda: self._address.value,
-                self._record,
-                self._alarm,
+                self._record_event,
+                self._on_peer_silent,
                 self._is_healthy,
             )
             self._announcer.set_can_serve(self._can_serve)
-            self._announcer.set_pool(self._pool)
+            self._announcer.set_pool(self._load_balancer_pool)
         await self._announcer.run()

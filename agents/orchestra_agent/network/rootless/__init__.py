@@ -1,5 +1,6 @@
-"""Gives the agent of an ordinary user a pod network, and the user namespace that owns this network.
+"""Rootless mode: gives an agent that runs as an ordinary user a pod network, as rootless podman does.
 
-`setup.py` enters the namespaces when the agent starts. A process (`namespace_holder.py`) keeps them alive
-while agents restart, and `uplink.py` connects the network to the machine's.
+Start reading at `setup.py`, which enters a user namespace (`user_namespace.py`) and opens a network namespace
+when the agent starts. A helper process (`namespace_holder.py`) keeps both alive while agents restart, and
+runs slirp4netns (`uplink.py`) to connect that network to the machine's.
 """

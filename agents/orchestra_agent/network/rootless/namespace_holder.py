@@ -1,8 +1,15 @@
-"""The process that keeps the namespaces which one user's agents of a cluster share, and their way out.
+"""The helper process `orchestra-net`, which holds the namespaces of an ordinary user's pod network.
 
-It hands the user namespace and the network namespace to each agent that connects. It ends with the last
-connection, and each spawner inherits its agent's connection: so pods keep their network while agents restart.
-Its arguments are the descriptors of a listening socket and of the network namespace, and perhaps `tunnel`.
+The user's agents of one cluster share a user namespace and a network namespace. The first agent starts this
+program from `setup.py`. It keeps slirp4netns running, which connects the network namespace to the machine's
+network, and it sends the file descriptors of both namespaces to each agent that connects.
+
+It exits when the last connection is closed. Each agent's spawner, the process that is the parent of its
+containers and that outlives the agent, inherits that connection. So pods keep their network while agents
+restart.
+
+Arguments: the file descriptor of a listening Unix socket, that of the network namespace, and optionally the
+word `tunnel` if the VXLAN port has to be forwarded.
 """
 
 import contextlib
@@ -18,91 +25,108 @@ from orchestra.base.system.open_files_limit import raise_open_files_limit
 from orchestra_agent.network.rootless import uplink
 from orchestra_agent.runtime.spawner.linux import process_tags, syscalls
 
-_RESTART_S: Final = 1.0
+# The pause before slirp4netns is started again.
+_RESTART_SECONDS: Final = 1.0
+# The message that accompanies the namespaces if slirp4netns is running. Any other message is an error.
+READY_MESSAGE: Final = "+"
+_UCRED: Final = struct.Struct("iII")
 
 
-def is_trusted(peer: socket.socket) -> bool:
-    """Returns whether the other end is a program of this user, outside of any container."""
-    pid, user, _ = struct.unpack("iII", peer.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
-    return user == os.geteuid() and _depth(pid) == _depth("self")
+def is_trusted(connection: socket.socket) -> bool:
+    """Returns whether the peer of a Unix socket is a process of this user, outside of any container."""
+    pid, uid, _gid = _UCRED.unpack(connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _UCRED.size))
+    return uid == os.geteuid() and _pid_namespace_depth(pid) == _pid_namespace_depth("self")
 
 
-def _depth(pid: int | str) -> int:
-    """Returns in how many PID namespaces a process is; 0 if it has ended."""
+def _pid_namespace_depth(pid: int | str) -> int:
+    """Returns the number of nested PID namespaces that a process is in, or 0 if it has exited."""
     try:
         with open(f"/proc/{pid}/status", "rb") as status:
+            # This line has the process's id in each of the namespaces.
             return len(status.read().partition(b"\nNSpid:")[2].partition(b"\n")[0].split())
     except OSError:
         return 0
 
 
-class _Keeper:
-    def __init__(self, listener: socket.socket, network: int, *, with_tunnel: bool) -> None:
+class _NamespaceHolder:
+    """The program's main loop, which waits for new agents, closed connections and the exit of slirp4netns."""
+
+    def __init__(self, listener: socket.socket, network_namespace: int, *, with_tunnel: bool) -> None:
         self._with_tunnel = with_tunnel
         self._listener = listener
-        self._namespaces = [os.open("/proc/self/ns/user", os.O_RDONLY), network]
-        # The other end stays open until this process ends.
-        self._alive, _ = os.pipe()
+        self._user_namespace = os.open("/proc/self/ns/user", os.O_RDONLY)
+        self._network_namespace = network_namespace
+        # slirp4netns exits when the write end of this pipe is closed, which happens when this process exits.
+        self._exit_fd, _ = os.pipe()
+        # The connections of agents, by file descriptor.
         self._agents: dict[int, socket.socket] = {}
         self._poll = select.poll()
         self._poll.register(listener, select.POLLIN)
-        # A descriptor of the running slirp4netns, or else why it does not run.
-        self._uplink = -1
-        self._error = ""
+        # While slirp4netns runs, this is its pidfd and the error is "". Otherwise it is -1, with the reason.
+        self._uplink_pidfd = -1
+        self._uplink_error = ""
 
     def run(self) -> None:
+        """Serves agents until none is connected."""
         self._start_uplink()
         while True:
-            for fd, _ in self._poll.poll(_RESTART_S * 1000 if self._error else None):
+            for fd, _ in self._poll.poll(_RESTART_SECONDS * 1000 if self._uplink_error else None):
                 if fd == self._listener.fileno():
-                    self._greet(self._listener.accept()[0])
+                    self._add_agent(self._listener.accept()[0])
                     continue
                 self._poll.unregister(fd)
-                if fd == self._uplink:
+                if fd == self._uplink_pidfd:
                     os.close(fd)
-                    self._uplink, self._error = -1, f"slirp4netns has exited with {self._process.wait()}"
-                    time.sleep(_RESTART_S)
+                    self._uplink_pidfd = -1
+                    self._uplink_error = f"slirp4netns has exited with {self._uplink_process.wait()}"
+                    time.sleep(_RESTART_SECONDS)
                 else:
+                    # Agents send nothing, so a readable connection has been closed.
                     self._agents.pop(fd).close()
             if not self._agents:
                 return
-            if self._error:
+            if self._uplink_error:
                 self._start_uplink()
 
     def _start_uplink(self) -> None:
         try:
-            self._process = uplink.start(self._namespaces[1], self._alive, with_tunnel=self._with_tunnel)
+            self._uplink_process = uplink.start(
+                self._network_namespace, self._exit_fd, with_tunnel=self._with_tunnel
+            )
         except OSError as error:
-            self._error = str(error)
+            self._uplink_error = str(error)
         else:
-            self._uplink = syscalls.pidfd_open(self._process.pid)
-            self._error = ""
-            self._poll.register(self._uplink, select.POLLIN)
+            self._uplink_pidfd = syscalls.pidfd_open(self._uplink_process.pid)
+            self._uplink_error = ""
+            self._poll.register(self._uplink_pidfd, select.POLLIN)
 
-    def _greet(self, agent: socket.socket) -> None:
-        """Sends the namespaces with `+`, or with the reason why the network has no way out."""
+    def _add_agent(self, agent: socket.socket) -> None:
+        """Sends an agent the namespaces, with READY_MESSAGE or with the reason why slirp4netns is down."""
         if not is_trusted(agent):
             agent.close()
             return
+        message = self._uplink_error or READY_MESSAGE
         with contextlib.suppress(ConnectionError):
-            socket.send_fds(agent, [self._error.encode() or b"+"], self._namespaces)
+            socket.send_fds(agent, [message.encode()], [self._user_namespace, self._network_namespace])
         self._agents[agent.fileno()] = agent
         self._poll.register(agent, select.POLLIN)
 
 
 def main() -> None:
-    """Runs the keeper. It leaves its agent's process tree, because it serves other agents too."""
+    """Runs the program. It first detaches from the agent that started it, as it serves other agents too."""
     if os.fork():
         os._exit(0)
-    # slirp4netns inherits the tag: masters must not take pods' connections for the user's own.
+    # An API server on this machine trusts local connections from its own user, but not from a process with
+    # this tag. slirp4netns inherits the tag, so that the connections of pods get no such trust.
     process_tags.tag_as_relay(True)
-    # slirp4netns has a socket for each connection.
+    # slirp4netns needs a socket for each connection.
     raise_open_files_limit()
     syscalls.set_process_name("orchestra-net")
     listener = socket.socket(fileno=int(sys.argv[1]))
-    # Agents see the process that has called listen() last.
+    # SO_PEERCRED shows clients the process that called listen() last. That has to be this process, because
+    # the agent that created the socket may exit.
     listener.listen(socket.SOMAXCONN)
-    _Keeper(listener, int(sys.argv[2]), with_tunnel="tunnel" in sys.argv[3:]).run()
+    _NamespaceHolder(listener, int(sys.argv[2]), with_tunnel="tunnel" in sys.argv[3:]).run()
 
 
 if __name__ == "__main__":

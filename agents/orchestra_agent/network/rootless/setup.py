@@ -1,8 +1,12 @@
-"""Gives the agent of an ordinary user its user namespace and its pod network, as far as the machine allows.
+"""Gives an agent that runs as an ordinary user its user namespace and its pod network, if the machine allows.
 
-The agent itself stays in the machine's network. Its pod network is in a network namespace that it shares with
-the user's other agents of the same cluster, as root's agents share the machine's. They meet at an abstract
-Unix socket, at which the first of them starts the keeper.
+The command `orchestra agent` calls `enter_namespaces` before anything else. The agent enters the user
+namespace, but stays in the machine's network. Its pod network is in a separate network namespace, which it
+shares with the user's other agents of the same cluster.
+
+A helper process, the holder (`namespace_holder.py`), keeps both namespaces alive and passes them to each
+agent over an abstract Unix socket. The first agent starts it. The spawner is the parent process of an agent's
+containers, and outlives the agent. The masters are the cluster's control-plane servers.
 """
 
 import asyncio
@@ -24,7 +28,7 @@ from orchestra.base.system import rootless
 from orchestra.objects.pods.network import HOST
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.rootless import uplink, user_namespace
-from orchestra_agent.network.rootless.namespace_holder import is_trusted
+from orchestra_agent.network.rootless.namespace_holder import READY_MESSAGE, is_trusted
 from orchestra_agent.node import user_ids
 from orchestra_agent.node.data_dir import FILES_UMASK, NETWORK_FILE, locked
 from orchestra_agent.runtime import launcher
@@ -32,32 +36,45 @@ from orchestra_agent.settings import AgentSettings
 
 log = get_logger("agent.network")
 
+# The id of the network that has a VXLAN tunnel to other machines, and also the holder's argument for that.
 _TUNNEL: Final = "tunnel"
-_NAME_CHARS: Final = 8
-_TRIES = 20
-_PAUSE_S = 0.05
-_ANSWER_S: Final = 60.0
-_AGAIN_S: Final = 5.0
+# The maximum length of a network's id.
+_NETWORK_ID_CHARS: Final = 8
+# Connecting to the holder is attempted this many times, with this pause in between.
+_CONNECT_ATTEMPTS = 20
+_CONNECT_PAUSE_SECONDS = 0.05
+# How long the holder may take to reply, which includes the start of slirp4netns.
+_REPLY_TIMEOUT_SECONDS: Final = 60.0
+# The pause after a failure to restart the holder.
+_RESTART_PAUSE_SECONDS: Final = 5.0
 
 
 @dataclass
-class _Membership:
-    # The user's id on the machine, and which of the user's networks the agent is in.
-    user: int = 0
-    network: str = ""
+class _HolderLink:
+    """Identifies the holder that this agent uses, and has the connection to it."""
+
+    # The user's id on the machine. Inside the user namespace, the process has the id 0.
+    uid: int = 0
+    # Which of the user's pod networks this is; see `_network_id`.
+    network_id: str = ""
+    # None until the agent has received the namespaces. The holder exits once all connections are closed.
     connection: socket.socket | None = None
 
     @property
-    def name(self) -> str:
-        """The name of the keeper's socket."""
-        return f"\0orchestra-network-{self.user}-{self.network}"
+    def socket_name(self) -> str:
+        """The abstract name of the holder's socket."""
+        return f"\0orchestra-network-{self.uid}-{self.network_id}"
 
 
-_membership: Final = _Membership()
+_holder: Final = _HolderLink()
 
 
 def enter_namespaces(settings: AgentSettings) -> None:
-    """Enters the namespaces. `ids.own` and `netns.pod_network` tell the outcome. It needs a single thread.
+    """Enters the user namespace, and opens the network namespace. The process must have only one thread.
+
+    The outcome is recorded in `user_ids.own` for the user namespace, and in `netns.pod_network` for the
+    network namespace. If a namespace is unavailable, the reason is recorded there too, and the agent runs
+    without it.
 
     Raises: OrchestraError if the data directory cannot be used.
     """
@@ -68,21 +85,24 @@ def enter_namespaces(settings: AgentSettings) -> None:
     if netns.pod_network.unavailable_reason or settings.network == HOST:
         user_namespace.enter_for(settings.data_dir)
         return
-    _membership.user, _membership.network = os.geteuid(), _network_of(settings)
-    kept = settings.data_dir / NETWORK_FILE
+    _holder.uid = os.geteuid()
+    _holder.network_id = _network_id(settings)
+    id_file = settings.data_dir / NETWORK_FILE
     try:
         if (namespace := user_namespace.open_spawner_namespace(settings.data_dir)) is not None:
             user_namespace.enter(namespace)
             os.close(namespace)
-            # Running pods stay in their network, also if the masters have other addresses now.
+            # Running pods must stay in their network, even if the masters have other addresses now.
             with contextlib.suppress(FileNotFoundError):
-                _membership.network = kept.read_text(errors="replace")[:_NAME_CHARS] or _membership.network
+                saved_id = id_file.read_text(errors="replace")[:_NETWORK_ID_CHARS]
+                _holder.network_id = saved_id or _holder.network_id
         elif why := rootless.why_no_ids():
+            # The user has no subordinate ids in /etc/subuid, or lacks the programs that map them.
             raise user_namespace.UserNamespaceUnavailable(why)
         os.umask(FILES_UMASK)
         with locked(settings.data_dir):
-            kept.write_text(_membership.network)
-        _meet()
+            id_file.write_text(_holder.network_id)
+        _connect_to_holder()
     except user_namespace.UserNamespaceUnavailable as error:
         user_ids.own.why_not = str(error)
     except OSError as error:
@@ -90,91 +110,105 @@ def enter_namespaces(settings: AgentSettings) -> None:
         user_namespace.enter_for(settings.data_dir)
 
 
-def _network_of(settings: AgentSettings) -> str:
-    """Each cluster on loopback has a network. The others share one, since the tunnel has only one port."""
-    places = [host_port(settings.address, 1)] if settings.address else settings.masters
-    cluster = zlib.crc32(",".join(sorted(settings.masters)).encode())
-    return f"{cluster:08x}" if all(map(is_loopback, places)) else _TUNNEL
+def _network_id(settings: AgentSettings) -> str:
+    """Returns the id of the pod network that this agent shares with the user's other agents.
+
+    Each cluster that is entirely on loopback has its own network. All other clusters share one network,
+    because the machine has only one UDP port for the tunnel.
+    """
+    # `is_loopback` expects an address with a port, so the node's address gets an arbitrary port.
+    addresses = [host_port(settings.address, 1)] if settings.address else settings.masters
+    cluster_hash = zlib.crc32(",".join(sorted(settings.masters)).encode())
+    return f"{cluster_hash:08x}" if all(map(is_loopback, addresses)) else _TUNNEL
 
 
-def _meet() -> None:
-    """Connects to the keeper, after starting it if there is none. Raises: Unavailable, OSError."""
-    for _ in range(_TRIES):
+def _connect_to_holder() -> None:
+    """Connects to the holder, after starting it if none runs, and adopts its namespaces.
+
+    Raises: UserNamespaceUnavailable, OSError.
+    """
+    for _ in range(_CONNECT_ATTEMPTS):
         with socket.socket(socket.AF_UNIX) as connection:
-            connection.settimeout(_ANSWER_S)
+            connection.settimeout(_REPLY_TIMEOUT_SECONDS)
             try:
-                if connection.connect_ex(_membership.name):
-                    _start_keeper(connection)
+                if connection.connect_ex(_holder.socket_name) != 0:
+                    _start_holder(connection)
                 elif not is_trusted(connection):
                     raise PermissionError("another user's program has the socket of the pod network")
-                said, namespaces, _, _ = socket.recv_fds(connection, 1024, 2)
-                if said:
-                    _take(said.decode(errors="replace"), *namespaces)
-                    _membership.connection = connection.dup()
-                    launcher.HELD_BY_SPAWNER[:] = [_membership.connection.fileno()]
+                message, namespaces, _, _ = socket.recv_fds(connection, bufsize=1024, maxfds=2)
+                if message:
+                    _adopt_namespaces(message.decode(errors="replace"), *namespaces)
+                    _holder.connection = connection.dup()
+                    # A new spawner inherits the connection, and so keeps the holder running for its pods.
+                    launcher.HELD_BY_SPAWNER[:] = [_holder.connection.fileno()]
                     return
             except OSError as error:
-                # Another agent is starting a keeper, or the last one is just ending.
+                # Retry if another agent is just starting a holder, or if the last holder is just exiting.
                 if error.errno not in (errno.EADDRINUSE, errno.ECONNRESET):
                     raise
-        time.sleep(_PAUSE_S)
-    raise OSError("the process that keeps the pod network does not start")
+        time.sleep(_CONNECT_PAUSE_SECONDS)
+    raise OSError("the process that holds the pod network does not start")
 
 
-def _start_keeper(connection: socket.socket) -> None:
+def _start_holder(connection: socket.socket) -> None:
+    """Starts the holder, and connects `connection` to it. Creates the namespaces if they do not exist."""
     with socket.socket(socket.AF_UNIX) as listener:
-        listener.bind(_membership.name)
+        listener.bind(_holder.socket_name)
         listener.listen(socket.SOMAXCONN)
-        connection.connect(_membership.name)
-        if not user_ids.own.count:
+        # The connection is queued before the holder starts, so the holder always has a first client.
+        connection.connect(_holder.socket_name)
+        if not _is_in_user_namespace():
             with open(user_namespace.create(), "rb", buffering=0) as namespace:
                 user_namespace.enter(namespace.fileno())
-        network = os.dup(netns.pod_network.fd) if netns.pod_network.is_rootless else netns.create()
+        network_fd = os.dup(netns.pod_network.fd) if netns.pod_network.is_rootless else netns.create()
         try:
-            given = (listener.fileno(), network)
-            words = [
-                sys.executable,
-                "-P",
-                "-m",
-                "orchestra_agent.network.rootless.namespace_holder",
-                *map(str, given),
-            ]
-            words += [_TUNNEL] * (_membership.network == _TUNNEL)
-            quiet = subprocess.DEVNULL
-            # It outlives this agent, and must not keep the agent's output open.
-            subprocess.call(
-                words, stdin=quiet, stdout=quiet, stderr=quiet, pass_fds=given, start_new_session=True
-            )
+            fds = (listener.fileno(), network_fd)
+            argv = [sys.executable, "-P", "-m", "orchestra_agent.network.rootless.namespace_holder"]
+            argv += map(str, fds)
+            if _holder.network_id == _TUNNEL:
+                argv.append(_TUNNEL)
+            null = subprocess.DEVNULL
+            # The holder outlives this agent, so it must not keep the agent's output open. The call returns as
+            # soon as the holder has forked.
+            subprocess.call(argv, stdin=null, stdout=null, stderr=null, pass_fds=fds, start_new_session=True)
         finally:
-            os.close(network)
+            os.close(network_fd)
 
 
-def _take(said: str, user: int, network: int) -> None:
-    with open(user, "rb", buffering=0), open(network, "rb", buffering=0):
-        if not user_ids.own.count:
-            user_namespace.enter(user)
-        node = netns.pod_network
-        if not user_namespace.is_current(user) or (
-            node.is_rootless and not os.path.sameopenfile(network, node.fd)
+def _is_in_user_namespace() -> bool:
+    # This is the number of ids that the namespace maps, which is 0 until the process has entered it.
+    return user_ids.own.count > 0
+
+
+def _adopt_namespaces(message: str, user_fd: int, network_fd: int) -> None:
+    """Makes the agent use the namespaces that the holder has sent, and closes these two file descriptors."""
+    with open(user_fd, "rb", buffering=0), open(network_fd, "rb", buffering=0):
+        if not _is_in_user_namespace():
+            user_namespace.enter(user_fd)
+        pod_network = netns.pod_network
+        # An agent cannot switch to other namespaces, because its pods are in the old ones.
+        if not user_namespace.is_current(user_fd) or (
+            pod_network.is_rootless and not os.path.sameopenfile(network_fd, pod_network.fd)
         ):
-            raise OSError("other agents have made a new pod network: run this one once with --stop-pods")
-        if said != "+":
-            raise OSError(said)
-        if not node.is_rootless:
-            node.fd = os.dup(network)
-            node.tunnel_source = uplink.ADDRESS if _membership.network == _TUNNEL else None
+            raise OSError("other agents have made a new pod network: run this agent once with --stop-pods")
+        if message != READY_MESSAGE:
+            raise OSError(message)
+        if not pod_network.is_rootless:
+            pod_network.fd = os.dup(network_fd)
+            pod_network.tunnel_source = uplink.ADDRESS if _holder.network_id == _TUNNEL else None
 
 
 async def supervise_holder() -> None:
-    """Starts a new keeper for the same namespaces whenever the old one ends, until it is cancelled."""
-    while (connection := _membership.connection) is not None:
+    """Starts a new holder for the same namespaces whenever the holder exits. Runs until it is cancelled."""
+    while (connection := _holder.connection) is not None:
         connection.setblocking(False)
         try:
+            # The holder sends nothing more, so this read ends only when the holder exits.
             await asyncio.get_running_loop().sock_recv(connection, 1)
-            log.warning("the process that keeps the pod network has ended: starting another")
-            await in_thread(_meet)
+            log.warning("the process that holds the pod network has exited: starting another")
+            await in_thread(_connect_to_holder)
         except OSError as error:
-            log.warning("pods have no way out of their network", why=error)
-            await asyncio.sleep(_AGAIN_S)
+            log.warning("pods cannot reach anything outside the pod network", why=error)
+            await asyncio.sleep(_RESTART_PAUSE_SECONDS)
         else:
             connection.close()

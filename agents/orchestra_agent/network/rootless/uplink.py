@@ -1,10 +1,16 @@
-"""The way out of an ordinary user's pod network: slirp4netns, which turns packets into the user's sockets.
+"""Starts slirp4netns, which connects an ordinary user's (rootless) pod network to the machine's network.
 
-The network has no loopback of its own. So a Service whose endpoint is on the machine's loopback, such as a
-master or a pod without an image, leads out through slirp4netns too. A node's rules keep pods from going there
-by themselves.
+That pod network is in its own network namespace. slirp4netns reads its packets from a tap device, and relays
+them through ordinary sockets of the user. `namespace_holder.py` calls `start`, and restarts the program.
 
-Other machines reach the pods through the tunnel, whose UDP port slirp4netns forwards. Source: slirp4netns(1).
+The namespace's loopback device stays down, so packets to loopback addresses also leave through slirp4netns.
+That is how a Service reaches an endpoint on the machine's loopback, such as the API server. The node's
+nftables rules keep pods from connecting to such addresses directly.
+
+Other machines reach the pods through the VXLAN tunnel, whose UDP port slirp4netns forwards into the
+namespace.
+
+Source: slirp4netns(1).
 """
 
 import json
@@ -25,31 +31,39 @@ from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.runtime.spawner.linux import syscalls
 
 _DEVICE: Final = "tap0"
-# Link-local addresses, so that they hide no network that pods may need.
-_RANGE: Final = IPv4Network("169.254.79.0/24")
-_ROUTER = _RANGE[2]
-ADDRESS = _RANGE[100]
-# slirp4netns handles one packet at a time, so large ones are several times as fast. The tunnel's packets
-# have to fit the machine's network.
+# The subnet of the tap device. It is link-local, so that it hides no network that pods may need.
+_SUBNET: Final = IPv4Network("169.254.79.0/24")
+# By slirp4netns' convention, it has the address 2 of the subnet, and the namespace has the address 100.
+_ROUTER = _SUBNET[2]
+ADDRESS = _SUBNET[100]
+# slirp4netns handles one packet at a time, so a large MTU is several times as fast. But with the tunnel,
+# packets have to fit the machine's real network.
 _MTU = 65520
 _TUNNEL_MTU = 1500
-_START_S: Final = 30.0
-# slirp4netns takes the addresses of its range for the machine's 127.0.0.1.
-_GUARD: Final = f"""table ip orchestra-uplink {{
-    chain forwarded {{ type filter hook forward priority 0; ip daddr {_RANGE} drop; }}
+_START_TIMEOUT_SECONDS: Final = 30.0
+# slirp4netns translates the addresses of its subnet to the machine's 127.0.0.1, which pods must not reach.
+_BLOCK_SUBNET_RULES: Final = f"""table ip orchestra-uplink {{
+    chain forwarded {{ type filter hook forward priority 0; ip daddr {_SUBNET} drop; }}
 }}"""
 
 
-def start(network: int, alive: int, *, with_tunnel: bool) -> "subprocess.Popen[bytes]":
-    """Connects a network namespace until the pipe `alive` is closed. Blocks. Raises: OSError."""
-    netns.call_in(network, nftables.commit, [_GUARD])
+def start(namespace: int, exit_fd: int, *, with_tunnel: bool) -> "subprocess.Popen[bytes]":
+    """Starts slirp4netns for the network namespace with this file descriptor, and blocks until it works.
+
+    `exit_fd` is the read end of a pipe. slirp4netns exits when the write end is closed. Raises: OSError.
+    """
+    netns.call_in(namespace, nftables.commit, [_BLOCK_SUBNET_RULES])
     mtu = _TUNNEL_MTU if with_tunnel else _MTU
     with tempfile.TemporaryDirectory() as folder:
-        process = _run(network, alive, f"--mtu={mtu}", *[f"--api-socket={folder}/api"] * with_tunnel)
+        api_socket = f"{folder}/api"
+        flags = [f"--mtu={mtu}"]
+        if with_tunnel:
+            flags.append(f"--api-socket={api_socket}")
+        process = _launch(namespace, exit_fd, flags)
         try:
-            netns.call_in(network, _configure, mtu)
+            netns.call_in(namespace, _configure_tap_device, mtu)
             if with_tunnel:
-                _forward_tunnel(f"{folder}/api")
+                _forward_tunnel_port(api_socket)
         except OSError:
             process.kill()
             process.wait()
@@ -57,22 +71,24 @@ def start(network: int, alive: int, *, with_tunnel: bool) -> "subprocess.Popen[b
     return process
 
 
-def _run(network: int, alive: int, *flags: str) -> "subprocess.Popen[bytes]":
-    ready, say_ready = os.pipe()
-    words = [
+def _launch(namespace: int, exit_fd: int, flags: list[str]) -> "subprocess.Popen[bytes]":
+    """Runs slirp4netns, and waits until it reports that it is ready."""
+    ready_read, ready_write = os.pipe()
+    argv = [
         rootless.find_program("slirp4netns") or "slirp4netns", "--enable-sandbox", "--enable-seccomp",
-        *flags, f"--cidr={_RANGE}", f"--ready-fd={say_ready}", f"--exit-fd={alive}",
-        "--netns-type=path", f"/proc/self/fd/{network}", _DEVICE,
+        *flags, f"--cidr={_SUBNET}", f"--ready-fd={ready_write}", f"--exit-fd={exit_fd}",
+        "--netns-type=path", f"/proc/self/fd/{namespace}", _DEVICE,
     ]  # fmt: skip
-    log = syscalls.memfd_create("slirp4netns")
-    with open(ready, "rb", buffering=0) as answer, open(log, errors="replace") as output:
+    log_fd = syscalls.memfd_create("slirp4netns")
+    with open(ready_read, "rb", buffering=0) as ready, open(log_fd, errors="replace") as output:
         try:
             process = subprocess.Popen(
-                words, stdout=subprocess.DEVNULL, stderr=output, pass_fds=(network, say_ready, alive)
+                argv, stdout=subprocess.DEVNULL, stderr=output, pass_fds=(namespace, ready_write, exit_fd)
             )
         finally:
-            os.close(say_ready)
-        if not select.select([answer], [], [], _START_S)[0] or not answer.read(1):
+            os.close(ready_write)
+        readable, _, _ = select.select([ready], [], [], _START_TIMEOUT_SECONDS)
+        if not readable or not ready.read(1):
             process.kill()
             process.wait()
             output.seek(0)
@@ -80,22 +96,24 @@ def _run(network: int, alive: int, *flags: str) -> "subprocess.Popen[bytes]":
     return process
 
 
-def _forward_tunnel(path: str) -> None:
+def _forward_tunnel_port(api_socket: str) -> None:
+    """Makes slirp4netns forward the machine's VXLAN port into the namespace, through its JSON API."""
     ports = {"proto": "udp", "host_port": VXLAN_PORT, "guest_addr": str(ADDRESS), "guest_port": VXLAN_PORT}
     with socket.socket(socket.AF_UNIX) as api:
-        api.settimeout(_START_S)
-        api.connect(path)
+        api.settimeout(_START_TIMEOUT_SECONDS)
+        api.connect(api_socket)
         api.sendall(json.dumps({"execute": "add_hostfwd", "arguments": ports}).encode())
         api.shutdown(socket.SHUT_WR)
+        # The reply has the key "return" on success, and "error" otherwise.
         if b'"return"' not in api.recv(4096):
             raise OSError(f"another program has UDP port {VXLAN_PORT}, which the pods' tunnel needs")
 
 
-def _configure(mtu: int) -> None:
+def _configure_tap_device(mtu: int) -> None:
     with Rtnetlink() as kernel:
         link = kernel.link(_DEVICE).ifindex
         devices.set_sysctl(f"ipv4/conf/{_DEVICE}/route_localnet", 1)
         kernel.set_up(link, mtu=mtu)
         kernel.add_address(link, ADDRESS)
-        kernel.set_route(Route(_RANGE, link))
+        kernel.set_route(Route(_SUBNET, link))
         kernel.set_route(Route(IPv4Network("0.0.0.0/0"), link, _ROUTER))

@@ -1,7 +1,14 @@
-"""The user namespace in which an ordinary user is root, and has the ids of /etc/subuid as further users.
+"""Creates and enters the user namespace of an agent that runs as an ordinary user.
 
-The whole agent enters it, so that the spawner, the puller and the copier work with files of every owner as
-they do for root. The map is that of rootless podman. Source: user_namespaces(7), newuidmap(1).
+In that namespace the user is root, and the subordinate ids from /etc/subuid and /etc/subgid are the other
+users and groups, as with rootless podman. The whole agent enters it, so that its helper processes can handle
+files of every owner as they do under root. One of these helpers is the spawner, the parent of all containers.
+It outlives the agent, so a restarted agent has to enter the namespace that its spawner is in.
+
+`setup.py` calls this module when an agent starts, and so do the commands that delete an agent's files. The
+outcome is recorded in `own`, the process-wide record of `node/user_ids.py`.
+
+Source: user_namespaces(7), newuidmap(1).
 """
 
 import os
@@ -17,36 +24,43 @@ from orchestra_agent.runtime.launcher import SpawnerFiles
 from orchestra_agent.runtime.spawner.isolation import namespaces
 from orchestra_agent.runtime.spawner.linux import process_tags, syscalls
 
-_MAPS: Final = ("uid_map", "gid_map")
+_ID_MAP_FILES: Final = ("uid_map", "gid_map")
+# The message for success on the pipes between `create` and its child. Any other message is an error.
+_OK: Final = b"+"
 
 
 class UserNamespaceUnavailable(OrchestraError):
-    """The machine does not allow what an ordinary user's agent has tried. The message says why."""
+    """The agent cannot have a user namespace with subordinate ids. The message gives the reason to users."""
 
 
 def open_spawner_namespace(data_dir: Path) -> int | None:
-    """Opens the user namespace of a living spawner, which its agent has to share. None if there is none.
+    """Returns a file descriptor of the user namespace of the agent's running spawner, or None if none runs.
 
-    Raises: Unavailable if that spawner has only one id, or if the node has to stay with one.
+    Raises: UserNamespaceUnavailable if the agent has to stay without subordinate ids, because its spawner or
+    its images date from a time when it had none.
     """
     if Layout(data_dir / "images").has_unmarked_images:
-        # With more ids the node would have to pull them again, and their users could not write their volumes.
+        # Version 0.4.0 has unpacked these images with a single owner. With subordinate ids, the node would
+        # have to pull them again, and their containers could no longer write to their volumes.
         raise UserNamespaceUnavailable(
             rootless.why_no_ids()
             or f"the agent's images {rootless.PREDATE_IDS_MESSAGE}: stop their pods, run "
             "`orchestra image prune`, and start the agent again"
         )
+    # The spawner is found by the node's tag, a random number that is stored twice in the data directory. An
+    # agent without a tag has never run.
     files = SpawnerFiles(data_dir)
     if not files.tag.exists() and not files.tag_copy.exists():
         return None
     for pid in sorted(process_tags.spawners(files.node_tag())):
         try:
             namespace = os.open(f"/proc/{pid}/ns/user", os.O_RDONLY)
-            lines = Path(f"/proc/{pid}/uid_map").read_text().splitlines()
+            uid_map = Path(f"/proc/{pid}/uid_map").read_text().splitlines()
         except OSError:
-            # It has just ended.
+            # The process has just exited.
             continue
-        if len(lines) > 1 and not is_current(namespace):
+        # The first line maps root, and any further lines map subordinate ids.
+        if len(uid_map) > 1 and not is_current(namespace):
             return namespace
         os.close(namespace)
         raise UserNamespaceUnavailable(
@@ -57,95 +71,108 @@ def open_spawner_namespace(data_dir: Path) -> int | None:
 
 
 def is_current(namespace: int) -> bool:
-    """Returns whether this process is in a user namespace."""
+    """Returns whether this process is in the user namespace that has this file descriptor."""
     return os.path.samestat(os.fstat(namespace), os.stat("/proc/self/ns/user"))
 
 
 def create() -> int:
-    """Makes a namespace in which containers can run, and opens it. Raises: Unavailable.
+    """Creates a user namespace in which containers can run, and returns its file descriptor.
 
-    A child process tries everything first, because nothing leads back out of a user namespace.
+    A child process creates and tests the namespace, because a process can never leave a user namespace that
+    turns out not to work. Raises: UserNamespaceUnavailable.
     """
     if why := rootless.why_no_ids():
         raise UserNamespaceUnavailable(why)
-    (answers, answer), (mapped, say_mapped) = os.pipe(), os.pipe()
-    if not (pid := os.fork()):
+    from_child, to_parent = os.pipe()
+    from_parent, to_child = os.pipe()
+    pid = os.fork()
+    if pid == 0:
         try:
-            os.close(say_mapped)
-            _try_out(answer, mapped)
+            os.close(to_child)
+            _run_child(to_parent, from_parent)
         finally:
             os._exit(0)
-    os.close(answer)
-    os.close(mapped)
+    os.close(to_parent)
+    os.close(from_parent)
     try:
-        _expect(answers)
-        _map(pid)
-        os.write(say_mapped, b"+")
-        _expect(answers)
+        _expect_ok(from_child)
+        _write_id_maps(pid)
+        os.write(to_child, _OK)
+        _expect_ok(from_child)
         return os.open(f"/proc/{pid}/ns/user", os.O_RDONLY)
     except (UserNamespaceUnavailable, OSError) as error:
         raise UserNamespaceUnavailable(rootless.why_no_namespaces() or str(error)) from None
     finally:
-        os.close(answers)
-        os.close(say_mapped)
+        os.close(from_child)
+        os.close(to_child)
         os.waitpid(pid, 0)
 
 
-def _try_out(answer: int, mapped: int) -> None:
-    """Runs in the child. It answers `+` or an error, before it has its ids and afterwards."""
+def _run_child(to_parent: int, from_parent: int) -> None:
+    """Creates the namespace, waits for its id maps, and tests it. Reports _OK or an error twice."""
     try:
         syscalls.unshare(syscalls.CLONE_NEWUSER)
     except OSError as error:
-        os.write(answer, str(error.strerror).encode())
+        os.write(to_parent, str(error.strerror).encode())
         return
-    os.write(answer, b"+")
-    if os.read(mapped, 1):
-        os.write(answer, namespaces.why_unavailable().encode() or b"+")
-        os.read(mapped, 1)
+    os.write(to_parent, _OK)
+    if os.read(from_parent, 1):
+        # This tests whether the other namespaces that containers need can be created.
+        os.write(to_parent, namespaces.why_unavailable().encode() or _OK)
+        # Stay alive until the parent has opened the namespace and closes the pipe.
+        os.read(from_parent, 1)
 
 
-def _expect(answers: int) -> None:
-    if (said := os.read(answers, 512).decode(errors="replace")) != "+":
-        raise UserNamespaceUnavailable(f"this user cannot make namespaces here ({said or 'unknown'})")
+def _expect_ok(from_child: int) -> None:
+    if (message := os.read(from_child, 512)) != _OK:
+        reason = message.decode(errors="replace") or "unknown"
+        raise UserNamespaceUnavailable(f"this user cannot make namespaces here ({reason})")
 
 
-def _map(pid: int) -> None:
-    firsts = (os.getuid(), os.getgid())
-    for name, first, ranges in zip(
-        ("newuidmap", "newgidmap"), firsts, rootless.subordinate_id_ranges(), strict=True
+def _write_id_maps(pid: int) -> None:
+    """Maps the id 0 in a process's namespace to this user, and the ids from 1 on to the subordinate ids."""
+    own_ids = (os.getuid(), os.getgid())
+    for program, own_id, id_ranges in zip(
+        ("newuidmap", "newgidmap"), own_ids, rootless.subordinate_id_ranges(), strict=True
     ):
-        words = [rootless.find_program(name), pid, 0, first, 1]
-        inside = 1
-        for each in ranges:
-            words += [inside, *each]
-            inside += each.size
-        done = subprocess.run(
-            list(map(str, words)),
+        # Each mapping is three arguments: the first id inside, the first id outside, and the number of ids.
+        argv = [rootless.find_program(program), pid, 0, own_id, 1]
+        next_inside_id = 1
+        for id_range in id_ranges:
+            argv += [next_inside_id, *id_range]
+            next_inside_id += id_range.size
+        result = subprocess.run(
+            list(map(str, argv)),
             stdin=subprocess.DEVNULL,
             capture_output=True,
             errors="replace",
             check=False,
         )
-        if done.returncode:
+        if result.returncode:
             raise UserNamespaceUnavailable(
-                done.stderr.strip()[:300] or f"{name} has exited with {done.returncode}"
+                result.stderr.strip()[:300] or f"{program} has exited with {result.returncode}"
             )
 
 
 def enter(namespace: int) -> None:
-    """Makes this process root of a namespace, for good. It must have one thread. Raises: OSError."""
-    user = os.geteuid()
-    # Afterwards the user database would name root's.
+    """Enters a user namespace as its root, permanently. The process must have one thread. Raises: OSError."""
+    uid_on_machine = os.geteuid()
+    # Afterwards, a lookup of the home directory would return that of root.
     os.environ.setdefault("HOME", os.path.expanduser("~"))
     syscalls.setns(namespace, syscalls.CLONE_NEWUSER)
-    maps = [Path("/proc/self", name).read_text().split() for name in _MAPS]
-    own.user, own.maps = user, "\n".join(map(" ".join, maps))
-    own.count = min(sum(map(int, words[2::3])) for words in maps)
+    id_maps = [Path("/proc/self", name).read_text().split() for name in _ID_MAP_FILES]
+    own.user = uid_on_machine
+    own.maps = "\n".join(" ".join(fields) for fields in id_maps)
+    # Every third field of a map is the size of a range. Only ids that exist as both user and group count.
+    own.count = min(sum(map(int, fields[2::3])) for fields in id_maps)
 
 
 def enter_for(data_dir: Path) -> None:
-    """Enters the namespace that owns an agent's files, if the user is an ordinary one and can have it."""
-    if not os.geteuid():
+    """Enters a user namespace that owns the files in an agent's data directory. Does nothing for root.
+
+    If that fails, the reason is recorded in `own.why_not`, and the process goes on without the namespace.
+    """
+    if os.geteuid() == 0:
         return
     try:
         with open(open_spawner_namespace(data_dir) or create(), "rb", buffering=0) as namespace:

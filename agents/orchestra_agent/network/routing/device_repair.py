@@ -1,6 +1,10 @@
-"""Puts back what another program has changed in a node's devices. All functions block, and raise OSError.
+"""Repairs the devices of a node's pod network after another program, such as a network manager, changed them.
 
-Nothing is written that is already right, because each write causes a notification, and so the next look.
+`node_routes.py` calls `repair` after each change of the machine's network. Only what is wrong is written,
+because each write causes a netlink notification, and so another call. All functions block, and raise OSError.
+
+The gateway device has the node's own addresses in its pod CIDRs. Each pod has a veth pair, whose name and
+addresses follow from its pod number: the offset of the pod's address in the node's CIDR.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -24,74 +28,78 @@ class KernelSnapshot(NamedTuple):
 
     @classmethod
     def read(cls, kernel: Rtnetlink) -> "KernelSnapshot":
-        """Asks the kernel."""
+        """Takes a snapshot."""
         return cls({link.name: link for link in kernel.links()}, kernel.routes(), kernel.neighbours())
 
-    def holders(self, ip: Ip) -> set[int]:
-        """Returns the numbers of the devices that have an address."""
+    def links_with_address(self, ip: Ip) -> set[int]:
+        """Returns the ifindex of each device that has an address."""
+        # The kernel adds a route of the type "local" for each address.
         return {route.link for route in self.routes if route.kind == LOCAL and ip in route.to}
 
-    def is_whole(self, link: Link | None, layout: NetworkLayout) -> bool:
-        """Whether a device is up and has the gateway's addresses."""
-        has_all = link is not None and all(
-            link.ifindex in self.holders(each.gateway) for each in layout.families
-        )
-        return link is not None and link.is_up and has_all
+    def is_up_with_gateway_addresses(self, link: Link | None, layout: NetworkLayout) -> bool:
+        """Whether a device exists, is up, and has the node's gateway address of each IP family."""
+        if link is None or not link.is_up:
+            return False
+        return all(link.ifindex in self.links_with_address(family.gateway) for family in layout.families)
 
 
-def repair(kernel: Rtnetlink, layout: NetworkLayout, numbers: Sequence[int]) -> KernelSnapshot:
-    """Mends the gateway, the devices of the pods with these numbers, and forwarding.
+def repair(kernel: Rtnetlink, layout: NetworkLayout, pod_numbers: Sequence[int]) -> KernelSnapshot:
+    """Repairs the gateway device, the devices of these pods, and the forwarding sysctls.
 
-    Returns what the kernel has afterwards. A pod's device that is gone stays so.
+    Returns a snapshot from after the repairs. A pod's device that was deleted is not created again here.
     """
-    found = KernelSnapshot.read(kernel)
-    mended = []
-    has_proxy = all(found.holders(each.proxy_address) for each in layout.families)
-    if not (has_proxy and found.is_whole(found.links.get(layout.names.gateway_device), layout)):
+    snapshot = KernelSnapshot.read(kernel)
+    repaired = []
+    gateway = snapshot.links.get(layout.names.gateway_device)
+    has_proxy_addresses = all(snapshot.links_with_address(each.proxy_address) for each in layout.families)
+    if not (has_proxy_addresses and snapshot.is_up_with_gateway_addresses(gateway, layout)):
         devices.make_gateway(layout)
-        mended.append(layout.names.gateway_device)
-    for link, number in _damaged_pods(found, layout, numbers):
-        # A pod may end at any moment, and take its device along.
+        repaired.append(layout.names.gateway_device)
+    for link, number in _damaged_pod_links(snapshot, layout, pod_numbers):
+        # A pod may end at any moment, which deletes its device.
         with devices.ignore_missing_device():
             devices.bring_up_pod_link(kernel, layout, link.name)
             devices.route_to_pod(kernel, layout, number, link.ifindex)
-            mended.append(link.name)
-    mended += _mend_forwarding(kernel, layout, found)
-    if not mended:
-        return found
-    log.warning("something has changed the node's network: putting it back", what=", ".join(mended[:8]))
+            repaired.append(link.name)
+    repaired += _repair_forwarding(kernel, layout, snapshot)
+    if not repaired:
+        return snapshot
+    log.warning("something has changed the node's network: repaired it", what=", ".join(repaired[:8]))
     return KernelSnapshot.read(kernel)
 
 
-def _damaged_pods(
-    found: KernelSnapshot, layout: NetworkLayout, numbers: Iterable[int]
+def _damaged_pod_links(
+    snapshot: KernelSnapshot, layout: NetworkLayout, pod_numbers: Iterable[int]
 ) -> Iterator[tuple[Link, int]]:
+    """Yields each pod's device that is down or has a wrong route, neighbour or MAC, with its pod number."""
     primary = layout.families[0]
-    routes = {(route.to.network_address, route.link) for route in found.routes if route.table == MAIN_TABLE}
-    for number in numbers:
-        if (link := found.links.get(layout.names.pod_device(number))) is None:
+    routes = {
+        (route.to.network_address, route.link) for route in snapshot.routes if route.table == MAIN_TABLE
+    }
+    for number in pod_numbers:
+        if (link := snapshot.links.get(layout.names.pod_device(number))) is None:
             continue
-        mac = mac_of(primary.node_cidr[number])
-        is_reached = all(
-            (ip, link.ifindex) in routes and Neighbour(link.ifindex, ip, mac) in found.neighbours
+        pod_mac = mac_of(primary.node_cidr[number])
+        is_routed = all(
+            (ip, link.ifindex) in routes and Neighbour(link.ifindex, ip, pod_mac) in snapshot.neighbours
             for ip in (family.node_cidr[number] for family in layout.families)
         )
-        if not (is_reached and link.is_up and link.mac == mac_of(primary.gateway)):
+        if not (is_routed and link.is_up and link.mac == mac_of(primary.gateway)):
             yield link, number
 
 
-def _mend_forwarding(kernel: Rtnetlink, layout: NetworkLayout, found: KernelSnapshot) -> list[str]:
-    mended = devices.start_forwarding(layout)
+def _repair_forwarding(kernel: Rtnetlink, layout: NetworkLayout, snapshot: KernelSnapshot) -> list[str]:
+    """Turns forwarding on wherever pods' packets need it. Returns what was changed, for the log."""
+    repaired = devices.start_forwarding(layout)
     if layout.family(4):
-        # IPv4 also has a switch for each device, which network managers reset.
-        stopped = kernel.links_without_forwarding()
-        uplinks = found.holders(layout.address) if stopped else set()
-        for name, link in found.links.items():
-            is_used = link.ifindex in uplinks or name.startswith(
-                (layout.names.pod_device_prefix, layout.names.tunnel_device)
-            )
-            if link.ifindex in stopped and is_used:
+        # IPv4 also has a sysctl for each device, which network managers reset.
+        not_forwarding = kernel.links_without_forwarding()
+        uplinks = snapshot.links_with_address(layout.address) if not_forwarding else set()
+        own_prefixes = (layout.names.pod_device_prefix, layout.names.tunnel_device)
+        for name, link in snapshot.links.items():
+            carries_pod_traffic = link.ifindex in uplinks or name.startswith(own_prefixes)
+            if link.ifindex in not_forwarding and carries_pod_traffic:
                 with devices.ignore_missing_device():
                     devices.set_sysctl(f"ipv4/conf/{name}/forwarding", 1)
-                    mended.append(f"forwarding on {name}")
-    return mended
+                    repaired.append(f"forwarding on {name}")
+    return repaired

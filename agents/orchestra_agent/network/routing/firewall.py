@@ -1,4 +1,10 @@
-"""Follows the machine's firewall: opens it for pods if that is possible, and tries whether they pass."""
+"""Makes the machine's firewall accept pods' packets if possible, and tests whether they really pass.
+
+The agent can add rules only to iptables, which Docker and ufw use. To detect drops by any other firewall, it
+creates two temporary network namespaces, connects them like pods, and sends real packets. `NodeNetwork` runs
+this check when it creates the pod network and in the background, and reports the result in the Node condition
+PodNetwork. A pod number is the offset of a pod's address in the node's pod CIDR.
+"""
 
 import asyncio
 import contextlib
@@ -20,38 +26,41 @@ from orchestra_agent.network.pod_network.links import PodLinks
 
 log = get_logger("agent.network")
 
-# The kernel delivers within a machine at once; only a new device may take a moment.
-_TRIES = 10
-_TRY_S = 0.1
-_POLL_S: Final = 3.0
-# A firewall that starts makes many changes. They are looked at together, after this time.
-_BATCH_WAIT_S: Final = 0.5
+# Each test packet is sent up to this many times, with this timeout. Within a machine the kernel delivers at
+# once, but a new device may need a moment.
+_SEND_ATTEMPTS = 10
+_RECEIVE_TIMEOUT_SECONDS = 0.1
+# How often iptables-legacy is polled, and how long the monitor pauses when it could not make a check.
+_POLL_SECONDS: Final = 3.0
+# A check is delayed by this time, because a firewall that starts makes many changes in a row.
+_DEBOUNCE_SECONDS: Final = 0.5
 
 
 class FirewallMonitor:
-    """What the machine's other rules do to pods. `changed` is called when `problem` has changed."""
+    """Repeats the check when another program changes its rules. Calls `on_change` when `problem` changes."""
 
-    def __init__(self, pods: PodLinks, changed: Callable[[], None]) -> None:
+    def __init__(self, pods: PodLinks, on_change: Callable[[], None]) -> None:
         self._pods = pods
-        self._changed = changed
-        # A sentence that says which packets are dropped, or "".
+        self._on_change = on_change
+        # A message for users about the packets that the firewall drops, or "" if it drops none.
         self.problem = ""
-        # The ports of the node's proxy. With None, the ports of an earlier agent stay open.
+        # The ports of the node's ingress proxy. While this is None, the ports that are open stay open, which
+        # preserves them across a restart of the agent.
         self._ports: frozenset[int] | None = None
-        self._is_due = asyncio.Event()
-        self._is_due.set()
-        pods.rules.on_foreign_change = self._is_due.set
+        self._check_needed = asyncio.Event()
+        self._check_needed.set()
+        pods.rules.on_foreign_change = self._check_needed.set
 
     def open_ports(self, ports: frozenset[int]) -> None:
-        """Lets clients reach these TCP ports of the machine and no others, as they reach node ports."""
+        """Sets the TCP ports of the node's ingress proxy, which are open to all clients like node ports."""
         if ports != self._ports:
             self._ports = ports
-            self._is_due.set()
+            self._check_needed.set()
 
     async def check(self, layout: NetworkLayout) -> str:
-        """Opens iptables, and returns which packets are still dropped, or "". Raises: OSError.
+        """Adds the accept rules to iptables. Returns a message about packets that are still dropped, or "".
 
-        The node's rules must be in the kernel.
+        The node's nftables rules must be in the kernel. Raises: OSError.
         """
         if not await asyncio.to_thread(_has_foreign_rules, layout):
             return ""
@@ -63,111 +72,120 @@ class FirewallMonitor:
         except OSError as error:
             log.warning("cannot add rules for pods to the firewall", why=error)
         async with self._pods.device_lock:
-            numbers = self._pods.pool.free_numbers(layout)[-2:]
-            return (
-                await in_thread(find_dropped_traffic, layout, numbers) if len(numbers) == 2 else self.problem
-            )
+            pod_numbers = self._pods.pool.free_numbers(layout)[-2:]
+            if len(pod_numbers) < 2:
+                # A full node has no addresses for the test, so the last result stands.
+                return self.problem
+            return await in_thread(find_dropped_traffic, layout, pod_numbers)
 
-    async def run(self, changing: asyncio.Lock) -> None:
+    async def run(self, layout_lock: asyncio.Lock) -> None:
         """Checks after each change of another program's rules, until it is cancelled.
 
-        `device_lock` is held while the layout changes.
+        `layout_lock` keeps the node's address ranges and devices from changing during a check.
         """
-        outline = b""
-        last = ""
+        fingerprint = b""
+        last_result = ""
         while True:
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(_POLL_S):
-                    await self._is_due.wait()
-            before, outline = outline, self._legacy_outline(outline)
-            if outline == before and not self._is_due.is_set():
+                async with asyncio.timeout(_POLL_SECONDS):
+                    await self._check_needed.wait()
+            previous_fingerprint = fingerprint
+            fingerprint = self._legacy_fingerprint(previous_fingerprint)
+            if fingerprint == previous_fingerprint and not self._check_needed.is_set():
                 continue
-            self._is_due.set()
-            await asyncio.sleep(_BATCH_WAIT_S)
-            async with changing:
-                found = await self._check_again()
-            # A reload of the firewall may drop packets for a moment, so a problem has to show twice.
-            if found and found != last:
-                self._is_due.set()
-            elif found is not None and found != self.problem:
-                self.problem = found
-                self._changed()
-            last = found or ""
-            if found is None:
-                await asyncio.sleep(_POLL_S)
+            self._check_needed.set()
+            await asyncio.sleep(_DEBOUNCE_SECONDS)
+            async with layout_lock:
+                result = await self._try_check()
+            # A reload of the firewall may drop packets for a moment, so a problem has to occur twice in a
+            # row.
+            if result and result != last_result:
+                self._check_needed.set()
+            elif result is not None and result != self.problem:
+                self.problem = result
+                self._on_change()
+            last_result = result or ""
+            if result is None:
+                await asyncio.sleep(_POLL_SECONDS)
 
-    async def _check_again(self) -> str | None:
-        """Returns what `check` does, or None if that cannot be known at the moment."""
+    async def _try_check(self) -> str | None:
+        """Returns the result of `check`, or None if the check is not possible now and is still needed."""
         layout = self._pods.layout
         if layout is None:
-            self._is_due.clear()
+            self._check_needed.clear()
             return ""
         if self._pods.rules.is_current:
-            self._is_due.clear()
+            self._check_needed.clear()
             try:
                 return await self.check(layout)
             except OSError as error:
-                log.warning("cannot try whether the firewall lets pods' packets pass", why=error)
-                self._is_due.set()
+                log.warning("cannot test whether the firewall lets pods' packets pass", why=error)
+                self._check_needed.set()
         return None
 
-    def _legacy_outline(self, before: bytes) -> bytes:
+    def _legacy_fingerprint(self, fallback: bytes) -> bytes:
+        """Returns bytes that change with the rules of iptables-legacy, which sends no notifications."""
         families = self._pods.layout.families if self._pods.layout is not None else ()
         try:
             return b"".join(iptables.legacy_fingerprint(family.version) for family in families)
         except (BlockingIOError, PermissionError):
-            # The table has changed between two calls, or the agent lacks CAP_NET_RAW.
-            return before
+            # The table has changed while it was being read, or the agent lacks CAP_NET_RAW.
+            return fallback
 
 
 def _has_foreign_rules(layout: NetworkLayout) -> bool:
+    """Returns whether a program other than an agent has a table in nftables or in iptables-legacy."""
     return nftables.has_foreign_tables() or any(
-        iptables.has_legacy_table(each.version) for each in layout.families
+        iptables.has_legacy_table(family.version) for family in layout.families
     )
 
 
-def find_dropped_traffic(layout: NetworkLayout, numbers: Sequence[int]) -> str:
-    """Sends datagrams as two pods would, and returns a sentence that says which are dropped, or "".
+def find_dropped_traffic(layout: NetworkLayout, pod_numbers: Sequence[int]) -> str:
+    """Sends UDP datagrams as two pods would. Returns a message about the first kind that is dropped, or "".
 
-    `numbers` are two pod numbers that are not in use. The call blocks. Raises: OSError.
+    `pod_numbers` are two pod numbers that are not in use. The call blocks. Raises: OSError.
     """
     with contextlib.ExitStack() as stack:
         namespaces = []
-        for number in numbers:
+        for number in pod_numbers:
+            # Entering None creates a namespace. The kernel deletes it, and its devices, once it is closed.
             with netns.entered(None):
-                namespaces.append(netns.open_current())
-            stack.callback(os.close, namespaces[-1])
-            devices.connect_pod(layout, number, namespaces[-1], 1500)
+                namespace = netns.open_current()
+            stack.callback(os.close, namespace)
+            namespaces.append(namespace)
+            devices.connect_pod(layout, number, namespace, mtu=1500)
         for family in layout.families:
-            node = stack.enter_context(_bound(family.gateway))
+            node = stack.enter_context(_bound_udp_socket(family.gateway))
             pods = []
-            for number, namespace in zip(numbers, namespaces, strict=True):
+            for number, namespace in zip(pod_numbers, namespaces, strict=True):
                 with netns.entered(namespace):
-                    pods.append(stack.enter_context(_bound(family.node_cidr[number])))
-            for sender, receiver, host, where in (
-                (pods[0], pods[1], family.node_cidr[numbers[1]], "between pods"),
+                    pods.append(stack.enter_context(_bound_udp_socket(family.node_cidr[number])))
+            for sender, receiver, destination, description in (
+                (pods[0], pods[1], family.node_cidr[pod_numbers[1]], "between pods"),
+                # The node's rules translate this address to the node's own, as they do for DNS queries.
                 (pods[0], node, family.firewall_test_address, "from pods to the node's DNS"),
-                (node, pods[0], family.node_cidr[numbers[0]], "from the node to pods"),
+                (node, pods[0], family.node_cidr[pod_numbers[0]], "from the node to pods"),
             ):
-                if not any(_arrives(sender, receiver, host) for _ in range(_TRIES)):
+                if not any(_datagram_arrives(sender, receiver, destination) for _ in range(_SEND_ATTEMPTS)):
                     packets = "packets" if len(layout.families) == 1 else f"IPv{family.version} packets"
                     return (
-                        f"this machine's firewall drops {packets} {where}: let it accept those of the "
-                        'devices orch* ("Firewalls" in docs/network.md)'
+                        f"this machine's firewall drops {packets} {description}: let it accept the traffic "
+                        'of the devices orch* ("Firewalls" in docs/network.md)'
                     )
     return ""
 
 
-def _bound(ip: Ip) -> socket.socket:
-    with socket.socket(family_of(ip), socket.SOCK_DGRAM) as made:
-        made.bind((str(ip), 0))
-        return made.dup()
+def _bound_udp_socket(ip: Ip) -> socket.socket:
+    # The `with` closes the socket if binding fails, so the caller gets a duplicate.
+    with socket.socket(family_of(ip), socket.SOCK_DGRAM) as sock:
+        sock.bind((str(ip), 0))
+        return sock.dup()
 
 
-def _arrives(sender: socket.socket, receiver: socket.socket, host: Ip) -> bool:
-    # The sender gets this error if the rule that drops is on its own machine's way out.
+def _datagram_arrives(sender: socket.socket, receiver: socket.socket, destination: Ip) -> bool:
+    # Sending fails with this error if a rule in the sender's own output hook drops the packet.
     with contextlib.suppress(PermissionError):
-        sender.sendto(b"?", (str(host), receiver.getsockname()[1]))
-    waiting = select.poll()
-    waiting.register(receiver, select.POLLIN)
-    return bool(waiting.poll(_TRY_S * 1000) and receiver.recv(1))
+        sender.sendto(b"?", (str(destination), receiver.getsockname()[1]))
+    poller = select.poll()
+    poller.register(receiver, select.POLLIN)
+    return bool(poller.poll(_RECEIVE_TIMEOUT_SECONDS * 1000) and receiver.recv(1))

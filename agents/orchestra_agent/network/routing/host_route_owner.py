@@ -1,8 +1,9 @@
-"""Chooses the node whose rules serve the machine's own connections to cluster IPs.
+"""Elects the node whose nftables rules serve the connections from the machine's own programs to cluster IPs.
 
-Several nodes may share a machine, and the rules of a node whose agent has died go stale. So the agents
-compete for an abstract Unix socket, and the one that holds it routes the Service ranges to its device. The
-others connect to that socket in order to learn when its holder ends.
+Several nodes may share a machine, and the rules of a node whose agent has died become stale. So the agents
+compete for a lock, which is an abstract Unix socket. `node_routes.py` then gives the winner the preferred
+routes to the Service CIDRs. The other agents connect to that socket, in order to notice when the winner
+exits.
 """
 
 import asyncio
@@ -10,23 +11,28 @@ import contextlib
 import errno
 import socket
 
-# The pause between attempts. The holder may have bound its socket without listening yet.
-_RETRY_S = 0.05
+# The pause between attempts. A connection fails at once if the winner has bound but does not listen yet.
+_RETRY_SECONDS = 0.05
 
 
 async def acquire_host_route_lock(cluster: str) -> socket.socket:
-    """Waits until this agent holds its cluster's claim, which lasts until the returned socket is closed."""
+    """Waits until this agent has the lock, which it holds until the returned socket is closed.
+
+    `cluster` distinguishes the clusters on this machine, each of which has its own lock.
+    """
     name = f"\0orchestra-host-{cluster}"
     while True:
-        with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as claim:
+        with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as sock:
             try:
-                claim.bind(name)
-                claim.listen(socket.SOMAXCONN)
-                return claim.dup()
+                sock.bind(name)
+                sock.listen(socket.SOMAXCONN)
+                # The `with` closes the original.
+                return sock.dup()
             except OSError as error:
                 if error.errno != errno.EADDRINUSE:
                     raise
             with contextlib.suppress(ConnectionError, BlockingIOError):
-                claim.connect(name)
-                await asyncio.get_running_loop().sock_recv(claim, 1)
-        await asyncio.sleep(_RETRY_S)
+                sock.connect(name)
+                # The winner never accepts or sends, so this read ends only when its socket is closed.
+                await asyncio.get_running_loop().sock_recv(sock, 1)
+        await asyncio.sleep(_RETRY_SECONDS)

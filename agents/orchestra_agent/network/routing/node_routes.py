@@ -1,4 +1,13 @@
-"""Keeps a node's devices and routes as they should be, and checks that packets really get through."""
+"""Keeps a node's network devices and routes in their desired state, and checks that packets get through.
+
+`NodeNetwork` calls `NodeRoutes.sync` when the cluster's topology changes, and runs the four background tasks
+at the end of this file. A sync repairs the node's own devices (`device_repair.py`), and then writes the
+routes to the pod CIDRs of other nodes (`peers.py`). The path checks (`paths/checks.py`) probe these routes,
+and can override a route so that it uses the VXLAN tunnel or a smaller MTU.
+
+The layout is the node's address ranges and device names. A rootless agent runs as an ordinary user, and has
+its pod network in a separate network namespace, which slirp4netns connects to the machine's network.
+"""
 
 import asyncio
 import contextlib
@@ -28,17 +37,19 @@ if TYPE_CHECKING:
 
 log = get_logger("agent.network")
 
-# Notifications are handled in batches: one change of the machine's network causes many, and each new pod
-# causes some.
-_BATCH_WAIT_S: Final = 0.25
-_RETRY_S: Final = 5.0
+# The minimum time between two background syncs. It batches the kernel's notifications: one change of the
+# machine's network causes many of them, and each new pod causes some.
+_SYNC_INTERVAL_SECONDS: Final = 0.25
+# A failed sync is retried after this time, or at the next notification.
+_RETRY_SECONDS: Final = 5.0
 
 
 class NodeRoutes:
-    """The routes to other nodes, and the checks of those paths.
+    """Maintains the routes to other nodes, and runs the checks of those paths.
 
-    `device_lock` is held while the layout changes. `is_connected` says whether a master keeps the topology
-    current, and `changed` is called when `paths` or `faults` may have changed.
+    `layout_lock` is held while the layout changes. `is_connected` returns whether the agent is connected to
+    the control plane, so that the topology is current. `on_change` is called when `state`, `faults` or
+    `send_only_nodes` may have changed.
     """
 
     def __init__(
@@ -46,175 +57,197 @@ class NodeRoutes:
         peers: PeerRoutes,
         topology: Topology,
         pods: PodLinks,
-        changing: asyncio.Lock,
+        layout_lock: asyncio.Lock,
         is_connected: Callable[[], bool],
-        changed: Callable[[], None],
+        on_change: Callable[[], None],
     ) -> None:
         self._peers = peers
         self._topology = topology
         self._pods = pods
-        self._changing = changing
+        self._layout_lock = layout_lock
         self._is_connected = is_connected
-        self._changed = changed
-        self.paths = RoutingState()
-        self._serves_host = self._had_rootless = False
-        # None until there is a node on another machine.
+        self._on_change = on_change
+        # The result of the last sync.
+        self.state = RoutingState()
+        # Whether this node serves the machine's own connections to cluster IPs (see host_route_owner.py).
+        self._serves_host = False
+        # Whether this agent has turned checksum offload off on the tunnel, for the sake of rootless nodes.
+        self._is_offload_disabled = False
+        # None until the cluster has had a node on another machine.
         self._checks: PathChecks | None = None
-        # The layout for the checks' sockets, or None while there is nothing to check.
-        self._checked: NetworkLayout | None = None
-        self._checked_changed = asyncio.Event()
-        self._is_due = asyncio.Event()
-        self._verdicts_changed = asyncio.Event()
+        # The layout for which the probe sockets are opened, or None while there is no path to check.
+        self._probe_layout: NetworkLayout | None = None
+        self._probe_layout_changed = asyncio.Event()
+        self._sync_needed = asyncio.Event()
+        self._check_results_changed = asyncio.Event()
+        # The ifindex of this node's tunnel device and of each of its pod devices.
         self._own_links: set[int] = set()
 
     @property
     def faults(self) -> list[PathFault]:
-        """What is broken between this node and others."""
+        """The faults on the paths from this node to other nodes."""
         return self._checks.faults() if self._checks is not None else []
 
     @property
-    def deaf_nodes(self) -> list[str]:
-        """The nodes that are not ready because they receive nothing."""
-        return self._checks.deaf_nodes() if self._checks is not None else []
+    def send_only_nodes(self) -> list[str]:
+        """The nodes that are not ready, and that send packets but seem to receive none."""
+        return self._checks.send_only_nodes() if self._checks is not None else []
 
-    def alarm(self) -> None:
-        """Tries the paths at once, because there is a sign that a node is out of reach."""
+    def probe_now(self) -> None:
+        """Probes the paths at once, because there is a sign that some node has become unreachable."""
         if self._checks is not None:
-            self._checks.alarm()
+            self._checks.probe_now()
 
     async def sync(self, layout: NetworkLayout | None) -> None:
-        """Mends the devices and sets the routes. The caller holds `device_lock`. None ends the checks."""
+        """Repairs the devices and writes the routes. The caller holds `layout_lock`.
+
+        If the layout is None, the node has no pod network, and this only stops the path checks.
+        """
         if layout is None:
-            self.paths = RoutingState()
-            self._check(None)
+            self.state = RoutingState()
+            self._update_checks(None)
             return
-        ways = dict(self._checks.ways) if self._checks is not None else None
+        overrides = dict(self._checks.overrides) if self._checks is not None else None
         async with self._pods.device_lock:
-            nodes = list(self._topology.nodes.values())
-            if netns.pod_network.is_rootless:
-                # The nodes of this machine need no routes, and from there they look like any other.
-                nodes = [
-                    each
-                    for each in nodes
-                    if netns.pod_network.tunnel_source and not is_assigned(each.address)
-                ]
+            nodes = self._nodes_to_route()
+            pod_numbers = self._pods.linked_pod_numbers(layout)
             try:
-                self.paths, names = await in_thread(
-                    self._sync, layout, nodes, self._pods.linked_pod_numbers(layout), ways
+                self.state, device_names = await in_thread(
+                    self._sync_kernel, layout, nodes, pod_numbers, overrides
                 )
             except OSError as error:
-                # For example, a device has just gone.
-                self.paths = replace(self.paths, error=f"routes cannot be set ({error.strerror or error})")
+                # For example, a device was deleted during the sync.
+                self.state = replace(self.state, error=f"routes cannot be set ({error.strerror or error})")
                 return
-            self._pods.mtu = self.paths.mtu
-            await self._pods.reconnect(layout, names)
-        self._check(layout if self.paths.each else None)
+            self._pods.mtu = self.state.mtu
+            await self._pods.reconnect(layout, device_names)
+        self._update_checks(layout if self.state.paths else None)
+
+    def _nodes_to_route(self) -> list[wire.NodeNetwork]:
+        nodes = self._topology.nodes.values()
+        if not netns.pod_network.is_rootless:
+            return list(nodes)
+        if netns.pod_network.tunnel_source is None:
+            return []
+        # Nodes on this machine need no routes. They are left out here, because inside the separate namespace
+        # their addresses cannot be told from those of other machines.
+        return [node for node in nodes if not is_assigned(node.address)]
 
     @netns.in_pod_network
-    def _sync(
+    def _sync_kernel(
         self,
         layout: NetworkLayout,
         nodes: list[wire.NodeNetwork],
-        numbers: list[int],
-        ways: RouteOverrides | None,
+        pod_numbers: list[int],
+        overrides: RouteOverrides | None,
     ) -> tuple[RoutingState, set[str]]:
+        """Does the blocking part of `sync`. Returns the new state, and the names of all devices."""
         names = layout.names
         with Rtnetlink() as kernel:
-            found = device_repair.repair(kernel, layout, numbers)
-            paths = self._peers.sync(kernel, found, layout, nodes, ways, serves_host=self._serves_host)
-        has_rootless = any(each.is_rootless for each in nodes)
-        if paths.tunnelled and (has_rootless or self._had_rootless):
-            devices.set_checksum_offload(names.tunnel_device, not has_rootless)
-            self._had_rootless = has_rootless
-        own = (names.pod_device_prefix, names.tunnel_device)
-        self._own_links = {link.ifindex for name, link in found.links.items() if name.startswith(own)}
-        return paths, set(found.links)
+            snapshot = device_repair.repair(kernel, layout, pod_numbers)
+            state = self._peers.sync(
+                kernel, snapshot, layout, nodes, overrides, serves_host=self._serves_host
+            )
+        # slirp4netns drops tunnelled packets whose checksums were left to the network card.
+        has_rootless_peer = any(node.is_rootless for node in nodes)
+        if state.uses_tunnel and (has_rootless_peer or self._is_offload_disabled):
+            devices.set_checksum_offload(names.tunnel_device, not has_rootless_peer)
+            self._is_offload_disabled = has_rootless_peer
+        prefixes = (names.pod_device_prefix, names.tunnel_device)
+        self._own_links = {link.ifindex for name, link in snapshot.links.items() if name.startswith(prefixes)}
+        return state, set(snapshot.links)
 
-    def _check(self, layout: NetworkLayout | None) -> None:
-        if layout is not None and self._checks is None:
+    def _update_checks(self, probe_layout: NetworkLayout | None) -> None:
+        """Passes the current paths to the checks. The layout None stops the probes."""
+        if probe_layout is not None and self._checks is None:
+            # Imported here, so that a cluster on one machine does not load it.
             from orchestra_agent.network.routing.paths.checks import PathChecks
 
-            self._checks = PathChecks(self._is_awake, self._verdicts_changed.set, random.Random())
-            self._checks.ways = dict(self.paths.ways)
+            self._checks = PathChecks(self._is_ready, self._check_results_changed.set, random.Random())
+            # The first sync has recovered these from the routes that the agent wrote before its restart.
+            self._checks.overrides = dict(self.state.overrides)
         if self._checks is not None:
-            self._checks.use(self.paths.each)
-            self._verdicts_changed.set()
-        if layout != self._checked:
-            self._checked = layout
-            self._checked_changed.set()
+            self._checks.set_paths(self.state.paths)
+            self._check_results_changed.set()
+        if probe_layout != self._probe_layout:
+            self._probe_layout = probe_layout
+            self._probe_layout_changed.set()
 
-    def _is_awake(self, node: str) -> bool:
+    def _is_ready(self, node: str) -> bool:
         return node in self._topology.ready_nodes and self._is_connected()
 
-    # -- tasks -------------------------------------------------------------------------------------
+    # -- background tasks, which run until they are cancelled --------------------------------------
 
-    async def follow_kernel(self) -> None:
-        """Syncs whenever the machine's network changes, until it is cancelled.
+    async def watch_kernel(self) -> None:
+        """Syncs whenever the machine's network changes, or the path checks need other routes.
 
-        A device that goes down loses its routes, and a new route may change the way to a node.
+        For example, a device that goes down loses its routes, and a new route may change how a node is
+        reached.
         """
-        groups = rtnetlink.ALL_CHANGES
         with netlink.notifications(
             netlink.ROUTE,
-            groups,
-            self._notified,
+            rtnetlink.ALL_CHANGES,
+            self._on_notification,
             rtnetlink.SKIP_LEARNED_NEIGHBOURS,
             make_socket=netns.pod_network_socket,
         ):
             while True:
-                self._is_due.clear()
-                async with self._changing:
+                self._sync_needed.clear()
+                async with self._layout_lock:
                     await self.sync(self._pods.layout)
-                self._changed()
-                await asyncio.sleep(_BATCH_WAIT_S)
+                self._on_change()
+                await asyncio.sleep(_SYNC_INTERVAL_SECONDS)
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(_RETRY_S if self.paths.error else None):
-                        await self._is_due.wait()
-                # A sync reads the devices of all pods, and no new pod is connected meanwhile.
+                    async with asyncio.timeout(_RETRY_SECONDS if self.state.error else None):
+                        await self._sync_needed.wait()
+                # A sync reads the devices of all pods, and blocks new pods meanwhile. So pod starts go first.
                 await self._pods.wait_for_starts()
 
-    def _notified(self, message: bytes) -> None:
+    def _on_notification(self, message: bytes) -> None:
         if rtnetlink.is_about_virtual_ip(message):
             return
+        # Changes of neighbours matter only on this node's own devices. All other changes always matter.
         link = rtnetlink.link_of_neighbour(message)
         if link is None or link in self._own_links:
-            self._is_due.set()
+            self._sync_needed.set()
 
     async def serve_host(self) -> None:
-        """Takes this node's turn at serving the machine's own connections, and keeps it."""
+        """Competes with the other nodes of this machine to serve the machine's connections to cluster IPs."""
         with await acquire_host_route_lock(self._topology.cluster.pod_cidrs[0]):
             self._serves_host = True
-            self._is_due.set()
+            self._sync_needed.set()
+            # Hold the lock until this task is cancelled.
             await asyncio.Event().wait()
 
     async def check_paths(self) -> None:
-        """Runs the checks while there are nodes on other machines, until it is cancelled."""
+        """Runs the path checks while there are nodes on other machines."""
         while True:
-            self._checked_changed.clear()
-            moved = self._checked_changed.wait()
-            if self._checks is None or self._checked is None:
-                await moved
+            self._probe_layout_changed.clear()
+            layout_changed = self._probe_layout_changed.wait()
+            if self._checks is None or self._probe_layout is None:
+                await layout_changed
             else:
-                await first_of(moved, self._probe(self._checks, self._checked))
+                await first_of(layout_changed, self._run_checks(self._checks, self._probe_layout))
 
-    async def _probe(self, checks: "PathChecks", layout: NetworkLayout) -> None:
+    async def _run_checks(self, checks: "PathChecks", layout: NetworkLayout) -> None:
         from orchestra_agent.network.routing.paths.sockets import ProbeSockets
 
         with contextlib.ExitStack() as stack:
             prober = checks.prober
             try:
-                prober.wire = stack.enter_context(ProbeSockets(layout, prober.answered, prober.called))
+                prober.transport = stack.enter_context(ProbeSockets(layout, prober.on_reply, prober.on_probe))
             except PermissionError:
                 log.warning("cannot check the paths to other nodes: the agent lacks CAP_NET_RAW")
+                # Returning would make the caller retry at once, so wait to be cancelled.
                 await asyncio.Event().wait()
             await checks.run()
 
-    async def follow_checks(self) -> None:
-        """Puts what the checks find into effect, until it is cancelled."""
-        while await self._verdicts_changed.wait():
-            self._verdicts_changed.clear()
+    async def apply_check_results(self) -> None:
+        """Passes the results of the path checks on to the Service rules, the routes and `on_change`."""
+        while await self._check_results_changed.wait():
+            self._check_results_changed.clear()
             if self._checks is not None:
-                self._pods.rules.set_unreachable_nodes(self._checks.silent_nodes())
-                if self._checks.ways != self.paths.ways:
-                    self._is_due.set()
-                self._changed()
+                self._pods.rules.set_unreachable_nodes(self._checks.unresponsive_nodes())
+                if self._checks.overrides != self.state.overrides:
+                    self._sync_needed.set()
+                self._on_change()

@@ -1,7 +1,11 @@
-"""Maintains the routes from this node to the pods of other nodes.
+"""Writes the routes from this node to the pods of other nodes, and maintains the VXLAN tunnel device.
 
-A node on the same network is reached directly, and any other through a VXLAN tunnel. The checks in
-`paths` correct that choice where packets do not get through.
+A node on the same Ethernet link is reached by a direct route, as with flannel's host-gw. Any other node is
+reached through the tunnel. The probes in the package `paths` override that choice where packets do not get
+through. `node_routes.py` calls `PeerRoutes.sync` after each relevant change.
+
+A node's gateway address is its own address in its pod CIDR. All routes of this node have a metric that is
+unique to it, because several nodes may share a machine.
 """
 
 from collections.abc import Iterable, Mapping
@@ -30,69 +34,77 @@ from orchestra_agent.network.services.frontends import parse_ip
 
 _ETHERNET_MTU: Final = 1500
 # The outer IP, UDP and VXLAN headers and the inner Ethernet header, by the IP version between nodes.
-_VXLAN_BYTES: Final = {4: 50, 6: 70}
-# The kernel switches IPv6 off on a device whose MTU is smaller than this.
+_VXLAN_OVERHEAD_BYTES: Final = {4: 50, 6: 70}
+# The kernel turns IPv6 off on a device whose MTU is smaller than this.
 _IPV6_MTU_MIN: Final = 1280
+# The metric of the Service routes of the node that serves the machine. It is below every node's own metric.
+_HOST_ROUTE_METRIC: Final = 1
+# The value of rp_filter that accepts a packet if any device has a route back to its source.
+_LOOSE_REVERSE_PATH_FILTER: Final = 2
 
 
 class RouteOverride(NamedTuple):
-    """What trying a path has shown to be necessary."""
+    """A change to a route that probes have shown to be necessary. The default values change nothing."""
 
-    # Whether it takes the tunnel although plain routes could lead there.
-    tunnel: bool = False
-    # The size of the largest packet that passes; 0 if that is the devices' MTU.
+    # Whether the route uses the tunnel, although a direct route would be possible.
+    use_tunnel: bool = False
+    # The size of the largest packet that passes; 0 if that is the device's MTU.
     mtu: int = 0
 
 
-# The ways that are not the usual one, by the range that they lead to.
+# The overrides, by the pod CIDR that their route leads to.
 RouteOverrides = Mapping[IpNetwork, RouteOverride]
 
 
 class PeerPath(NamedTuple):
-    """The way to one range of a node on another machine."""
+    """The network path to one pod CIDR of a node on another machine."""
 
+    # The other node's name and its InternalIP.
     node: str
     address: Ip
-    # The node's first range, from which its VNI and MAC address are derived.
-    primary: IpNetwork
-    to: IpNetwork
-    # Whether plain routes could lead there.
-    is_near: bool
-    # The MTU of the device that its packets take.
+    # The node's first pod CIDR, from which its VXLAN network identifier (VNI) and MAC address are derived.
+    primary_cidr: IpNetwork
+    # The pod CIDR that this path leads to. A dual-stack node has two paths.
+    pod_cidr: IpNetwork
+    # Whether a direct route is possible and allowed. An override may still choose the tunnel.
+    can_route_directly: bool
+    # The MTU of the device through which the packets leave, without any override.
     mtu: int
 
 
 @dataclass(frozen=True, slots=True)
 class RoutingState:
-    """How the pods of other nodes are reached."""
+    """The result of a sync: how the pods of other nodes are reached."""
 
-    # Whether plain routes lead to some nodes, and whether the tunnel does.
-    direct: bool = False
-    tunnelled: bool = False
-    # The names of the nodes to which no route leads.
-    unreachable: tuple[str, ...] = ()
-    # The MTU that new pods get.
+    # Whether any node is reached without the tunnel, and whether any node is reached through it.
+    uses_direct_routes: bool = False
+    uses_tunnel: bool = False
+    # The sorted names of the nodes to whose pods there is no route.
+    unroutable_nodes: tuple[str, ...] = ()
+    # The MTU that new pods get, which fits all paths.
     mtu: int = _ETHERNET_MTU
-    # Why routes or the tunnel could not be set up; "" if they could.
+    # Why the routes or the tunnel could not be set up; "" if they could.
     error: str = ""
-    each: Mapping[IpNetwork, PeerPath] = field(default_factory=dict)
-    ways: RouteOverrides = field(default_factory=dict)
+    # All paths, by their pod CIDR, including those to unroutable nodes.
+    paths: Mapping[IpNetwork, PeerPath] = field(default_factory=dict)
+    # The overrides that this sync has applied.
+    overrides: RouteOverrides = field(default_factory=dict)
 
 
-class _Survey(NamedTuple):
-    """What the machine's routing table says about the other nodes."""
+class _PeerLookup(NamedTuple):
+    """The result of looking up the addresses of all other nodes in the machine's routing table."""
 
-    # The paths, each with the device that leads to its node, or None if none does.
+    # The paths, each with the device that leads to its node's address, or None if that is unroutable.
     paths: list[tuple[PeerPath, Link | None]]
-    unreachable: list[str]
-    # Whether one of the nodes is on this machine.
-    has_siblings: bool
+    unroutable_nodes: list[str]
+    # Whether another node is on this machine. Its own agent adds the routes to its pods.
+    has_local_peer: bool
 
 
 class PeerRoutes:
-    """Makes the kernel's routes and tunnel equal to the wanted ones, which also undoes others' changes.
+    """Brings the kernel's routes and tunnel to the desired state, which also undoes other programs' changes.
 
-    `always_vxlan` tunnels even to nodes on the same network, without trying plain routes first.
+    With `always_vxlan` it uses the tunnel even for nodes on the same link, without trying direct routes.
     """
 
     def __init__(self, *, always_vxlan: bool = False) -> None:
@@ -101,153 +113,176 @@ class PeerRoutes:
     def sync(
         self,
         kernel: Rtnetlink,
-        found: KernelSnapshot,
+        snapshot: KernelSnapshot,
         layout: NetworkLayout,
         nodes: Iterable[wire.NodeNetwork],
-        ways: RouteOverrides | None = None,
+        overrides: RouteOverrides | None = None,
         *,
         serves_host: bool,
     ) -> RoutingState:
         """Sets the routes and the tunnel for these nodes, and returns how each node is reached.
 
-        Without `ways` it keeps those of the previous agent. `serves_host` says that this node serves the
-        machine's own connections to cluster IPs (see host_route_owner.py). The call blocks.
-        Raises: OSError.
+        If `overrides` is None, they are recovered from the kernel's routes, so that they survive a restart of
+        the agent. `serves_host` means that this node serves the machine's own connections to cluster IPs (see
+        host_route_owner.py). The call blocks. Raises: OSError.
         """
-        links = {link.ifindex: link for link in found.links.values()}
+        links = {link.ifindex: link for link in snapshot.links.values()}
         metric = layout.names.route_metric
-        paths, unreachable, has_siblings = self._survey(kernel, layout, links, nodes)
-        ways = _ways_in(found, layout, paths) if ways is None else ways
-        gateway = kernel.link(layout.names.gateway_device).ifindex
-        wanted = _cluster_routes(layout, gateway, serves_host)
-        far = []
-        mtus = []
+        paths, unroutable, has_local_peer = self._look_up_peers(kernel, layout, links, nodes)
+        if overrides is None:
+            overrides = _overrides_in_kernel(snapshot, layout, paths)
+        gateway_link = kernel.link(layout.names.gateway_device).ifindex
+        wanted = _cluster_routes(layout, gateway_link, serves_host)
+        tunnelled = []
+        # The usable MTU of each path that gets a route.
+        path_mtus = []
+        uses_direct_routes = has_local_peer
         for path, link in paths:
-            way = ways.get(path.to, RouteOverride())
-            if link is not None and path.is_near and not way.tunnel:
-                wanted.add(Route(path.to, link.ifindex, path.address, metric=metric, mtu=way.mtu))
-                mtus.append(link.mtu)
-            elif link is not None:
-                far.append(path)
-                mtus.append(link.mtu - _VXLAN_BYTES[path.address.version])
-        least = _IPV6_MTU_MIN if layout.family(6) else 0
-        mtu = max(min([_uplink_mtu(layout, links, found.routes), *mtus]), least)
-        why = ""
-        direct = has_siblings or len(far) < len(mtus)
+            if link is None:
+                continue
+            override = overrides.get(path.pod_cidr, RouteOverride())
+            if path.can_route_directly and not override.use_tunnel:
+                wanted.add(Route(path.pod_cidr, link.ifindex, path.address, metric=metric, mtu=override.mtu))
+                path_mtus.append(link.mtu)
+                uses_direct_routes = True
+            else:
+                tunnelled.append(path)
+                path_mtus.append(link.mtu - _VXLAN_OVERHEAD_BYTES[path.address.version])
+        mtu_min = _IPV6_MTU_MIN if layout.family(6) else 0
+        tunnel_mtu = max(min([_uplink_mtu(layout, links, snapshot.routes), *path_mtus]), mtu_min)
+        tunnel_error = ""
         try:
-            # The tunnel is open even if no route takes it, so that other nodes can try it.
-            wanted |= _sync_tunnel(kernel, found, layout, far if mtus else None, ways, mtu)
+            if path_mtus:
+                # The tunnel exists even if no route uses it, so that other nodes can probe it.
+                wanted |= _sync_tunnel(kernel, snapshot, layout, tunnelled, overrides, tunnel_mtu)
+            else:
+                kernel.delete_link(layout.names.tunnel_device)
         except OSError as error:
-            why = f"VXLAN does not work here ({error.strerror or error})" if far else ""
-            unreachable, far = [*unreachable, *(path.node for path in far)], []
-        _replace_routes(kernel, found.routes, wanted, gateway, metric)
-        each = {path.to: path for path, _ in paths} | {path.to: path._replace(mtu=mtu) for path in far}
-        mtu = max(min([mtu, *(way.mtu for way in ways.values() if way.mtu)]), least)
-        return RoutingState(direct, bool(far), tuple(sorted(set(unreachable))), mtu, why, each, ways)
+            if tunnelled:
+                tunnel_error = f"VXLAN does not work here ({error.strerror or error})"
+            unroutable += [path.node for path in tunnelled]
+            tunnelled = []
+        _replace_routes(kernel, snapshot.routes, wanted, gateway_link, metric)
+        paths_by_cidr = {path.pod_cidr: path for path, _ in paths}
+        paths_by_cidr |= {path.pod_cidr: path._replace(mtu=tunnel_mtu) for path in tunnelled}
+        lowered_mtus = [override.mtu for override in overrides.values() if override.mtu]
+        return RoutingState(
+            uses_direct_routes=uses_direct_routes,
+            uses_tunnel=bool(tunnelled),
+            unroutable_nodes=tuple(sorted(set(unroutable))),
+            mtu=max(min([tunnel_mtu, *lowered_mtus]), mtu_min),
+            error=tunnel_error,
+            paths=paths_by_cidr,
+            overrides=overrides,
+        )
 
-    def _survey(
+    def _look_up_peers(
         self,
         kernel: Rtnetlink,
         layout: NetworkLayout,
         links: Mapping[int, Link],
         nodes: Iterable[wire.NodeNetwork],
-    ) -> _Survey:
+    ) -> _PeerLookup:
         paths = []
-        unreachable = []
-        has_siblings = False
+        unroutable = []
+        has_local_peer = False
         for node in nodes:
             address = address_of(node)
-            ranges = _ranges_of(node, layout)
-            if node.name == layout.node or not ranges:
+            pod_cidrs = _pod_cidrs_of(node, layout)
+            if node.name == layout.node or not pod_cidrs:
                 continue
-            route = kernel.next_hop(address) if address is not None else None
-            if route is not None and route.kind == LOCAL:
-                has_siblings = True
+            if address is None:
+                unroutable.append(node.name)
+                continue
+            hop = kernel.next_hop(address)
+            if hop is not None and hop.kind == LOCAL:
+                has_local_peer = True
                 continue
             link = None
-            is_near = False
-            if route and address and route.link in links and _can_reach(layout, address):
-                link = links[route.link]
-                is_near = route.is_direct and link.is_ethernet and not (node.vxlan or self._always_vxlan)
+            allows_direct = False
+            if hop is not None and hop.link in links and _can_reach(layout, address):
+                link = links[hop.link]
+                allows_direct = hop.is_direct and link.is_ethernet and not (node.vxlan or self._always_vxlan)
             else:
-                unreachable.append(node.name)
+                unroutable.append(node.name)
+            # A path without a device is still probed, with packets of a safe size.
             mtu = link.mtu if link is not None else _IPV6_MTU_MIN
-            if address is not None:
-                paths += [
-                    (
-                        PeerPath(
-                            node.name, address, ranges[0], to, is_near and to.version == address.version, mtu
-                        ),
-                        link,
-                    )
-                    for to in ranges
-                ]
-        return _Survey(paths, unreachable, has_siblings)
+            for pod_cidr in pod_cidrs:
+                # The node's address is the router of a direct route, so it must be in the same IP family.
+                can_route_directly = allows_direct and pod_cidr.version == address.version
+                path = PeerPath(node.name, address, pod_cidrs[0], pod_cidr, can_route_directly, mtu)
+                paths.append((path, link))
+        return _PeerLookup(paths, unroutable, has_local_peer)
 
 
-def _ways_in(
-    found: KernelSnapshot, layout: NetworkLayout, paths: Iterable[tuple[PeerPath, Link | None]]
+def _overrides_in_kernel(
+    snapshot: KernelSnapshot, layout: NetworkLayout, paths: Iterable[tuple[PeerPath, Link | None]]
 ) -> RouteOverrides:
-    """Returns the ways that the kernel's routes take."""
-    routes = {route.to: route for route in found.routes if route.metric == layout.names.route_metric}
-    tunnel = found.links.get(layout.names.tunnel_device)
-    ways = {
-        path.to: RouteOverride(
-            path.is_near and tunnel is not None and route.link == tunnel.ifindex, route.mtu
-        )
-        for path, _ in paths
-        if (route := routes.get(path.to)) is not None
-    }
-    return {to: way for to, way in ways.items() if way != RouteOverride()}
+    """Returns the overrides that this node's routes in the kernel have now."""
+    routes = {route.to: route for route in snapshot.routes if route.metric == layout.names.route_metric}
+    tunnel = snapshot.links.get(layout.names.tunnel_device)
+    overrides = {}
+    for path, _ in paths:
+        if (route := routes.get(path.pod_cidr)) is not None:
+            is_tunnelled = tunnel is not None and route.link == tunnel.ifindex
+            overrides[path.pod_cidr] = RouteOverride(path.can_route_directly and is_tunnelled, route.mtu)
+    return {cidr: override for cidr, override in overrides.items() if override != RouteOverride()}
 
 
 def _sync_tunnel(
     kernel: Rtnetlink,
-    found: KernelSnapshot,
+    snapshot: KernelSnapshot,
     layout: NetworkLayout,
-    paths: list[PeerPath] | None,
-    ways: RouteOverrides,
+    paths: list[PeerPath],
+    overrides: RouteOverrides,
     mtu: int,
 ) -> set[Route]:
-    """Makes the tunnel serve exactly these paths, and returns their routes. None removes the tunnel."""
-    if paths is None:
-        kernel.delete_link(layout.names.tunnel_device)
-        return set()
-    link, is_untouched = _open_tunnel(kernel, found, layout, mtu)
+    """Configures the tunnel device for exactly these paths, and returns the routes that they need."""
+    link, was_unchanged = _ensure_tunnel_device(kernel, snapshot, layout, mtu)
     wanted = set()
     for path in paths:
-        mac = mac_of(gateway_of(path.primary))
-        wanted.add(Neighbour(link, path.address, mac, vni_of(path.primary)))
-        wanted.add(Neighbour(link, gateway_of(path.to), mac))
-    present = {
-        each for each in (found.neighbours if is_untouched else kernel.neighbours()) if each.link == link
-    }
+        # The route leads to the other node's gateway address. A neighbour entry resolves that to a MAC
+        # address, and a forwarding database entry sends the frames for this MAC address to the node.
+        mac = mac_of(gateway_of(path.primary_cidr))
+        wanted.add(Neighbour(link, path.address, mac, vni_of(path.primary_cidr)))
+        wanted.add(Neighbour(link, gateway_of(path.pod_cidr), mac))
+    # Changing the device may have flushed its entries, so the snapshot would be out of date.
+    neighbours = snapshot.neighbours if was_unchanged else kernel.neighbours()
+    present = {each for each in neighbours if each.link == link}
     for neighbour in present - wanted:
         kernel.delete_neighbour(neighbour)
     for neighbour in wanted - present:
         kernel.set_neighbour(neighbour)
-    # With the gateway as their source, the answers to the host's packets take the tunnel too.
+    # The machine's own packets get the gateway address as their source, so that replies use the tunnel too.
     sources = {family.version: family.gateway for family in layout.families}
-    metric = layout.names.route_metric
     return {
-        Route(to, link, gateway_of(to), sources[to.version], metric, mtu=ways.get(to, RouteOverride()).mtu)
-        for to in (path.to for path in paths)
+        Route(
+            path.pod_cidr,
+            link,
+            via=gateway_of(path.pod_cidr),
+            source=sources[path.pod_cidr.version],
+            metric=layout.names.route_metric,
+            mtu=overrides.get(path.pod_cidr, RouteOverride()).mtu,
+        )
+        for path in paths
     }
 
 
-def _open_tunnel(
-    kernel: Rtnetlink, found: KernelSnapshot, layout: NetworkLayout, mtu: int
+def _ensure_tunnel_device(
+    kernel: Rtnetlink, snapshot: KernelSnapshot, layout: NetworkLayout, mtu: int
 ) -> tuple[int, bool]:
-    """Returns the number of the tunnel's device, and whether it was as it should be."""
+    """Creates or repairs the VXLAN device. Returns its ifindex, and whether it needed no change."""
     name = layout.names.tunnel_device
     primary = layout.families[0]
-    # The alias says from which address the device sends, which cannot be changed.
+    # The source address and the VNI of a VXLAN device cannot be changed, so the alias records what they were
+    # derived from.
     alias = f"orchestra {layout.address} {primary.node_cidr}"
     mac = mac_of(primary.gateway)
-    link = found.links.get(name)
+    link = snapshot.links.get(name)
     if link is None or link.alias != alias:
         kernel.delete_link(name)
-        # slirp4netns would open a socket for each source port.
+        # This is set only for a rootless agent, whose packets pass through slirp4netns. That program opens a
+        # socket for each source port, so the port is then fixed.
         source = netns.pod_network.tunnel_source
         vni = vni_of(primary.node_cidr)
         kernel.add_vxlan(
@@ -255,86 +290,94 @@ def _open_tunnel(
         )
         link = kernel.link(name)
         kernel.set_alias(link.ifindex, alias)
-    elif found.is_whole(link, layout) and (link.mtu, link.mac) == (mtu, mac):
+    elif snapshot.is_up_with_gateway_addresses(link, layout) and (link.mtu, link.mac) == (mtu, mac):
         return link.ifindex, True
-    # This comes first because it may fail: another program may have the port. What follows causes
-    # notifications, and so the next attempt.
+    # This step comes first, because it fails if another program has the UDP port. The later steps cause
+    # netlink notifications, which would trigger another failing sync, and so on forever.
     kernel.set_up(link.ifindex, mtu=mtu, mac=mac if link.mac != mac else b"")
     devices.set_ipv6_sysctls(name, layout)
-    # With several nodes on this machine, the way back may be another one's tunnel.
-    devices.set_sysctl(f"ipv4/conf/{name}/rp_filter", 2)
+    # With several nodes on this machine, the route back to a packet's source may use another node's tunnel.
+    devices.set_sysctl(f"ipv4/conf/{name}/rp_filter", _LOOSE_REVERSE_PATH_FILTER)
     for family in layout.families:
         kernel.add_address(link.ifindex, family.gateway)
     return link.ifindex, False
 
 
 def _can_reach(layout: NetworkLayout, address: Ip) -> bool:
+    """Returns whether this node's address can exchange packets with an address on another machine."""
     return address.version == layout.address.version and not layout.address.is_loopback
 
 
 def address_of(node: wire.NodeNetwork) -> Ip | None:
     """Returns a node's address, or None if it has none."""
-    return _address(node.address)
+    return _parse_node_address(node.address)
 
 
-# The cache of `parse_ip` is too small for the nodes of a large cluster, all of which each sync reads.
-_address: Final = lru_cache(maxsize=16_384)(parse_ip)
+# Each sync reads the addresses of all nodes, and the cache of `parse_ip` is too small for a large cluster.
+_parse_node_address: Final = lru_cache(maxsize=16_384)(parse_ip)
 
 
 @lru_cache(maxsize=16_384)
-def _range(text: str) -> IpNetwork:
-    """Parses a range once, so that all who keep it share one object."""
+def _parse_cidr(text: str) -> IpNetwork:
+    """Parses a CIDR. The cache also saves memory, because all users of a CIDR share one object."""
     return ip_network(text, strict=False)
 
 
-def _ranges_of(node: wire.NodeNetwork, layout: NetworkLayout) -> list[IpNetwork]:
-    """Returns those ranges of a node that lie within the cluster's pod range.
+def _pod_cidrs_of(node: wire.NodeNetwork, layout: NetworkLayout) -> list[IpNetwork]:
+    """Returns the pod CIDRs of a node that lie within the cluster's pod CIDR.
 
-    The others are ignored, so that a Node that somebody has edited cannot divert other traffic.
+    Any other is ignored, so that an edited Node object cannot divert unrelated traffic.
     """
     return [
-        each
-        for each in map(_range, node.pod_cidrs)
+        cidr
+        for cidr in map(_parse_cidr, node.pod_cidrs)
         for family in layout.families
-        if each.network_address in family.cluster_cidr
-        and family.cluster_cidr.prefixlen <= each.prefixlen < each.max_prefixlen
+        if cidr.network_address in family.cluster_cidr
+        and family.cluster_cidr.prefixlen <= cidr.prefixlen < cidr.max_prefixlen
     ]
 
 
-def _cluster_routes(layout: NetworkLayout, gateway: int, serves_host: bool) -> set[Route]:
-    metric = layout.names.route_metric
-    found = set()
+def _cluster_routes(layout: NetworkLayout, gateway_link: int, serves_host: bool) -> set[Route]:
+    """Returns the routes for the cluster's whole pod CIDR and for its Service CIDRs."""
+    own_metric = layout.names.route_metric
+    service_metrics = (_HOST_ROUTE_METRIC, own_metric) if serves_host else (own_metric,)
+    routes = set()
     for family in layout.families:
-        # No error goes back for a pod that has ended, so that its client's next SYN draws another endpoint.
-        found.add(Route(family.cluster_cidr, metric=metric, kind=BLACKHOLE))
-        for each in (1, metric) if serves_host else (metric,):
-            found.update(Route(to, gateway, None, family.gateway, each) for to in family.service_cidrs)
-    return found
+        # A packet to a pod that has ended is dropped without an ICMP error. Its client then retransmits its
+        # SYN, and the Service rules pick another endpoint.
+        routes.add(Route(family.cluster_cidr, metric=own_metric, kind=BLACKHOLE))
+        # The machine's own programs need a route to a cluster IP before the rules can translate it.
+        for cidr in family.service_cidrs:
+            for metric in service_metrics:
+                routes.add(Route(cidr, gateway_link, source=family.gateway, metric=metric))
+    return routes
 
 
 def _uplink_mtu(layout: NetworkLayout, links: dict[int, Link], routes: list[Route]) -> int:
     """Returns the MTU of the device that has the node's address.
 
-    For a node on loopback, it is the MTU of the device with the default route.
+    If that address is on loopback, it returns the MTU of the device with the default route.
     """
-    own = [route for route in routes if route.kind == LOCAL and layout.address in route.to]
+    to_node_address = [route for route in routes if route.kind == LOCAL and layout.address in route.to]
     defaults = [route for route in routes if not route.to.prefixlen]
-    found = (links[route.link] for route in (*own, *defaults) if route.link in links)
-    return next((link.mtu for link in found if link.name != "lo"), _ETHERNET_MTU)
+    candidates = (links[route.link] for route in (*to_node_address, *defaults) if route.link in links)
+    return next((link.mtu for link in candidates if link.name != "lo"), _ETHERNET_MTU)
 
 
 def _replace_routes(
-    kernel: Rtnetlink, present: list[Route], wanted: set[Route], gateway: int, metric: int
+    kernel: Rtnetlink, present: list[Route], wanted: set[Route], gateway_link: int, metric: int
 ) -> None:
-    ours = {
-        # IPv6 lists a blackhole with the loopback device.
+    """Adds the `wanted` routes that are missing, and deletes this node's other routes."""
+    own_routes = {
+        # In IPv6, the kernel lists a blackhole route with the loopback device.
         route._replace(link=0) if route.kind == BLACKHOLE else route
         for route in present
-        if route.protocol == ORCHESTRA_PROTOCOL and (route.metric == metric or route.link == gateway)
+        if route.protocol == ORCHESTRA_PROTOCOL and (route.metric == metric or route.link == gateway_link)
     }
-    for route in wanted - ours:
+    for route in wanted - own_routes:
         kernel.set_route(route)
+    # Setting a route has replaced any old route with the same destination and metric.
     replaced = {(route.to, route.metric) for route in wanted}
-    for route in ours:
+    for route in own_routes:
         if (route.to, route.metric) not in replaced:
             kernel.delete_route(route)

@@ -1,7 +1,16 @@
-"""Patrols the paths to the other nodes, and examines those that lose a probe.
+"""Monitors the network paths to other nodes with ICMP probes, and diagnoses each path that loses a probe.
 
-While all is well, that is a few packets a second, however many nodes there are. The node that finds the
-tunnel to work where the routes do not takes it, and tells the other end through it.
+A path leads to one pod CIDR of another node. `node_routes.py` runs `PathChecks`, and applies its results.
+There are two levels of probing:
+
+- Routine probes go to a few paths each second, round-robin. While all paths work, that is a few packets a
+  second, however many nodes there are.
+- A path that loses a routine probe becomes a suspect. Its diagnosis takes samples of about two seconds each,
+  until the path is healthy again or its fault is known. A suspect that is not healthy is diagnosed again
+  later.
+
+A diagnosis can result in a route override: a smaller MTU, or the VXLAN tunnel instead of a direct route. The
+node that switches to the tunnel asks the other node, through the tunnel, to do the same.
 """
 
 import asyncio
@@ -19,275 +28,344 @@ from orchestra_agent.network.routing.paths.prober import PathProber, SentProbe
 from orchestra_agent.network.routing.paths.probes import ProbeKind
 from orchestra_agent.network.routing.peers import PeerPath, RouteOverride
 
-_TICK_S: Final = 1.0
-# Each tick patrols this many paths in turn, and this many that are new.
-_PER_TICK = 4
-_NEW_PER_TICK = 20
-_EXAMINERS: Final = 8
-# An alarm tries at most this many paths, and is then ignored for some seconds.
-_ALARM_PATHS = 64
-_ALARM_PAUSE_S = 2.0
-# Of all paths to nodes that are off, one is examined in this time, and each at most in three times that.
-_ASLEEP_PAUSE_S: Final = 10.0
-# Once this many paths have needed the tunnel and none has worked without, untried ones take it too.
-_TUNNELS_TO_PRESUME: Final = 3
-# A tunnel that is silent for this many samples is left, because the routes may work by now.
-_TUNNEL_PATIENCE: Final = 4
-# A node that receives nothing soon stops sending too, because its ARP fails. It counts as deaf for this long.
-_DEAF_S: Final = 600.0
+_TICK_SECONDS: Final = 1.0
+# Each tick sends routine probes to this many paths in round-robin order, and to at most this many new paths.
+_PATHS_PER_TICK = 4
+_NEW_PATHS_PER_TICK = 20
+_CONCURRENT_DIAGNOSES_MAX: Final = 8
+# `probe_now` probes at most this many paths, and further calls are then ignored for this time.
+_URGENT_PATHS_MAX = 64
+_URGENT_PAUSE_SECONDS = 2.0
+# Of all paths to nodes that are not ready, one is diagnosed in this interval.
+_UNREADY_INTERVAL_SECONDS: Final = 10.0
+# The pause before the same path is diagnosed again, if its node is not ready and does not reply.
+_UNREADY_RETRY_SECONDS: Final = 3 * _UNREADY_INTERVAL_SECONDS
+# Once this many paths have needed the tunnel and no direct route works, untested paths use the tunnel too.
+_TUNNELS_TO_GENERALIZE: Final = 3
+# After this many silent samples in a row, a path's override is dropped, because direct routes may work by
+# now.
+_SILENT_SAMPLES_TO_RESET: Final = 4
+# The request to use the tunnel gets no reply, so it is sent this many times.
+_TUNNEL_REQUEST_REPEATS: Final = 3
+# A node that receives nothing soon stops sending too, because its ARP queries fail. So it counts as send-only
+# for this long after that was last observed.
+_SEND_ONLY_SECONDS: Final = 600.0
 
 
 @dataclass(slots=True)
-class _State:
-    """What is known of one path."""
+class _PathState:
+    """What this node knows about one path. All times are those of the event loop."""
 
     path: PeerPath
-    # None while the path is well.
+    # The results of the diagnoses. None if there was none since the path was last healthy, or since the other
+    # node's readiness changed.
     health: PathHealth | None = None
-    # Whether the last probe was answered; None before the first.
-    answers: bool | None = None
-    has_answered: bool = False
-    # Whether only the other agent answers, because its kernel or its firewall ignores pings.
-    needs_call: bool = False
-    # The loop's time before which the path is not examined again.
-    rests_until: float = 0.0
-    # Whether the masters saw the other node alive when the path was last examined.
-    was_awake: bool = False
-    # The loop's time until which the other node counts as one that sends but does not receive.
-    deaf_until: float = 0.0
+    # Whether the path replied when it was last checked; None before the first result. A lost routine probe
+    # does not set this to False, but the diagnosis that follows can.
+    is_replying: bool | None = None
+    has_ever_replied: bool = False
+    # Whether routine probes have to be AGENT_PING, because the other node's kernel or firewall ignores pings.
+    needs_agent_ping: bool = False
+    # The path is not diagnosed again before this time.
+    next_diagnosis_at: float = 0.0
+    # Whether the other node was ready when diagnoses were last scheduled. Updated only for suspects.
+    was_ready: bool = False
+    # Until this time, the other node counts as one that sends packets but receives none; 0 if it does not.
+    send_only_until: float = 0.0
 
 
 class PathChecks:
-    """Finds the way to each other node, and what is broken.
+    """Finds a working route and MTU for each path, and the faults that cannot be worked around.
 
-    `is_awake` says whether the masters see a node ready and able to answer: only then is its silence a
-    fault. `changed` is called when `ways` or one of the verdicts may have changed.
+    `is_ready` returns whether the control plane considers a node ready and able to reply to probes. Only then
+    is its silence a fault of the network. `on_change` is called when `overrides` or the result of `faults`,
+    `send_only_nodes` or `unresponsive_nodes` may have changed.
     """
 
     def __init__(
-        self, is_awake: Callable[[str], bool], changed: Callable[[], None], rng: random.Random
+        self, is_ready: Callable[[str], bool], on_change: Callable[[], None], rng: random.Random
     ) -> None:
-        self._is_awake = is_awake
-        self._changed = changed
+        self._is_ready = is_ready
+        self._on_change = on_change
         self._rng = rng
-        self.prober = PathProber(rng.getrandbits(32), self._take_tunnel)
-        # The ways that differ from what the routing table suggests.
-        self.ways: dict[IpNetwork, RouteOverride] = {}
-        self._states: dict[IpNetwork, _State] = {}
-        self._turns: deque[IpNetwork] = deque()
-        # The paths that have not been tried, each with the loop's time at which that is due.
-        self._new: dict[IpNetwork, float] = {}
-        # The paths that are not known to be well. Those that are not being examined wait in this order.
-        self._suspects: dict[IpNetwork, _State] = {}
-        self._examining: dict[IpNetwork, asyncio.Task[None]] = {}
-        # The loop's time from which a path to a node that is off may be examined.
-        self._asleep_at = 0.0
-        self._alarm = asyncio.Event()
+        self.prober = PathProber(rng.getrandbits(32), self._use_tunnel)
+        # In all of these collections, a path is identified by the pod CIDR that it leads to.
+        # The overrides that the routes should have. A path that needs none has no entry.
+        self.overrides: dict[IpNetwork, RouteOverride] = {}
+        self._states: dict[IpNetwork, _PathState] = {}
+        # All paths, in the order of their next routine probes.
+        self._round_robin: deque[IpNetwork] = deque()
+        # The paths that have not been probed yet, each with the time at which its first probe is due.
+        self._first_probe_at: dict[IpNetwork, float] = {}
+        # The paths that have lost a probe and have not proved healthy since. A subset of `_states`.
+        self._suspects: dict[IpNetwork, _PathState] = {}
+        # The running diagnoses.
+        self._diagnoses: dict[IpNetwork, asyncio.Task[None]] = {}
+        # The time from which the next path to a node that is not ready may be diagnosed.
+        self._next_unready_at = 0.0
+        self._probe_requested = asyncio.Event()
 
-    def use(self, paths: Mapping[IpNetwork, PeerPath]) -> None:
-        """Sets the paths, after the routes have been set."""
+    def set_paths(self, paths: Mapping[IpNetwork, PeerPath]) -> None:
+        """Replaces the paths. Call it after their routes have been written to the kernel."""
         before = self._states
         now = asyncio.get_running_loop().time()
         self._states = {}
-        for to, path in paths.items():
-            state = before.get(to)
+        for cidr, path in paths.items():
+            state = before.get(cidr)
             if state is None or (state.path.node, state.path.address) != (path.node, path.address):
-                # In a large cluster the others do not all try a new node at once.
-                state = _State(path)
-                self._new[to] = now + self._rng.uniform(0, len(paths) / _NEW_PER_TICK)
+                state = _PathState(path)
+                # The random delay keeps the nodes of a large cluster from all probing a new node at once.
+                self._first_probe_at[cidr] = now + self._rng.uniform(0, len(paths) / _NEW_PATHS_PER_TICK)
             state.path = path
-            self._states[to] = state
+            self._states[cidr] = state
         if before.keys() != paths.keys():
-            self._turns = deque(self._rng.sample(list(paths), len(paths)))
-        self._new = {to: at for to, at in self._new.items() if to in paths}
-        self._suspects = {to: state for to, state in self._suspects.items() if self._states.get(to) is state}
-        self.ways = {to: way for to, way in self.ways.items() if to in paths}
-        self.prober.use(paths.values())
-        self._presume()
+            self._round_robin = deque(self._rng.sample(list(paths), len(paths)))
+        self._first_probe_at = {cidr: time for cidr, time in self._first_probe_at.items() if cidr in paths}
+        self._suspects = {
+            cidr: state for cidr, state in self._suspects.items() if self._states.get(cidr) is state
+        }
+        self.overrides = {cidr: override for cidr, override in self.overrides.items() if cidr in paths}
+        self.prober.set_paths(paths.values())
+        self._generalize_tunnel()
 
     def faults(self) -> list[PathFault]:
-        """Returns what is broken between this node and others that are awake."""
-        found = (state.health.fault for state in self._suspects.values() if state.health and state.was_awake)
-        return [fault for fault in found if fault is not None]
+        """Returns the faults on the paths to nodes that are ready."""
+        return [
+            state.health.fault
+            for state in self._suspects.values()
+            if state.was_ready and state.health is not None and state.health.fault is not None
+        ]
 
-    def deaf_nodes(self) -> list[str]:
-        """Returns the nodes that the masters take for off, but that sent after they had stopped answering."""
-        return [each.path.node for each in self._suspects.values() if each.deaf_until and not each.was_awake]
+    def send_only_nodes(self) -> list[str]:
+        """Returns the nodes that are not ready, and that sent probes after they had stopped replying."""
+        return [
+            state.path.node
+            for state in self._suspects.values()
+            if state.send_only_until and not state.was_ready
+        ]
 
-    def silent_nodes(self) -> set[str]:
-        """Returns the nodes that ought to answer, and do not."""
-        silent = (state for state in self._suspects.values() if state.answers is False)
-        return {state.path.node for state in silent if state.has_answered or state.was_awake}
+    def unresponsive_nodes(self) -> set[str]:
+        """Returns the nodes that do not reply, although they are ready or have replied before."""
+        silent = (state for state in self._suspects.values() if state.is_replying is False)
+        return {state.path.node for state in silent if state.has_ever_replied or state.was_ready}
 
-    def alarm(self) -> None:
-        """Tries the paths at once, because there is a sign that a node is out of reach."""
-        self._alarm.set()
+    def probe_now(self) -> None:
+        """Probes many paths at once, because there is a sign that some node has become unreachable."""
+        self._probe_requested.set()
 
     async def run(self) -> None:
-        """Patrols until it is cancelled."""
-        self._examining.clear()
+        """Sends probes and runs diagnoses until it is cancelled."""
+        # A task of an earlier run that was cancelled before it started has not removed its entry.
+        self._diagnoses.clear()
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._follow_alarms())
+            tasks.create_task(self._serve_probe_requests())
             while True:
-                await self._patrol()
-                self._start_examiners(tasks)
+                await self._routine_tick()
+                self._start_diagnoses(tasks)
 
-    # -- while all is well -------------------------------------------------------------------------
+    # -- routine probes ----------------------------------------------------------------------------
 
-    async def _patrol(self) -> None:
+    async def _routine_tick(self) -> None:
+        """Probes the paths that are due, waits for one tick, and evaluates the replies."""
         now = asyncio.get_running_loop().time()
-        due = list(itertools.islice((to for to, at in self._new.items() if at <= now), _NEW_PER_TICK))
-        for to in due:
-            del self._new[to]
-        due += itertools.islice(self._turns, _PER_TICK)
-        self._turns.rotate(-_PER_TICK)
-        states = [self._states[to] for to in dict.fromkeys(due) if to not in self._examining]
-        sent = [self._ping(state) for state in states]
-        await asyncio.sleep(_TICK_S)
-        # After a stall of this agent, answers may still be unread. The examination then finds all well.
+        due_new = (cidr for cidr, time in self._first_probe_at.items() if time <= now)
+        due = list(itertools.islice(due_new, _NEW_PATHS_PER_TICK))
+        for cidr in due:
+            del self._first_probe_at[cidr]
+        due += itertools.islice(self._round_robin, _PATHS_PER_TICK)
+        self._round_robin.rotate(-_PATHS_PER_TICK)
+        states = [self._states[cidr] for cidr in dict.fromkeys(due) if cidr not in self._diagnoses]
+        sent = [self._send_routine_probes(state) for state in states]
+        await asyncio.sleep(_TICK_SECONDS)
+        # After a stall of this agent, replies may still be unread. That only causes a needless diagnosis.
         self.prober.forget(itertools.chain(*sent))
-        for state, (usual, full) in zip(states, sent, strict=True):
-            if not usual.is_answered:
-                # A node that has been off all along can wait for its turn.
-                if state.has_answered or self._asleep_at <= now + _TICK_S or self._is_awake(state.path.node):
-                    self._suspect(state)
+        for state, (regular, full_size) in zip(states, sent, strict=True):
+            if not regular.is_answered:
+                # A node that is not ready and has never replied is probably down. It becomes a suspect only
+                # if the rate limit for such nodes would let its diagnosis start now.
+                may_diagnose_unready = self._next_unready_at <= now + _TICK_SECONDS
+                if state.has_ever_replied or may_diagnose_unready or self._is_ready(state.path.node):
+                    self._add_suspect(state)
                 continue
-            state.needs_call = not usual.by_kernel
-            self._note(state, answers=True)
-            if full is not usual and full.is_answered:
-                self._set_way(state.path, mtu=0)
+            state.needs_agent_ping = not regular.is_answered_by_kernel
+            self._set_replying(state, is_replying=True)
+            if full_size is not regular and full_size.is_answered:
+                self._set_override(state.path, mtu=0)
 
-    def _ping(self, state: _State) -> tuple[SentProbe, SentProbe]:
-        """Sends a probe of the path's MTU, and one of the devices' MTU if that is larger."""
+    def _send_routine_probes(self, state: _PathState) -> tuple[SentProbe, SentProbe]:
+        """Sends and returns a probe of the path's current MTU, and a probe of the device's full MTU.
+
+        The second shows when a lowered MTU can be raised again. If the sizes are equal, one probe is both.
+        """
         path = state.path
-        kind = ProbeKind.CALL if state.needs_call else ProbeKind.PING
-        usual = self.prober.send(path, kind, mtu := self._mtu(path))
-        return usual, self.prober.send(path, kind, path.mtu) if mtu < path.mtu else usual
+        kind = ProbeKind.AGENT_PING if state.needs_agent_ping else ProbeKind.KERNEL_PING
+        mtu = self._current_mtu(path)
+        regular = self.prober.send(path, kind, mtu)
+        full_size = self.prober.send(path, kind, path.mtu) if mtu < path.mtu else regular
+        return regular, full_size
 
-    async def _follow_alarms(self) -> None:
-        while await self._alarm.wait():
-            states = [self._states[to] for to in itertools.islice(self._turns, _ALARM_PATHS)]
-            for state, answers in zip(
-                states, await self.prober.glance([each.path for each in states]), strict=True
-            ):
-                if not answers:
-                    self._suspect(state)
-                    self._note(state, answers=False)
-            await asyncio.sleep(_ALARM_PAUSE_S)
-            self._alarm.clear()
+    async def _serve_probe_requests(self) -> None:
+        while await self._probe_requested.wait():
+            states = [self._states[cidr] for cidr in itertools.islice(self._round_robin, _URGENT_PATHS_MAX)]
+            results = await self.prober.quick_check([state.path for state in states])
+            for state, has_replied in zip(states, results, strict=True):
+                if not has_replied:
+                    self._add_suspect(state)
+                    self._set_replying(state, is_replying=False)
+            await asyncio.sleep(_URGENT_PAUSE_SECONDS)
+            self._probe_requested.clear()
 
-    def _suspect(self, state: _State) -> None:
-        if self._states.get(state.path.to) is state:
-            self._suspects.setdefault(state.path.to, state)
+    def _add_suspect(self, state: _PathState) -> None:
+        # The path may have been removed or replaced while its probe was in flight.
+        if self._states.get(state.path.pod_cidr) is state:
+            self._suspects.setdefault(state.path.pod_cidr, state)
 
-    def _note(self, state: _State, *, answers: bool) -> None:
-        before, state.answers = state.answers, answers
-        state.has_answered |= answers
-        if answers and before is False:
-            state.rests_until = state.deaf_until = 0
-        if (before is False) == answers:
-            self._changed()
+    def _set_replying(self, state: _PathState, *, is_replying: bool) -> None:
+        was_silent = state.is_replying is False
+        is_silent = not is_replying
+        state.is_replying = is_replying
+        state.has_ever_replied |= is_replying
+        if was_silent and is_replying:
+            # The path has recovered. A prompt diagnosis confirms that, and clears the fault.
+            state.next_diagnosis_at = 0
+            state.send_only_until = 0
+        if was_silent != is_silent:
+            self._on_change()
 
-    # -- suspects ----------------------------------------------------------------------------------
+    # -- diagnoses ---------------------------------------------------------------------------------
 
-    def _start_examiners(self, tasks: asyncio.TaskGroup) -> None:
+    def _start_diagnoses(self, tasks: asyncio.TaskGroup) -> None:
         now = asyncio.get_running_loop().time()
         due = []
-        for to, state in self._suspects.items():
-            if state.was_awake != (is_awake := self._is_awake(state.path.node)):
-                # What was found while the node was off, or on its way there, says nothing about the network.
-                state.was_awake = is_awake
+        for cidr, state in self._suspects.items():
+            is_ready = self._is_ready(state.path.node)
+            if state.was_ready != is_ready:
+                # Results from while the node was down, or was going down, show nothing about the network.
+                state.was_ready = is_ready
                 state.health = None
-                state.rests_until = 0
-                self._changed()
+                state.next_diagnosis_at = 0
+                self._on_change()
             if (
-                state.rests_until <= now
-                and (is_awake or self._asleep_at <= now)
-                and to not in self._examining
+                state.next_diagnosis_at <= now
+                and (is_ready or self._next_unready_at <= now)
+                and cidr not in self._diagnoses
             ):
                 due.append(state)
-        # The node that has waited longest comes first, and nodes that are off come last.
-        due.sort(key=lambda state: (not state.was_awake, state.rests_until))
-        for state in due[: _EXAMINERS - len(self._examining)]:
-            if not state.was_awake:
-                if now < self._asleep_at:
+        # Ready nodes come first, and within each group the path that has waited longest.
+        due.sort(key=lambda state: (not state.was_ready, state.next_diagnosis_at))
+        for state in due[: _CONCURRENT_DIAGNOSES_MAX - len(self._diagnoses)]:
+            if not state.was_ready:
+                if now < self._next_unready_at:
                     break
-                self._asleep_at = now + _ASLEEP_PAUSE_S
-            self._examining[state.path.to] = tasks.create_task(self._examine(state))
+                self._next_unready_at = now + _UNREADY_INTERVAL_SECONDS
+            self._diagnoses[state.path.pod_cidr] = tasks.create_task(self._diagnose(state))
 
-    async def _examine(self, state: _State) -> None:
-        """Takes samples until the path is well, or its fault is known."""
-        to = state.path.to
+    async def _diagnose(self, state: _PathState) -> None:
+        """Takes a few samples, until the path is healthy or its fault is known."""
+        cidr = state.path.pod_cidr
         try:
-            if state.answers is not False:
-                self._note(state, answers=(await self.prober.glance([state.path]))[0])
-            for _ in range(_TUNNEL_PATIENCE + 1):
+            if state.is_replying is not False:
+                # This result comes much sooner than a sample, so Services can avoid the node early.
+                (has_replied,) = await self.prober.quick_check([state.path])
+                self._set_replying(state, is_replying=has_replied)
+            for _ in range(_SILENT_SAMPLES_TO_RESET + 1):
                 health = await self._take_sample(state)
-                if health.is_well or health.fault is not None or (health.silent and not state.was_awake):
+                is_down = health.silent_samples > 0 and not state.was_ready
+                if health.is_healthy or health.fault is not None or is_down:
                     break
         finally:
-            del self._examining[to]
-        if health.is_well and self._suspects.get(to) is state:
-            del self._suspects[to]
-            state.health = None
-            state.needs_call = True
-        elif not (state.has_answered or state.was_awake) and self._suspects.get(to) is state:
-            del self._suspects[to]
-        # The more nodes there are, the more of them examine the one that has the fault.
-        pause = len(self._states) / _NEW_PER_TICK if state.was_awake or state.answers else 3 * _ASLEEP_PAUSE_S
-        state.rests_until = asyncio.get_running_loop().time() + pause
+            del self._diagnoses[cidr]
+        if self._suspects.get(cidr) is state:
+            if health.is_healthy:
+                del self._suspects[cidr]
+                state.health = None
+                # The routine probe may have been lost because the other kernel ignores pings. The next one
+                # shows whether that is so.
+                state.needs_agent_ping = True
+            elif not (state.has_ever_replied or state.was_ready):
+                del self._suspects[cidr]
+        if state.was_ready or state.is_replying:
+            # The pause grows with the cluster, because all other nodes diagnose a faulty node too.
+            pause = len(self._states) / _NEW_PATHS_PER_TICK
+        else:
+            pause = _UNREADY_RETRY_SECONDS
+        state.next_diagnosis_at = asyncio.get_running_loop().time() + pause
 
-    async def _take_sample(self, state: _State) -> PathHealth:
+    async def _take_sample(self, state: _PathState) -> PathHealth:
+        """Takes one sample, applies what follows from it, and returns the path's updated health."""
         path = state.path
-        sample = await self.prober.sample(path, self._mtu(path))
-        self._note(state, answers=not sample.is_silent)
-        is_too_narrow = sample.loses_large and not await self._narrow(state)
-        health = state.health = state.health or PathHealth(path.node)
-        before = (health.fault, state.deaf_until)
+        sample = await self.prober.sample(path, self._current_mtu(path))
+        self._set_replying(state, is_replying=not sample.is_silent)
+        has_no_usable_mtu = False
+        if sample.loses_large_packets:
+            has_no_usable_mtu = await self._lower_mtu(state)
+        if state.health is None:
+            state.health = PathHealth(path.node)
+        health = state.health
+        before = (health.fault, state.send_only_until)
         now = asyncio.get_running_loop().time()
-        if sample.is_one_way or now > state.deaf_until:
-            state.deaf_until = now + _DEAF_S if sample.is_one_way else 0
-        health.add(sample, is_near=path.is_near, is_too_narrow=is_too_narrow)
-        self._choose_way(state, sample, health)
-        if (health.fault, state.deaf_until) != before:
-            self._changed()
+        if sample.is_one_way:
+            state.send_only_until = now + _SEND_ONLY_SECONDS
+        elif now > state.send_only_until:
+            state.send_only_until = 0
+        health.add(sample, can_route_directly=path.can_route_directly, has_no_usable_mtu=has_no_usable_mtu)
+        self._choose_route(state, sample, health)
+        if (health.fault, state.send_only_until) != before:
+            self._on_change()
         return health
 
-    async def _narrow(self, state: _State) -> bool:
-        """Finds the path's MTU and has the route use it. Returns whether there is one."""
+    async def _lower_mtu(self, state: _PathState) -> bool:
+        """Searches for the path's MTU, and sets it as an override.
+
+        Returns True if the path works for small packets, but not even for those of the minimum MTU.
+        """
         if mtu := await self.prober.find_mtu(state.path):
-            self._set_way(state.path, mtu=mtu if mtu < state.path.mtu else 0)
-        # If small packets have stopped too, the sizes were not the cause.
-        return bool(mtu) or not (await self.prober.glance([state.path]))[0]
+            self._set_override(state.path, mtu=mtu if mtu < state.path.mtu else 0)
+            return False
+        # If small packets are lost too by now, the size was not the cause.
+        (small_packets_pass,) = await self.prober.quick_check([state.path])
+        return small_packets_pass
 
-    def _choose_way(self, state: _State, sample: PathSample, health: PathHealth) -> None:
-        if sample.wants_tunnel:
-            self._take_tunnel(state.path)
-            self.prober.forget([self.prober.send(state.path, ProbeKind.TAKE_TUNNEL) for _ in range(3)])
-        elif health.silent >= _TUNNEL_PATIENCE and state.was_awake:
-            self._set_way(state.path, tunnel=False, mtu=0)
+    def _choose_route(self, state: _PathState, sample: PathSample, health: PathHealth) -> None:
+        """Switches a path to the tunnel if only that works, and back to its default if it stays silent."""
+        if sample.needs_tunnel:
+            self._use_tunnel(state.path)
+            for _ in range(_TUNNEL_REQUEST_REPEATS):
+                self.prober.forget([self.prober.send(state.path, ProbeKind.USE_TUNNEL)])
+        elif health.silent_samples >= _SILENT_SAMPLES_TO_RESET and state.was_ready:
+            self._set_override(state.path, use_tunnel=False, mtu=0)
 
-    def _take_tunnel(self, path: PeerPath) -> None:
-        if path.is_near and not self.ways.get(path.to, RouteOverride()).tunnel:
-            self._set_way(path, tunnel=True, mtu=0)
-            self._presume()
+    def _use_tunnel(self, path: PeerPath) -> None:
+        if path.can_route_directly and not self.overrides.get(path.pod_cidr, RouteOverride()).use_tunnel:
+            self._set_override(path, use_tunnel=True, mtu=0)
+            self._generalize_tunnel()
 
-    def _presume(self) -> None:
-        if sum(way.tunnel for way in self.ways.values()) < _TUNNELS_TO_PRESUME:
+    def _generalize_tunnel(self) -> None:
+        """Switches the undiagnosed paths to the tunnel, if the network seems to drop all pod addresses.
+
+        Many clouds do that, and diagnosing each pair of nodes would take long there.
+        """
+        if sum(override.use_tunnel for override in self.overrides.values()) < _TUNNELS_TO_GENERALIZE:
             return
-        plain = [each for to, each in self._states.items() if each.path.is_near and to not in self.ways]
-        if not any(state.answers for state in plain):
-            for state in plain:
+        direct = [
+            state
+            for cidr, state in self._states.items()
+            if state.path.can_route_directly and cidr not in self.overrides
+        ]
+        if not any(state.is_replying for state in direct):
+            for state in direct:
                 if state.health is None:
-                    self._set_way(state.path, tunnel=True, mtu=0)
+                    self._set_override(state.path, use_tunnel=True, mtu=0)
 
-    def _mtu(self, path: PeerPath) -> int:
-        return min(self.ways.get(path.to, RouteOverride()).mtu or path.mtu, path.mtu)
+    def _current_mtu(self, path: PeerPath) -> int:
+        lowered = self.overrides.get(path.pod_cidr, RouteOverride()).mtu
+        return min(lowered, path.mtu) if lowered else path.mtu
 
-    def _set_way(self, path: PeerPath, *, mtu: int, tunnel: bool | None = None) -> None:
-        before = self.ways.pop(path.to, RouteOverride())
-        way = RouteOverride(before.tunnel if tunnel is None else tunnel, mtu)
-        if way != RouteOverride():
-            self.ways[path.to] = way
-        if way != before:
-            self._changed()
+    def _set_override(self, path: PeerPath, *, mtu: int, use_tunnel: bool | None = None) -> None:
+        """Sets a path's override. The MTU 0 means that of the device, and None keeps the choice of route."""
+        before = self.overrides.pop(path.pod_cidr, RouteOverride())
+        override = RouteOverride(before.use_tunnel if use_tunnel is None else use_tunnel, mtu)
+        if override != RouteOverride():
+            self.overrides[path.pod_cidr] = override
+        if override != before:
+            self._on_change()

@@ -1,4 +1,10 @@
-"""Judges one path by what became of its probes. Pure."""
+"""Diagnoses the network path to one other node from the results of probes. This module does no I/O.
+
+`prober.py` takes a sample by sending ICMP probes for about two seconds, and `checks.py` adds each sample to
+the path's `PathHealth`. Routed probes follow this node's routes to the other node's pod CIDR, as pods'
+packets do. While those get no reply, the prober also tries the VXLAN tunnel and the other node's ordinary
+address.
+"""
 
 from collections import deque
 from collections.abc import Sequence
@@ -8,109 +14,116 @@ from typing import Final
 from orchestra.base.records import dataclass
 from orchestra.objects.pods.path_faults import PathFault, PathFaultType
 
-# A path is reported after this many silent samples in a row. By then the masters have noticed a node that is
-# off.
-_SILENT_SAMPLES: Final = 3
-# Fewer answers than this may have come in the moment when an outage began or ended.
-_ANSWERS_MIN: Final = 3
-# Loss is judged over this many samples at least, and at most.
-_LOSS_SAMPLES = 3
-_WINDOW = 5
-_LOSS_PERCENT: Final = 10
-# A short outage loses many probes too, but in a row.
-_GAPS_MIN: Final = 5
+# A fault is reported after this many silent samples in a row. By then the control plane has marked a node
+# that is down as not ready, so that it is not mistaken for a network fault.
+_SILENT_SAMPLES_FOR_FAULT: Final = 3
+# Fewer packets than this prove nothing: they may have passed just as an outage began or ended.
+_PACKETS_MIN: Final = 3
+# Packet loss is computed over at least this many, and at most this many, of the latest samples.
+_LOSS_SAMPLES_MIN = 3
+_LOSS_SAMPLES_MAX = 5
+_LOSS_PERCENT_MIN: Final = 10
+# Loss counts only if it has this many separate runs of lost probes. A short outage causes just one run.
+_LOSS_RUNS_MIN: Final = 5
 
 
 @dataclass(frozen=True, slots=True)
 class PathSample:
-    """What became of the probes of about two seconds."""
+    """The results of about two seconds of probes."""
 
-    # For each small probe by the routes, in order, whether it was answered.
+    # For each small routed probe, in order, whether it got a reply.
     routed: Sequence[bool]
-    # How many were answered: of those of full size, those through the tunnel, and those to the machine.
-    large: int = 0
-    knocks: int = 0
-    machine: int = 0
-    # How many calls have come from the other node.
-    calls: int = 0
+    # The number of replies to routed probes of the full MTU size.
+    large_replies: int = 0
+    # The number of replies to probes through the tunnel.
+    tunnel_replies: int = 0
+    # The number of replies to probes to the other node's ordinary address.
+    node_address_replies: int = 0
+    # The number of probes that the other node has sent to this node meanwhile.
+    probes_from_peer: int = 0
 
     @property
     def is_silent(self) -> bool:
-        """Whether nothing has come back by the routes."""
+        """Whether no routed probe got a reply."""
         return not any(self.routed)
 
     @property
     def is_one_way(self) -> bool:
-        """Whether the other node sends, while nothing of this one's gets there."""
-        return self.is_silent and self.calls >= _ANSWERS_MIN and not self.machine
+        """Whether the other node's packets arrive here, while none of this node's packets arrive there."""
+        return self.is_silent and self.probes_from_peer >= _PACKETS_MIN and not self.node_address_replies
 
     @property
-    def wants_tunnel(self) -> bool:
+    def needs_tunnel(self) -> bool:
         """Whether the tunnel works in both directions while the routes do not."""
-        return self.is_silent and self.knocks >= _ANSWERS_MIN
+        return self.is_silent and self.tunnel_replies >= _PACKETS_MIN
 
     @property
-    def loses_large(self) -> bool:
-        """Whether small packets pass all the time, and large ones never."""
-        return not self.large and sum(self.routed) >= len(self.routed) * 3 // 4
+    def loses_large_packets(self) -> bool:
+        """Whether at least three quarters of the small probes got a reply, but no large probe did."""
+        return not self.large_replies and sum(self.routed) >= len(self.routed) * 3 // 4
 
 
 class PathHealth:
-    """The recent samples of a path, and the fault that they show."""
+    """The recent samples of the path to the node named `peer`, and the fault that they show."""
 
     def __init__(self, peer: str) -> None:
         self._peer = peer
         self.fault: PathFault | None = None
-        # How many samples in a row were silent.
-        self.silent = 0
+        # How many of the latest samples in a row were silent.
+        self.silent_samples = 0
+        # Whether any of these silent samples was one-way.
         self._is_one_way = False
-        self._window: deque[Sequence[bool]] = deque(maxlen=_WINDOW)
+        # The field `routed` of the latest samples. Empty whenever `silent_samples` is not 0.
+        self._window: deque[Sequence[bool]] = deque(maxlen=_LOSS_SAMPLES_MAX)
 
     @property
-    def is_well(self) -> bool:
-        """Whether the last sample has lost nothing, and no fault is left."""
-        return self.fault is None and not self.silent and all(self._window[-1] if self._window else ())
+    def is_healthy(self) -> bool:
+        """Whether there is no fault, and the last sample has lost no routed probe."""
+        if self.fault is not None or self.silent_samples:
+            return False
+        return not self._window or all(self._window[-1])
 
-    def add(self, sample: PathSample, *, is_near: bool, is_too_narrow: bool = False) -> None:
-        """Takes the next sample.
+    def add(self, sample: PathSample, *, can_route_directly: bool, has_no_usable_mtu: bool = False) -> None:
+        """Adds the next sample, and updates `fault`.
 
-        `is_near` says that plain routes could lead to the node, and `is_too_narrow` that no usable MTU has
-        been found.
+        `can_route_directly` means that the other node is on the same link, so that the tunnel is not the only
+        option. `has_no_usable_mtu` means that even packets of the minimum MTU are lost.
         """
         if sample.is_silent:
-            self._add_silent(sample, is_near)
+            self._add_silent(sample, can_route_directly)
             return
-        self.silent = 0
+        self.silent_samples = 0
         self._is_one_way = False
         self._window.append(sample.routed)
-        self.fault = PathFault(PathFaultType.LargePacketsLost, self._peer) if is_too_narrow else self._loss()
+        if has_no_usable_mtu:
+            self.fault = PathFault(PathFaultType.LargePacketsLost, self._peer)
+        else:
+            self.fault = self._packet_loss_fault()
 
-    def _add_silent(self, sample: PathSample, is_near: bool) -> None:
-        self.silent += 1
+    def _add_silent(self, sample: PathSample, can_route_directly: bool) -> None:
+        self.silent_samples += 1
         self._window.clear()
-        # This is remembered, because the calls end once the other node's ARP fails too.
+        # This is remembered, because a node that receives nothing stops sending once its ARP entries expire.
         self._is_one_way |= sample.is_one_way
-        if self.silent < _SILENT_SAMPLES:
+        if self.silent_samples < _SILENT_SAMPLES_FOR_FAULT:
             return
-        if sample.machine >= _ANSWERS_MIN:
-            self.fault = PathFault(
-                PathFaultType.PodAddressesDropped if is_near else PathFaultType.TunnelBlocked, self._peer
-            )
-        elif not sample.machine:
-            self.fault = PathFault(
-                PathFaultType.PacketsDoNotArrive if self._is_one_way else PathFaultType.NoAnswer, self._peer
-            )
+        if sample.node_address_replies >= _PACKETS_MIN:
+            kind = PathFaultType.PodAddressesDropped if can_route_directly else PathFaultType.TunnelBlocked
+            self.fault = PathFault(kind, self._peer)
+        elif not sample.node_address_replies:
+            kind = PathFaultType.PacketsDoNotArrive if self._is_one_way else PathFaultType.NoAnswer
+            self.fault = PathFault(kind, self._peer)
 
-    def _loss(self) -> PathFault | None:
+    def _packet_loss_fault(self) -> PathFault | None:
+        has_enough_samples = len(self._window) >= _LOSS_SAMPLES_MIN
         if self.fault is not None and self.fault.trouble is PathFaultType.PacketLoss:
-            # The figure stays as it is, because each change would be a write.
-            is_over = len(self._window) >= _LOSS_SAMPLES and all(
-                map(all, list(self._window)[-_LOSS_SAMPLES:])
-            )
-            return None if is_over else self.fault
-        answers = [each for sample in self._window for each in sample]
-        percent = 100 * answers.count(False) / len(answers)
-        gaps = sum(before and not after for before, after in pairwise(answers))
-        if len(self._window) < _LOSS_SAMPLES or percent < _LOSS_PERCENT or gaps < _GAPS_MIN:
+            # The percentage is not updated, because each change would cause a write of the Node object.
+            latest = list(self._window)[-_LOSS_SAMPLES_MIN:]
+            has_ended = has_enough_samples and all(all(routed) for routed in latest)
+            return None if has_ended else self.fault
+        replies = [got_reply for routed in self._window for got_reply in routed]
+        percent = 100 * replies.count(False) / len(replies)
+        loss_runs = sum(1 for before, after in pairwise(replies) if before and not after)
+        if not has_enough_samples or percent < _LOSS_PERCENT_MIN or loss_runs < _LOSS_RUNS_MIN:
             return None
         return PathFault(PathFaultType.PacketLoss, self._peer, int(round(percent, -1)))

@@ -1,4 +1,9 @@
-"""Sends series of probes along a path and counts their answers, and answers the calls of other nodes."""
+"""Sends series of ICMP probes to other nodes and counts the replies, and replies to other nodes' probes.
+
+`checks.py` decides when to probe which path. A path leads from this node to one pod CIDR of another node, and
+its probes go to that node's gateway, which is the node's own address in the CIDR. `probes.py` explains the
+kinds of probes.
+"""
 
 import asyncio
 from collections import Counter
@@ -11,142 +16,170 @@ from orchestra_agent.network.routing.paths.health import PathSample
 from orchestra_agent.network.routing.paths.probes import PathProbe, ProbeKind
 from orchestra_agent.network.routing.peers import PeerPath
 
-_ROUNDS: Final = 20
-_ROUND_S: Final = 0.06
-# An answer that takes longer than this counts as lost.
-_ANSWER_S: Final = 1.0
+# A sample consists of this many rounds of probes, with this pause after each.
+_SAMPLE_ROUNDS: Final = 20
+_ROUND_SECONDS: Final = 0.06
+# A reply that takes longer than this counts as lost.
+_REPLY_TIMEOUT_SECONDS: Final = 1.0
+# The pause after each round of `quick_check`, and its final wait for replies.
+_QUICK_ROUND_SECONDS: Final = 0.03
+_QUICK_TIMEOUT_SECONDS: Final = 0.15
+# `quick_check` and `find_mtu` send each probe this many times, so that one lost packet does not mislead them.
+_REPEATS: Final = 3
+# The wait for replies is split into this many sleeps.
+_WAIT_STEPS: Final = 5
 # One pass of the search for an MTU tries this many sizes.
-_SIZES: Final = 16
+_SIZES_PER_PASS: Final = 16
 # Every network has to carry packets of this size, by IP version.
 _MTU_MIN: Final = {4: 576, 6: 1280}
 
 
 class ProbeTransport(Protocol):
-    """What carries probes: `ProbeSockets`."""
+    """Sends the packets. `ProbeSockets` in `sockets.py` implements it, and tests simulate it."""
 
     def send(
-        self, path: PeerPath, probe: PathProbe, size: int = 0, *, answers: ProbeKind | None = None
+        self, path: PeerPath, probe: PathProbe, size: int = 0, *, in_reply_to: ProbeKind | None = None
     ) -> None:
-        """Sends a probe, or the answer to one of the kind `answers`. It may get lost."""
+        """Sends a probe in a packet of at least `size` bytes. The packet may get lost.
+
+        For a reply, `in_reply_to` is the kind of the probe that it answers.
+        """
 
 
 @dataclass(slots=True)
 class SentProbe:
-    """A probe that was sent."""
+    """A probe that was sent, and its result so far."""
 
-    # The packed address from which the answer has to come.
-    to: bytes
+    # The packed IP address from which the reply has to come.
+    destination: bytes
     token: int
     is_answered: bool = False
-    # Whether the other node's kernel has answered, and not only its agent.
-    by_kernel: bool = False
+    # Whether the other node's kernel has replied, and not only its agent.
+    is_answered_by_kernel: bool = False
 
 
 class PathProber:
-    """One node's end of the probes. `asked_to_tunnel` gets each path whose other end has taken the tunnel."""
+    """Sends this node's probes, and handles the packets that the transport receives.
 
-    def __init__(self, first_token: int, asked_to_tunnel: Callable[[PeerPath], None]) -> None:
-        self.wire: ProbeTransport | None = None
-        self._token = first_token
-        self._asked_to_tunnel = asked_to_tunnel
-        self._waiting: dict[int, SentProbe] = {}
-        # The paths, by the packed addresses of their gateways and machines.
+    `on_tunnel_request` is called with a path whose other node has switched to the VXLAN tunnel, and asks this
+    node to do the same.
+    """
+
+    def __init__(self, first_token: int, on_tunnel_request: Callable[[PeerPath], None]) -> None:
+        # None until the sockets are open. Probes then count as lost.
+        self.transport: ProbeTransport | None = None
+        self._last_token = first_token
+        self._on_tunnel_request = on_tunnel_request
+        # The probes whose replies are still accepted, by token.
+        self._pending: dict[int, SentProbe] = {}
+        # Each path, under the packed address of its gateway and under that of its node.
         self._paths: dict[bytes, PeerPath] = {}
-        self._calls: Counter[str] = Counter()
+        # How many probes have come from each node, by the node's name.
+        self._probes_received: Counter[str] = Counter()
 
-    def use(self, paths: Iterable[PeerPath]) -> None:
-        """Sets the paths, whose nodes alone get answers."""
-        self._paths = {ip.packed: path for path in paths for ip in (path.address, gateway_of(path.to))}
-        self._calls = Counter({path.node: self._calls[path.node] for path in self._paths.values()})
+    def set_paths(self, paths: Iterable[PeerPath]) -> None:
+        """Sets the paths to all other nodes. Only probes from these nodes get a reply."""
+        self._paths = {ip.packed: path for path in paths for ip in (path.address, gateway_of(path.pod_cidr))}
+        self._probes_received = Counter(
+            {path.node: self._probes_received[path.node] for path in self._paths.values()}
+        )
 
-    def answered(self, sender: bytes, probe: PathProbe) -> None:
-        """Takes an answer."""
-        sent = self._waiting.get(probe.token)
-        if sent is not None and sent.to == sender:
+    def on_reply(self, sender: bytes, probe: PathProbe) -> None:
+        """Handles a reply to one of this node's probes. `sender` is a packed IP address."""
+        sent = self._pending.get(probe.token)
+        if sent is not None and sent.destination == sender:
             sent.is_answered = True
-            sent.by_kernel |= probe.kind is not ProbeKind.ANSWER
+            sent.is_answered_by_kernel |= probe.kind is not ProbeKind.AGENT_REPLY
 
-    def called(self, sender: bytes, probe: PathProbe) -> None:
-        """Takes a call."""
+    def on_probe(self, sender: bytes, probe: PathProbe) -> None:
+        """Handles a probe from another node. `sender` is a packed IP address."""
         path = self._paths.get(sender)
-        if path is None or self.wire is None:
+        if path is None or self.transport is None:
             return
-        self._calls[path.node] += 1
-        if probe.kind is ProbeKind.TAKE_TUNNEL:
-            self._asked_to_tunnel(path)
+        self._probes_received[path.node] += 1
+        if probe.kind is ProbeKind.USE_TUNNEL:
+            self._on_tunnel_request(path)
         else:
-            self.wire.send(path, PathProbe(ProbeKind.ANSWER, probe.token), answers=probe.kind)
+            self.transport.send(path, PathProbe(ProbeKind.AGENT_REPLY, probe.token), in_reply_to=probe.kind)
 
     def send(self, path: PeerPath, kind: ProbeKind, size: int = 0) -> SentProbe:
-        """Sends a probe. Its answer is noted until the caller hands it to `forget`."""
-        self._token = (self._token + 1) % (1 << 32)
-        sent = SentProbe(
-            (path.address if kind is ProbeKind.MACHINE else gateway_of(path.to)).packed, self._token
-        )
-        self._waiting[sent.token] = sent
-        if self.wire is not None:
-            self.wire.send(path, PathProbe(kind, sent.token), size)
+        """Sends a probe. A reply is recorded in the result until the caller passes that to `forget`."""
+        self._last_token = (self._last_token + 1) % (1 << 32)
+        destination = path.address if kind is ProbeKind.NODE_ADDRESS_PING else gateway_of(path.pod_cidr)
+        sent = SentProbe(destination.packed, self._last_token)
+        self._pending[sent.token] = sent
+        if self.transport is not None:
+            self.transport.send(path, PathProbe(kind, sent.token), size)
         return sent
 
     def forget(self, probes: Iterable[SentProbe]) -> None:
-        """Ends the wait for these probes' answers."""
+        """Stops accepting replies to these probes."""
         for sent in probes:
-            self._waiting.pop(sent.token, None)
+            self._pending.pop(sent.token, None)
 
-    async def settle(self, probes: Sequence[SentProbe], seconds: float = _ANSWER_S) -> None:
-        """Waits for the answers, and forgets the probes."""
-        # Several short waits, so that a stall of this agent cannot use up the time.
-        for _ in range(5):
+    async def _wait_for_replies(
+        self, probes: Sequence[SentProbe], timeout_seconds: float = _REPLY_TIMEOUT_SECONDS
+    ) -> None:
+        """Waits until all probes are answered or the time is up, and then forgets them."""
+        # With a single sleep, a stall of this agent could use up the time before the replies were read.
+        for _ in range(_WAIT_STEPS):
             if not all(each.is_answered for each in probes):
-                await asyncio.sleep(seconds / 5)
+                await asyncio.sleep(timeout_seconds / _WAIT_STEPS)
         self.forget(probes)
 
-    async def glance(self, paths: Sequence[PeerPath]) -> list[bool]:
-        """Returns for each path whether it answers within a quarter of a second."""
+    async def quick_check(self, paths: Sequence[PeerPath]) -> list[bool]:
+        """Returns for each path whether it replies within a quarter of a second."""
         rounds = []
-        for _ in range(3):
-            rounds.append([self.send(path, ProbeKind.CALL) for path in paths])
-            await asyncio.sleep(0.03)
-        await self.settle([sent for each in rounds for sent in each], 0.15)
-        return [any(sent.is_answered for sent in each) for each in zip(*rounds, strict=True)]
+        for _ in range(_REPEATS):
+            rounds.append([self.send(path, ProbeKind.AGENT_PING) for path in paths])
+            await asyncio.sleep(_QUICK_ROUND_SECONDS)
+        await self._wait_for_replies([sent for each in rounds for sent in each], _QUICK_TIMEOUT_SECONDS)
+        return [any(sent.is_answered for sent in of_path) for of_path in zip(*rounds, strict=True)]
 
     async def sample(self, path: PeerPath, mtu: int) -> PathSample:
-        """Tries a path for about two seconds. While the routes are silent, it tries the other ways too."""
-        calls = self._calls[path.node]
+        """Probes a path for about two seconds.
+
+        Each round sends a small probe along the routes. Once any of these has got a reply, every second round
+        adds a probe of `mtu` bytes. Until then, it adds probes through the tunnel and to the node's address.
+        """
+        received_before = self._probes_received[path.node]
         routed: list[SentProbe] = []
         large = []
-        knocks = []
-        machine = []
-        for number in range(_ROUNDS):
-            routed.append(self.send(path, ProbeKind.CALL))
-            await asyncio.sleep(_ROUND_S)
+        through_tunnel = []
+        to_node_address = []
+        for number in range(_SAMPLE_ROUNDS):
+            routed.append(self.send(path, ProbeKind.AGENT_PING))
+            await asyncio.sleep(_ROUND_SECONDS)
             if number % 2:
                 continue
             if any(each.is_answered for each in routed):
-                large.append(self.send(path, ProbeKind.CALL, mtu))
+                large.append(self.send(path, ProbeKind.AGENT_PING, mtu))
             else:
-                knocks.append(self.send(path, ProbeKind.KNOCK))
-                machine.append(self.send(path, ProbeKind.MACHINE))
-        await self.settle([*routed, *large, *knocks, *machine])
-        answers = [each.is_answered for each in routed]
-        calls = self._calls[path.node] - calls
-        return PathSample(answers, _answered(large), _answered(knocks), _answered(machine), calls)
+                through_tunnel.append(self.send(path, ProbeKind.TUNNEL_PING))
+                to_node_address.append(self.send(path, ProbeKind.NODE_ADDRESS_PING))
+        await self._wait_for_replies([*routed, *large, *through_tunnel, *to_node_address])
+        return PathSample(
+            routed=[each.is_answered for each in routed],
+            large_replies=_count_answered(large),
+            tunnel_replies=_count_answered(through_tunnel),
+            node_address_replies=_count_answered(to_node_address),
+            probes_from_peer=self._probes_received[path.node] - received_before,
+        )
 
     async def find_mtu(self, path: PeerPath) -> int:
-        """Returns the size of the largest packet that passes, or 0 if even the least MTU does not."""
-        least = _MTU_MIN[path.to.version]
+        """Returns the size of the largest packet that passes, or 0 if even the minimum MTU does not."""
         best = 0
-        low = least
+        low = _MTU_MIN[path.pod_cidr.version]
         high = path.mtu
+        # Each pass tries evenly spaced sizes, and narrows the range to the gap above the largest that passed.
         while low <= high:
-            step = (high - low) // _SIZES + 1
+            step = (high - low) // _SIZES_PER_PASS + 1
             tried = []
-            for _ in range(3):
-                tried += [
-                    (size, self.send(path, ProbeKind.CALL, size)) for size in range(low, high + 1, step)
-                ]
-                await asyncio.sleep(_ROUND_S)
-            await self.settle([sent for _, sent in tried])
+            for _ in range(_REPEATS):
+                for size in range(low, high + 1, step):
+                    tried.append((size, self.send(path, ProbeKind.AGENT_PING, size)))
+                await asyncio.sleep(_ROUND_SECONDS)
+            await self._wait_for_replies([sent for _, sent in tried])
             if not (passed := [size for size, sent in tried if sent.is_answered]):
                 break
             best = max(passed)
@@ -155,5 +188,5 @@ class PathProber:
         return best
 
 
-def _answered(probes: Iterable[SentProbe]) -> int:
+def _count_answered(probes: Iterable[SentProbe]) -> int:
     return sum(each.is_answered for each in probes)

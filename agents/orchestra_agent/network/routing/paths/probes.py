@@ -1,7 +1,11 @@
-"""The packets with which nodes try their paths. Pure.
+"""The format of the probes with which nodes test the network paths between them.
 
-A probe is an ICMP echo request, so the other node's kernel answers even while its agent is busy, down or
-old. A probe that is a call also wakes that agent, which answers in spite of its machine's firewall.
+A probe is an ICMP echo request, so the other node's kernel replies even while its agent is busy, down or too
+old to know about probes. Most kinds of probes are also delivered to that agent, which sends a second reply
+even if its machine's firewall drops pings. `sockets.py` sends and receives the packets that this module
+encodes.
+
+A node's gateway is its own address in its pod CIDR. The tunnel is the VXLAN overlay between nodes.
 
 Source: RFC 792, RFC 4443, RFC 7348.
 """
@@ -13,89 +17,103 @@ from typing import Final, NamedTuple
 from orchestra.linux.ip import Ip, IpNetwork, checksum
 from orchestra_agent.network.addressing.layout import gateway_of, mac_of, vni_of
 
-# ICMP's identifiers, by which the sockets' filters know the packets. Only a call wakes the agent.
-QUIET_ID = 0x4F50
-CALL_ID = 0x4F51
-# These are by IP version.
-REQUEST: Final = {4: 8, 6: 128}
-REPLY: Final = {4: 0, 6: 129}
+# The ICMP echo identifiers by which socket filters recognize probes. An echo request wakes the receiving
+# agent only if it has AGENT_ID.
+KERNEL_ONLY_ID = 0x4F50
+AGENT_ID = 0x4F51
+# By IP version: the ICMP types of an echo, ICMP's protocol number, the EtherType and the header size of IP.
+ECHO_REQUEST: Final = {4: 8, 6: 128}
+ECHO_REPLY: Final = {4: 0, 6: 129}
 ICMP: Final = {4: 1, 6: 58}
 ETHER_TYPES: Final = {4: 0x0800, 6: 0x86DD}
 IP_HEADER_BYTES: Final = {4: 20, 6: 40}
 
-# ICMP's type, code, checksum, identifier and sequence number, and then our magic, kind and token.
+# ICMP's type, code, checksum, identifier and sequence number, and then the payload: _MAGIC, kind and token.
 _MESSAGE: Final = struct.Struct("!BBHHH4sBxI")
 _MAGIC: Final = b"OPC1"
+_ICMP_CHECKSUM_OFFSET: Final = 2
+_IPV4_CHECKSUM_OFFSET: Final = 10
 _VXLAN_HAS_VNI: Final = 0x08
-_HOPS: Final = 64
+_TTL: Final = 64
 
 
 class ProbeKind(IntEnum):
-    """The kind of a probe, which decides the way that it takes and who answers it."""
+    """The kind of a probe, which decides how it travels and what replies. The values are sent in packets."""
 
-    # It goes from gateway to gateway by the node's routes, as the packets of pods do.
-    PING = 0
-    # The same, as a call.
-    CALL = 1
-    # It goes from one machine's own address to the other's.
-    MACHINE = 2
-    # It goes through the tunnel whatever the routes say, and so does its answer.
-    KNOCK = 3
-    # It goes through the tunnel, and asks the other node to route through it too. It has no answer.
-    TAKE_TUNNEL = 4
-    # An agent's answer to a call. A kernel's answer has the kind of the probe.
-    ANSWER = 5
+    # Goes from gateway to gateway along the node's routes, as pods' packets do. Only the kernel replies.
+    KERNEL_PING = 0
+    # The same, but the other node's agent receives it and replies too, as it does for the next two kinds.
+    AGENT_PING = 1
+    # Goes from one node's ordinary address (its InternalIP) to the other's, outside the pod network.
+    NODE_ADDRESS_PING = 2
+    # Goes through the tunnel regardless of the routes, and so does the agent's reply.
+    TUNNEL_PING = 3
+    # Goes through the tunnel, and asks the other node to route through the tunnel too. No reply is expected.
+    USE_TUNNEL = 4
+    # An agent's reply. The kernel's reply is an exact echo, and so has the kind of the probe.
+    AGENT_REPLY = 5
 
 
 class PathProbe(NamedTuple):
-    """A probe or its answer."""
+    """The payload of a probe or of its reply."""
 
     kind: ProbeKind
-    # The sender's number for the probe, which the answer repeats.
+    # The sender's 32-bit number for the probe, which the reply repeats.
     token: int
 
 
 def encode(version: int, probe: PathProbe, size: int = 0) -> bytes:
-    """Returns the ICMP message, for an IP packet of `size` bytes if that is more than it needs.
+    """Returns a probe's ICMP message, padded so that its IP packet has at least `size` bytes.
 
-    The checksum of IPv6 is left to the kernel, or to `tunnelled`.
+    The ICMPv6 checksum depends on the addresses, so it is left to the kernel or to `encode_in_vxlan`.
     """
-    type_ = (REPLY if probe.kind is ProbeKind.ANSWER else REQUEST)[version]
-    identifier = QUIET_ID if probe.kind in (ProbeKind.PING, ProbeKind.ANSWER) else CALL_ID
-    message = _MESSAGE.pack(type_, 0, 0, identifier, probe.token & 0xFFFF, _MAGIC, probe.kind, probe.token)
+    icmp_type = ECHO_REPLY[version] if probe.kind is ProbeKind.AGENT_REPLY else ECHO_REQUEST[version]
+    identifier = KERNEL_ONLY_ID if probe.kind in (ProbeKind.KERNEL_PING, ProbeKind.AGENT_REPLY) else AGENT_ID
+    sequence = probe.token & 0xFFFF
+    message = _MESSAGE.pack(icmp_type, 0, 0, identifier, sequence, _MAGIC, probe.kind, probe.token)
     message = message.ljust(size - IP_HEADER_BYTES[version], b"\0")
-    return _with_checksum(message, 2) if version == 4 else message
+    return _with_checksum(message, _ICMP_CHECKSUM_OFFSET) if version == 4 else message
 
 
 def decode(message: bytes) -> PathProbe | None:
-    """Reads an ICMP message. Returns None if it is no probe."""
+    """Decodes an ICMP message. Returns None if it is neither a probe nor a reply to one."""
     if len(message) < _MESSAGE.size:
         return None
     *_, magic, kind, token = _MESSAGE.unpack_from(message)
     return PathProbe(ProbeKind(kind), token) if magic == _MAGIC and kind <= max(ProbeKind) else None
 
 
-def split(version: int, packet: bytes) -> tuple[bytes, bytes, bytes]:
-    """Returns the source, the destination and the payload of an IP packet. Those of a cut one are cut."""
+def split_ip_packet(version: int, packet: bytes) -> tuple[bytes, bytes, bytes]:
+    """Returns the source, the destination and the payload of an IP packet.
+
+    A truncated packet gives short or empty values rather than an error.
+    """
     if version == 6:
         return packet[8:24], packet[24:40], packet[40:]
-    return packet[12:16], packet[16:20], packet[4 * (int.from_bytes(packet[:1]) & 0xF) :]
+    header_bytes = 4 * (int.from_bytes(packet[:1]) & 0xF)
+    return packet[12:16], packet[16:20], packet[header_bytes:]
 
 
-def tunnelled(source: Ip, to: Ip, primary: IpNetwork, probe: PathProbe) -> bytes:
-    """Returns the VXLAN datagram for a probe between two gateways. `primary` is the peer's first range."""
-    version = to.version
-    ends = source.packed + to.packed
+def encode_in_vxlan(source: Ip, destination: Ip, peer_primary_cidr: IpNetwork, probe: PathProbe) -> bytes:
+    """Returns the UDP payload that carries a probe between two gateways through the tunnel.
+
+    `peer_primary_cidr` is the other node's first pod CIDR, which determines its VNI and its MAC address.
+    """
+    version = destination.version
+    addresses = source.packed + destination.packed
     message = encode(version, probe)
     if version == 4:
-        head = struct.pack("!BxH4xBB2x", 0x45, IP_HEADER_BYTES[4] + len(message), _HOPS, ICMP[4])
-        packet = _with_checksum(head + ends, 10) + message
+        # 0x45 means IPv4 with a header of five 32-bit words.
+        header = struct.pack("!BxH4xBB2x", 0x45, IP_HEADER_BYTES[4] + len(message), _TTL, ICMP[4])
+        packet = _with_checksum(header + addresses, _IPV4_CHECKSUM_OFFSET) + message
     else:
-        head = struct.pack("!IHBB", 6 << 28, len(message), ICMP[6], _HOPS)
-        packet = head + ends + _with_checksum(message, 2, ends + struct.pack("!II", len(message), ICMP[6]))
-    vxlan = struct.pack("!B3xI", _VXLAN_HAS_VNI, vni_of(primary) << 8)
-    return vxlan + mac_of(gateway_of(primary)) + mac_of(source) + ETHER_TYPES[version].to_bytes(2) + packet
+        header = struct.pack("!IHBB", 6 << 28, len(message), ICMP[6], _TTL)
+        pseudo_header = addresses + struct.pack("!II", len(message), ICMP[6])
+        packet = header + addresses + _with_checksum(message, _ICMP_CHECKSUM_OFFSET, pseudo_header)
+    vxlan = struct.pack("!B3xI", _VXLAN_HAS_VNI, vni_of(peer_primary_cidr) << 8)
+    ethernet = mac_of(gateway_of(peer_primary_cidr)) + mac_of(source) + ETHER_TYPES[version].to_bytes(2)
+    return vxlan + ethernet + packet
 
 
-def _with_checksum(data: bytes, at: int, pseudo_header: bytes = b"") -> bytes:
-    return data[:at] + checksum(pseudo_header + data).to_bytes(2) + data[at + 2 :]
+def _with_checksum(data: bytes, offset: int, pseudo_header: bytes = b"") -> bytes:
+    return data[:offset] + checksum(pseudo_header + data).to_bytes(2) + data[offset + 2 :]

@@ -1,4 +1,13 @@
-"""Sends and receives the probes of one node. Source: raw(7), packet(7), ip(7), ipv6(7)."""
+"""The sockets through which a node sends and receives the ICMP probes that test its paths to other nodes.
+
+`node_routes.py` opens them for the `PathProber`, and `probes.py` explains the packets. There are three types:
+
+- a raw ICMP socket for each IP version sends probes and replies, and receives replies;
+- a packet socket for each IP version receives other nodes' probes, before the firewall can drop them;
+- a UDP socket sends the packets that must go through the VXLAN tunnel regardless of the routes.
+
+Source: raw(7), packet(7), ip(7), ipv6(7).
+"""
 
 import asyncio
 import contextlib
@@ -19,38 +28,42 @@ from orchestra_agent.network.routing.peers import PeerPath
 _IP_PKTINFO = 8
 _IP_MTU_DISCOVER = 10
 _IPV6_MTU_DISCOVER = 23
-# Forbids fragments, and sends a packet even if it is larger than the MTU that the route has.
+# Forbids fragmentation, and sends a packet even if it is larger than the route's MTU.
 _PMTUDISC_PROBE: Final = 3
-# The filters cut a packet after this many bytes, which hold all that is read.
+# The socket filters truncate each packet to this many bytes, which include everything that is decoded.
 _READ_BYTES: Final = 128
-# One turn reads at most this many packets, so that a flood does not stop the agent.
+# One event loop iteration reads at most this many packets, so that a flood cannot stall the agent.
 _READS_MAX: Final = 64
-_socket: Final = netns.in_pod_network(socket.socket)
+_TUNNEL_KINDS: Final = (ProbeKind.TUNNEL_PING, ProbeKind.USE_TUNNEL)
+_open_socket: Final = netns.in_pod_network(socket.socket)
 
 
 class ProbeSockets:
-    """The sockets for probes, as a context manager. Opening them raises OSError.
+    """A context manager that opens the sockets, which can raise OSError, and reads them on the event loop.
 
-    `answered` gets the sender's packed address and each answer. `called` gets the same for each call.
+    `on_reply` is called with the sender's packed IP address and each reply to this node's probes. `on_probe`
+    is called in the same way for each probe from another node.
     """
 
     def __init__(
         self,
         layout: NetworkLayout,
-        answered: Callable[[bytes, PathProbe], None],
-        called: Callable[[bytes, PathProbe], None],
+        on_reply: Callable[[bytes, PathProbe], None],
+        on_probe: Callable[[bytes, PathProbe], None],
     ) -> None:
         self._layout = layout
-        self._answered = answered
-        self._called = called
+        self._on_reply = on_reply
+        self._on_probe = on_probe
+        # This node's own address in its pod CIDR, by IP version.
         self._gateways = {family.version: family.gateway for family in layout.families}
-        self._own = {ip.packed for ip in (layout.address, *self._gateways.values())}
+        self._own_addresses = {ip.packed for ip in (layout.address, *self._gateways.values())}
+        # The raw ICMP sockets, by IP version.
         self._raw: dict[int, socket.socket] = {}
         self._stack = contextlib.ExitStack()
 
     def __enter__(self) -> Self:
         with contextlib.ExitStack() as stack:
-            self._udp = stack.enter_context(_socket(family_of(self._layout.address), socket.SOCK_DGRAM))
+            self._udp = stack.enter_context(_open_socket(family_of(self._layout.address), socket.SOCK_DGRAM))
             self._udp.setblocking(False)
             for version in {self._layout.address.version, *self._gateways}:
                 self._open(stack, version)
@@ -61,99 +74,117 @@ class ProbeSockets:
         self._stack.close()
 
     def _open(self, stack: contextlib.ExitStack, version: int) -> None:
-        family, level, option = (
-            (socket.AF_INET, socket.IPPROTO_IP, _IP_MTU_DISCOVER)
-            if version == 4
-            else (socket.AF_INET6, socket.IPPROTO_IPV6, _IPV6_MTU_DISCOVER)
-        )
-        raw = self._raw[version] = stack.enter_context(_socket(family, socket.SOCK_RAW, probes.ICMP[version]))
-        raw.setsockopt(level, option, _PMTUDISC_PROBE)
-        bpf.attach_filter(raw, _answers_only(version))
-        # A packet socket gets a call before the machine's firewall does.
+        family = socket.AF_INET if version == 4 else socket.AF_INET6
+        raw = stack.enter_context(_open_socket(family, socket.SOCK_RAW, probes.ICMP[version]))
+        self._raw[version] = raw
+        if version == 4:
+            raw.setsockopt(socket.IPPROTO_IP, _IP_MTU_DISCOVER, _PMTUDISC_PROBE)
+        else:
+            raw.setsockopt(socket.IPPROTO_IPV6, _IPV6_MTU_DISCOVER, _PMTUDISC_PROBE)
+        bpf.attach_filter(raw, _reply_filter(version))
         ether_type = socket.htons(probes.ETHER_TYPES[version])
-        calls = stack.enter_context(_socket(socket.AF_PACKET, socket.SOCK_DGRAM, ether_type))
-        bpf.attach_filter(calls, _calls_only(version))
+        packet_socket = stack.enter_context(_open_socket(socket.AF_PACKET, socket.SOCK_DGRAM, ether_type))
+        bpf.attach_filter(packet_socket, _probe_filter(version))
         loop = asyncio.get_running_loop()
-        for made, read in ((raw, self._read_answers), (calls, self._read_calls)):
-            made.setblocking(False)
-            loop.add_reader(made.fileno(), read, made, version)
-            stack.callback(loop.remove_reader, made.fileno())
+        for sock, read in ((raw, self._read_replies), (packet_socket, self._read_probes)):
+            sock.setblocking(False)
+            loop.add_reader(sock.fileno(), read, sock, version)
+            stack.callback(loop.remove_reader, sock.fileno())
 
     def send(
-        self, path: PeerPath, probe: PathProbe, size: int = 0, *, answers: ProbeKind | None = None
+        self, path: PeerPath, probe: PathProbe, size: int = 0, *, in_reply_to: ProbeKind | None = None
     ) -> None:
-        """Sends a probe the way that its kind says, or an answer the way of the kind that it answers."""
-        way = probe.kind if answers is None else answers
-        own = netns.pod_network.tunnel_source or self._layout.address
-        source = self._gateways[path.to.version]
-        to = gateway_of(path.to)
-        if way is ProbeKind.MACHINE:
-            source = own
-            to = path.address
-        # A probe that cannot leave is lost like any other, and the checks find out why.
+        """Sends a probe as its kind requires. A reply travels in the same way as the kind `in_reply_to`."""
+        kind = probe.kind if in_reply_to is None else in_reply_to
+        # A rootless agent sends from inside a network namespace, where the node has another address.
+        node_address = netns.pod_network.tunnel_source or self._layout.address
+        source = self._gateways[path.pod_cidr.version]
+        destination = gateway_of(path.pod_cidr)
+        if kind is ProbeKind.NODE_ADDRESS_PING:
+            source = node_address
+            destination = path.address
+        # A probe that cannot be sent counts as lost, and is diagnosed like any other loss.
         with contextlib.suppress(OSError):
-            if way in (ProbeKind.KNOCK, ProbeKind.TAKE_TUNNEL):
-                datagram = probes.tunnelled(source, to, path.primary, probe)
-                self._udp.sendmsg([datagram], [_sent_from(own)], 0, (str(path.address), VXLAN_PORT))
+            if kind in _TUNNEL_KINDS:
+                datagram = probes.encode_in_vxlan(source, destination, path.primary_cidr, probe)
+                self._udp.sendmsg([datagram], [_pktinfo(node_address)], 0, (str(path.address), VXLAN_PORT))
             else:
                 message = probes.encode(source.version, probe, size)
-                self._raw[source.version].sendmsg([message], [_sent_from(source)], 0, (str(to), 0))
+                self._raw[source.version].sendmsg([message], [_pktinfo(source)], 0, (str(destination), 0))
 
-    def _read_answers(self, raw: socket.socket, version: int) -> None:
-        for packet, (host, *_) in _waiting(raw):
+    def _read_replies(self, raw: socket.socket, version: int) -> None:
+        for packet, (host, *_) in _receive_pending(raw):
+            # A raw socket returns the IP header only in IPv4.
             if version == 4:
-                sender, _, message = probes.split(4, packet)
+                sender, _, message = probes.split_ip_packet(4, packet)
             else:
                 sender = socket.inet_pton(socket.AF_INET6, str(host).partition("%")[0])
                 message = packet
             if (probe := probes.decode(message)) is not None:
-                self._answered(sender, probe)
+                self._on_reply(sender, probe)
 
-    def _read_calls(self, calls: socket.socket, version: int) -> None:
-        for packet, (device, _, for_whom, *_) in _waiting(calls):
-            sender, to, message = probes.split(version, packet)
+    def _read_probes(self, packet_socket: socket.socket, version: int) -> None:
+        for packet, (device, _, packet_type, *_) in _receive_pending(packet_socket):
+            sender, destination, message = probes.split_ip_packet(version, packet)
             probe = probes.decode(message)
-            if probe is None or to not in self._own or for_whom == socket.PACKET_OTHERHOST:
+            if probe is None or destination not in self._own_addresses:
                 continue
-            # Pods can forge any packet on their own devices, but only nodes get into the tunnel.
-            needs_tunnel = probe.kind in (ProbeKind.KNOCK, ProbeKind.TAKE_TUNNEL)
-            if device == self._layout.names.tunnel_device or not (
-                needs_tunnel or str(device).startswith(POD_DEVICE_PREFIX)
-            ):
-                self._called(sender, probe)
+            if packet_type == socket.PACKET_OTHERHOST:
+                continue
+            # Only nodes can send into the tunnel, so a probe of a tunnel kind must have come out of it. No
+            # probe is accepted from a pod's device, where the pod can forge any packet.
+            is_from_tunnel = device == self._layout.names.tunnel_device
+            is_from_pod = str(device).startswith(POD_DEVICE_PREFIX)
+            if is_from_tunnel or not (probe.kind in _TUNNEL_KINDS or is_from_pod):
+                self._on_probe(sender, probe)
 
 
-def _waiting(reader: socket.socket) -> Iterator[tuple[bytes, tuple[object, ...]]]:
-    # Nothing more waits, or the socket reports the error of an earlier probe.
+def _receive_pending(sock: socket.socket) -> Iterator[tuple[bytes, tuple[object, ...]]]:
+    """Yields the queued packets, each with its socket address."""
+    # The error means that the queue is empty, or reports the failure of an earlier probe.
     with contextlib.suppress(OSError):
         for _ in range(_READS_MAX):
-            yield reader.recvfrom(_READ_BYTES)
+            yield sock.recvfrom(_READ_BYTES)
 
 
-def _sent_from(source: Ip) -> tuple[int, int, bytes]:
+def _pktinfo(source: Ip) -> tuple[int, int, bytes]:
+    """Returns the control message for `sendmsg` that sets a packet's source address."""
     if source.version == 4:
         return socket.IPPROTO_IP, _IP_PKTINFO, struct.pack("4x4s4x", source.packed)
     return socket.IPPROTO_IPV6, socket.IPV6_PKTINFO, struct.pack("16s4x", source.packed)
 
 
-def _answers_only(version: int) -> list[bpf.Instruction]:
-    """The filter of a raw socket, whose packets begin with the header in IPv4, and behind it in IPv6."""
-    return _icmp_only(version, 0, probes.REPLY[version], (probes.QUIET_ID, probes.CALL_ID))
+def _reply_filter(version: int) -> list[bpf.Instruction]:
+    """Returns the filter of a raw socket, which accepts only replies to probes."""
+    return _icmp_filter(version, 0, probes.ECHO_REPLY[version], (probes.KERNEL_ONLY_ID, probes.AGENT_ID))
 
 
-def _calls_only(version: int) -> list[bpf.Instruction]:
-    rest = _icmp_only(version, probes.IP_HEADER_BYTES[6], probes.REQUEST[version], (probes.CALL_ID,) * 2)
-    protocol = (bpf.LOAD_BYTE, 0, 0, 9 if version == 4 else 6)
-    return [protocol, (bpf.JUMP_IF_EQUAL, 0, len(rest) - 1, probes.ICMP[version]), *rest]
-
-
-def _icmp_only(
-    version: int, ipv6_offset: int, type_: int, identifiers: tuple[int, ...]
-) -> list[bpf.Instruction]:
+def _probe_filter(version: int) -> list[bpf.Instruction]:
+    """Returns the filter of a packet socket, which accepts only the probes that are meant for the agent."""
+    identifiers = (probes.AGENT_ID, probes.AGENT_ID)
+    icmp_filter = _icmp_filter(version, probes.IP_HEADER_BYTES[6], probes.ECHO_REQUEST[version], identifiers)
+    protocol_offset = 9 if version == 4 else 6
     return [
-        (bpf.FIND_IPV4_PAYLOAD, 0, 0, 0) if version == 4 else (bpf.SET_PAYLOAD_OFFSET, 0, 0, ipv6_offset),
+        (bpf.LOAD_BYTE, 0, 0, protocol_offset),
+        # Any other protocol jumps to the last instruction, which drops the packet.
+        (bpf.JUMP_IF_EQUAL, 0, len(icmp_filter) - 1, probes.ICMP[version]),
+        *icmp_filter,
+    ]
+
+
+def _icmp_filter(
+    version: int, icmpv6_offset: int, icmp_type: int, identifiers: tuple[int, int]
+) -> list[bpf.Instruction]:
+    """Returns a filter that accepts an ICMP echo of this type with either identifier.
+
+    `icmpv6_offset` is where the ICMP message begins in IPv6. In IPv4 it follows a header of variable length.
+    """
+    return [
+        (bpf.FIND_IPV4_PAYLOAD, 0, 0, 0) if version == 4 else (bpf.SET_PAYLOAD_OFFSET, 0, 0, icmpv6_offset),
+        # The type, and the code, which must be 0.
         (bpf.LOAD_PAYLOAD_HALF, 0, 0, 0),
-        (bpf.JUMP_IF_EQUAL, 0, 4, type_ << 8),
+        (bpf.JUMP_IF_EQUAL, 0, 4, icmp_type << 8),
+        # The identifier.
         (bpf.LOAD_PAYLOAD_HALF, 0, 0, 4),
         (bpf.JUMP_IF_EQUAL, 1, 0, identifiers[0]),
         (bpf.JUMP_IF_EQUAL, 0, 1, identifiers[1]),

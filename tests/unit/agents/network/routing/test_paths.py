@@ -22,7 +22,9 @@ ROUTES, TUNNEL, MACHINES = "routes", "tunnel", "machines"
 
 def path_to(number):
     own = ip_network((0x0A000000 + (number << 8), 24))
-    return PeerPath(f"n{number}", ip_address(0xAC100000 + number), own, own, is_near=True, mtu=1500)
+    return PeerPath(
+        f"n{number}", ip_address(0xAC100000 + number), own, own, can_route_directly=True, mtu=1500
+    )
 
 
 class Node:
@@ -33,7 +35,7 @@ class Node:
         self.checks = PathChecks(
             lambda name: name not in network.asleep, self._changed, random.Random(number)
         )
-        self.checks.prober.wire = self
+        self.checks.prober.transport = self
         # Each different list of faults, as the condition would have shown them.
         self.said = [[]]
 
@@ -41,9 +43,9 @@ class Node:
         if (faults := sorted(self.checks.faults(), key=str)) != self.said[-1]:
             self.said.append(faults)
 
-    def send(self, path, probe, size=0, *, answers=None):
+    def send(self, path, probe, size=0, *, in_reply_to=None):
         self.network.sent[self.path.node] += 1
-        self.network.carry(self.path, path, probe, probe.kind if answers is None else answers, size)
+        self.network.carry(self.path, path, probe, probe.kind if in_reply_to is None else in_reply_to, size)
 
 
 class Network:
@@ -57,33 +59,46 @@ class Network:
 
     def carry(self, source, to, probe, kind, size, *, is_echo=False):
         sender = self.nodes.get(source.node)
-        way = TUNNEL if sender and sender.checks.ways.get(to.to, RouteOverride()).tunnel else ROUTES
-        way = {ProbeKind.MACHINE: MACHINES, ProbeKind.KNOCK: TUNNEL, ProbeKind.TAKE_TUNNEL: TUNNEL}.get(
-            kind, way
+        way = (
+            TUNNEL
+            if sender and sender.checks.overrides.get(to.pod_cidr, RouteOverride()).use_tunnel
+            else ROUTES
         )
+        way = {
+            ProbeKind.NODE_ADDRESS_PING: MACHINES,
+            ProbeKind.TUNNEL_PING: TUNNEL,
+            ProbeKind.USE_TUNNEL: TUNNEL,
+        }.get(kind, way)
         if not self.drops(source.node, to.node, way, size):
             arguments = (source, to, probe, kind, size, is_echo)
             asyncio.get_running_loop().call_later(self.delay_s, self._arrive, *arguments)
 
     def _arrive(self, source, to, probe, kind, size, is_echo):
-        sender = (source.address if kind is ProbeKind.MACHINE else gateway_of(source.to)).packed
+        sender = (
+            source.address if kind is ProbeKind.NODE_ADDRESS_PING else gateway_of(source.pod_cidr)
+        ).packed
         receiver = self.nodes.get(to.node)
-        if is_echo or probe.kind is ProbeKind.ANSWER:
-            receiver.checks.prober.answered(sender, probe)
+        if is_echo or probe.kind is ProbeKind.AGENT_REPLY:
+            receiver.checks.prober.on_reply(sender, probe)
             return
         if not self.ignores_pings:
             # The kernel answers by its routes, whichever way the probe has come.
             self.carry(
-                to, source, probe, kind if kind is ProbeKind.MACHINE else ProbeKind.PING, size, is_echo=True
+                to,
+                source,
+                probe,
+                kind if kind is ProbeKind.NODE_ADDRESS_PING else ProbeKind.KERNEL_PING,
+                size,
+                is_echo=True,
             )
-        if receiver is not None and kind is not ProbeKind.PING:
-            receiver.checks.prober.called(sender, probe)
+        if receiver is not None and kind is not ProbeKind.KERNEL_PING:
+            receiver.checks.prober.on_probe(sender, probe)
 
     def each(self, look):
         return [look(node.checks) for node in self.nodes.values()]
 
     def tunnels(self):
-        return self.each(lambda checks: sum(way.tunnel for way in checks.ways.values()))
+        return self.each(lambda checks: sum(way.use_tunnel for way in checks.overrides.values()))
 
     def has_said_nothing(self):
         return all(node.said == [[]] for node in self.nodes.values())
@@ -96,7 +111,7 @@ async def start():
     def begin(agents, others=0):
         network = Network(agents, others)
         for node in network.nodes.values():
-            node.checks.use({each.to: each for each in network.paths if each != node.path})
+            node.checks.set_paths({each.pod_cidr: each for each in network.paths if each != node.path})
             tasks.append(asyncio.create_task(node.checks.run()))
         return network
 
@@ -131,7 +146,7 @@ async def test_both_ends_take_the_tunnel_where_pods_addresses_are_dropped(start,
     assert network.tunnels() == [1, 1]
     await asyncio.sleep(60)
     assert network.tunnels() == [1, 1]
-    assert network.each(PathChecks.silent_nodes) == [set(), set()]
+    assert network.each(PathChecks.unresponsive_nodes) == [set(), set()]
     assert network.has_said_nothing()
 
 
@@ -173,10 +188,10 @@ async def test_a_smaller_mtu_is_found_to_the_byte_and_given_up_when_the_network_
     network = start(2)
     network.drops = lambda source, to, way, size: size > mtu
     await asyncio.sleep(15)
-    assert network.each(lambda checks: list(checks.ways.values())) == [[RouteOverride(mtu=mtu)]] * 2
+    assert network.each(lambda checks: list(checks.overrides.values())) == [[RouteOverride(mtu=mtu)]] * 2
     network.drops = lambda *_: False
     await asyncio.sleep(5)
-    assert network.each(lambda checks: checks.ways) == [{}, {}]
+    assert network.each(lambda checks: checks.overrides) == [{}, {}]
     assert network.has_said_nothing()
 
 
@@ -192,7 +207,7 @@ async def test_a_path_that_is_broken_one_way_is_named_once_by_its_two_ends(start
     await asyncio.sleep(5)
     network.drops = lambda source, to, way, size: (source, to) == ("n1", "n2")
     await asyncio.sleep(3)
-    assert network.each(PathChecks.silent_nodes) == [{"n2"}, {"n1"}, set()]
+    assert network.each(PathChecks.unresponsive_nodes) == [{"n2"}, {"n1"}, set()]
     await asyncio.sleep(9)
     faults = [
         [PathFault(PathFaultType.PacketsDoNotArrive, "n2")],
@@ -204,7 +219,7 @@ async def test_a_path_that_is_broken_one_way_is_named_once_by_its_two_ends(start
     network.drops = lambda *_: False
     await asyncio.sleep(6)
     assert [len(node.said) for node in network.nodes.values()] == [3, 3, 1]
-    assert (network.tunnels(), network.each(PathChecks.silent_nodes)) == ([0] * 3, [set()] * 3)
+    assert (network.tunnels(), network.each(PathChecks.unresponsive_nodes)) == ([0] * 3, [set()] * 3)
 
 
 @pytest.mark.parametrize("seed", range(5))
@@ -218,7 +233,7 @@ async def test_loss_is_named_once_and_changes_no_way(start, seed):
     network.drops = lambda *_: False
     await asyncio.sleep(15)
     assert network.each(PathChecks.faults) == [[], [], []]
-    assert network.each(lambda checks: checks.ways) == [{}, {}, {}]
+    assert network.each(lambda checks: checks.overrides) == [{}, {}, {}]
 
 
 @pytest.mark.parametrize("seconds", [0.5, 1, 2, 3, 4, 5, 6])
@@ -231,7 +246,7 @@ async def test_a_short_outage_is_no_fault_and_no_reason_for_the_tunnel(start, se
         network.drops = lambda *_: False
     await asyncio.sleep(5)
     assert network.has_said_nothing()
-    assert network.each(lambda checks: checks.ways) == [{}, {}]
+    assert network.each(lambda checks: checks.overrides) == [{}, {}]
 
 
 @pytest.mark.parametrize("count", [1, 100])
@@ -257,10 +272,10 @@ async def test_a_deaf_node_is_told_from_one_that_is_off(start, still_sends):
     network.asleep.add("n2")
     await asyncio.sleep(15)
     witness = network.nodes["n1"]
-    assert (witness.said, witness.checks.deaf_nodes()) == ([[]], ["n2"] * still_sends)
+    assert (witness.said, witness.checks.send_only_nodes()) == ([[]], ["n2"] * still_sends)
     network.drops = lambda *_: True
     await asyncio.sleep(700)
-    assert witness.checks.deaf_nodes() == []
+    assert witness.checks.send_only_nodes() == []
 
 
 @pytest.mark.parametrize("oddity", [{"delay_s": 0.4}, {"ignores_pings": True}])
@@ -272,16 +287,16 @@ async def test_a_far_node_and_one_that_ignores_pings_are_well(start, oddity):
     await asyncio.sleep(60)
     assert network.sent["n1"] <= 2 * 61
     assert network.has_said_nothing()
-    assert network.each(PathChecks.silent_nodes) == [set(), set()]
+    assert network.each(PathChecks.unresponsive_nodes) == [set(), set()]
 
 
 async def test_an_alarm_finds_a_silent_node_within_a_third_of_a_second(start):
     network = start(1, others=30)
     await asyncio.sleep(10.5)
     network.drops = lambda source, to, way, size: to == "n9"
-    network.nodes["n1"].checks.alarm()
+    network.nodes["n1"].checks.probe_now()
     await asyncio.sleep(0.3)
-    assert network.each(PathChecks.silent_nodes) == [{"n9"}]
+    assert network.each(PathChecks.unresponsive_nodes) == [{"n9"}]
 
 
 @given(st.sampled_from([4, 6]), st.sampled_from(ProbeKind), st.integers(0, 2**32 - 1), st.integers(0, 1500))
@@ -295,5 +310,5 @@ def test_a_probe_is_read_as_it_was_written(version, kind, token, size):
 @given(st.sampled_from([4, 6]), st.binary(max_size=60), st.binary(max_size=8))
 def test_no_packet_makes_the_reader_fail(version, head, tail):
     for packet in (head, head + b"OPC1" + tail, head[:8] + b"OPC1" + tail):
-        for message in (packet, probes.split(version, packet)[2]):
+        for message in (packet, probes.split_ip_packet(version, packet)[2]):
             assert probes.decode(message) is None or message[8:12] == b"OPC1"
