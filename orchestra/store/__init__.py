@@ -1,11 +1,14 @@
-"""The cluster's data, from the log on disk to typed objects.
+"""The cluster's data, from the Raft log on disk up to typed Kubernetes objects.
 
-    informer, events     caches of objects, and the recording of Events
-    objects/             Kubernetes' API semantics as transactions on a Store
-    replication/         a member of the Raft group, which is a Store
-    kv/                  the Store contract over bytes and revisions, on a member, in memory or on etcd
+From the top layer to the bottom:
+
+    informer/, events    watch-driven caches of objects, and the recorder of Kubernetes Events
+    objects/             Kubernetes' API semantics, as transactions on a `Store`
+    replication/         a member of the masters' Raft group, which provides a `Store`
+    kv/                  `Store`, an etcd-like key-value interface, and its implementations
     persistence/         the write-ahead log and the snapshot files
-    raft/, mvcc/         consensus and the key-value state machine, both without I/O
+    raft/, mvcc/         consensus and the multi-version key-value state machine, both without I/O
 
-Rules that need no store are in orchestra.objects. Agents use `persistence`, so this file imports nothing.
+Defaults, validation and other rules that need no store are in `orchestra.objects`. This file imports nothing,
+because node agents import `persistence` and must not load the other packages.
 """

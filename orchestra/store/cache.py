@@ -1,7 +1,12 @@
-"""The objects of one kind in memory, with indexes. An informer keeps one current.
+"""An in-memory, indexed cache of the objects of one kind, like client-go's `Indexer`.
 
-A decoded pod takes five times the memory of its stored bytes, which the store holds anyway. So a large cache
-keeps only the objects of its latest uses decoded, and decodes any other one when it is read.
+`Informer` (in `store/informer`) is a subclass that keeps the cache current with a watch.
+
+A decoded pod takes five times the memory of its serialized bytes, which the key-value store holds in memory
+anyway. So a large cache keeps only the most recently decoded or changed objects in decoded form. For the
+others it keeps a reference to the bytes, and decodes them on demand.
+
+Methods that are "time-sliced" yield to the event loop regularly, so that a large cache does not block it.
 """
 
 import sys
@@ -16,11 +21,13 @@ from orchestra.store.change_detection import ALL_PARTS, METADATA, SPEC, changed_
 
 log = get_logger("store.informer")
 
-IndexBy = Callable[[ObjectT], Iterable[str]]
+# Returns the values under which an index lists an object.
+IndexFunction = Callable[[ObjectT], Iterable[str]]
+# An object's namespace ("" if it is cluster-scoped) and name.
 Key = tuple[str, str]
 # `ObjectCache.list` hides the built-in `list` inside that class.
 Objects = list[ObjectT]
-# Makes the object of stored bytes, with a revision as its resourceVersion.
+# Decodes an object from its stored bytes and its revision, which becomes the resourceVersion.
 Decode = Callable[[bytes, int], ObjectT]
 
 # How many objects of one kind stay decoded. That many pods take about 100 MB.
@@ -28,19 +35,25 @@ DECODED_MAX: Final = 16_384
 
 
 class _Entry(Generic[ObjectT]):
-    """One object: decoded, stored, or both. `indexed` has the bit of each index that has it in a bucket."""
+    """One cached object, in decoded form, as stored bytes, or both."""
 
-    __slots__ = ("buckets", "indexed", "obj", "revision", "stored")
+    __slots__ = ("buckets", "index_bits", "obj", "revision", "stored")
 
     def __init__(self) -> None:
+        # None after the decoded form was evicted. `stored` is not empty then.
         self.obj: ObjectT | None = None
+        # The serialized object. Empty if the object cannot be decoded again and must stay decoded.
         self.stored = b""
-        self.revision = self.indexed = 0
+        # The store's revision at the object's last change.
+        self.revision = 0
+        # The union of `_Index.bit` of all indexes that list this entry.
+        self.index_bits = 0
+        # The buckets, of all indexes, that contain this entry.
         self.buckets: tuple[_Bucket[ObjectT], ...] = ()
 
 
 class _Bucket(dict[_Entry[ObjectT], None]):
-    """The entries that have one value in one index."""
+    """The entries that one index lists under one value, as a set in insertion order."""
 
     __slots__ = ("index", "value")
 
@@ -50,59 +63,71 @@ class _Bucket(dict[_Entry[ObjectT], None]):
 
 
 class _Index(Generic[ObjectT]):
-    """Entries by the values that `by` returns for their objects. One for which it raises is left out."""
+    """A secondary index: the entries, grouped by the values that `index_function` returns for their objects.
 
-    __slots__ = ("bit", "buckets", "by", "errors", "name", "of_metadata", "sparse")
+    An object for which the function raises is left out. `ObjectCache.add_index` explains the flags.
+    """
 
-    def __init__(self, name: str, bit: int, by: IndexBy[ObjectT], sparse: bool, of_metadata: bool) -> None:
+    __slots__ = ("bit", "buckets", "errors", "index_function", "name", "of_metadata", "sparse")
+
+    def __init__(
+        self, name: str, bit: int, index_function: IndexFunction[ObjectT], sparse: bool, of_metadata: bool
+    ) -> None:
         self.name = name
+        # A power of two that identifies this index in `_Entry.index_bits`.
         self.bit = bit
-        self.by = by
+        self.index_function = index_function
         self.sparse = sparse
         self.of_metadata = of_metadata
         self.errors = 0
+        # By indexed value. No bucket is empty.
         self.buckets: dict[str, _Bucket[ObjectT]] = {}
 
-    def file(self, entry: _Entry[ObjectT], obj: ObjectT) -> None:
+    def update(self, entry: _Entry[ObjectT], obj: ObjectT) -> None:
+        """Moves an entry into the buckets that match `obj`, its current state."""
         try:
-            values = tuple(self.by(obj))
-        except Exception as error:  # noqa: BLE001 - an index's defect must not stop the cache
+            values = tuple(self.index_function(obj))
+        except Exception as error:  # noqa: BLE001 - a bug in an index function must not stop the cache
             self.errors += 1
             log.error("an index function has failed", error, index=self.name, object=name_of(obj))
             values = ()
-        if not entry.indexed & self.bit:
+        if not entry.index_bits & self.bit:
             if values:
                 self._add(entry, values)
-        elif values != tuple([each.value for each in entry.buckets if each.index is self]):
+        elif values != tuple([bucket.value for bucket in entry.buckets if bucket.index is self]):
             for bucket in entry.buckets:
                 if bucket.index is self and bucket.value not in values:
-                    self.leave(bucket, entry)
-            entry.buckets = tuple([each for each in entry.buckets if each.index is not self])
-            entry.indexed &= ~self.bit
+                    self.remove_from_bucket(bucket, entry)
+            entry.buckets = tuple([bucket for bucket in entry.buckets if bucket.index is not self])
+            entry.index_bits &= ~self.bit
             if values:
                 self._add(entry, values)
 
     def _add(self, entry: _Entry[ObjectT], values: Sequence[str]) -> None:
-        found = []
+        buckets = []
         for value in values:
             if (bucket := self.buckets.get(value)) is None:
                 bucket = self.buckets[value] = _Bucket(self, value)
             bucket[entry] = None
-            found.append(bucket)
-        entry.buckets += tuple(found)
-        entry.indexed |= self.bit
+            buckets.append(bucket)
+        entry.buckets += tuple(buckets)
+        entry.index_bits |= self.bit
 
-    def leave(self, bucket: _Bucket[ObjectT], entry: _Entry[ObjectT]) -> None:
+    def remove_from_bucket(self, bucket: _Bucket[ObjectT], entry: _Entry[ObjectT]) -> None:
         bucket.pop(entry, None)
         if not bucket:
             self.buckets.pop(bucket.value, None)
 
 
 class ObjectCache(Generic[ObjectT_co]):
-    """It returns the cached objects themselves: copy one before changing it.
+    """The objects of one kind, by namespace and name, and by any number of secondary indexes.
 
-    has_spec: the kind has a spec and a status as pods do. Without `decode`, all objects stay decoded.
-    Bound: DECODED_MAX decoded objects, beside those that were put without their stored bytes.
+    All methods return the cached objects themselves, so copy an object before changing it.
+
+    has_spec: the kind's protobuf fields 2 and 3 are its spec and status, as in a Pod. Only then can `put`
+        detect which parts of an object have changed.
+    decode: without it, all objects stay decoded.
+    decoded_max: how many objects stay decoded, not counting those that were put without their stored bytes.
     """
 
     def __init__(
@@ -119,7 +144,8 @@ class ObjectCache(Generic[ObjectT_co]):
         # By namespace and name.
         self._entries: dict[str, dict[str, _Entry[ObjectT_co]]] = {}
         self._count = 0
-        # The decoded entries that could be decoded again, in the order in which they were decoded or changed.
+        # The entries that have both forms, in the order in which they were decoded or changed. The first is
+        # the next to lose its decoded form.
         self._decoded: OrderedDict[_Entry[ObjectT_co], None] = OrderedDict()
         self._indexes: dict[str, _Index[ObjectT_co]] = {}
         self._has_spec = has_spec
@@ -133,29 +159,41 @@ class ObjectCache(Generic[ObjectT_co]):
         return sum(index.errors for index in self._indexes.values())
 
     def get(self, namespace: str, name: str) -> ObjectT_co | None:
-        """One object, None if there is none. Cluster-scoped kinds ignore `namespace`."""
+        """Returns an object, or None if it does not exist. Cluster-scoped kinds ignore `namespace`."""
         entries = self._entries.get(namespace if self._is_namespaced else "")
-        if entries is None or (entry := entries.get(name)) is None:
+        if entries is None:
+            return None
+        if (entry := entries.get(name)) is None:
             return None
         return self._revive(entry) if entry.obj is None else entry.obj
 
     def revision_of(self, key: Key) -> int | None:
-        """The revision of an object, None if there is none."""
+        """Returns the revision of an object's last change, or None if the object does not exist."""
         entry = self._entries.get(key[0], {}).get(key[1])
         return None if entry is None else entry.revision
 
     def list(self, namespace: str | None = None) -> Objects[ObjectT_co]:
-        """The objects of a namespace; None: of all namespaces. For all pods, use `each`."""
-        spaces = self._entries.values() if namespace is None else [self._entries.get(namespace, {})]
-        return [self._look(it) if it.obj is None else it.obj for space in spaces for it in space.values()]
+        """Returns the objects of a namespace, or of all namespaces if `namespace` is None.
 
-    async def each(self) -> AsyncIterator[ObjectT_co]:
-        """Yields the objects in slices, each in its newest state. It may leave out those that come later."""
+        For a large set, such as all pods, use `iterate`, which does not block the event loop.
+        """
+        namespaces = self._entries.values() if namespace is None else [self._entries.get(namespace, {})]
+        return [
+            self._look(entry) if entry.obj is None else entry.obj
+            for entries in namespaces
+            for entry in entries.values()
+        ]
+
+    async def iterate(self) -> AsyncIterator[ObjectT_co]:
+        """Yields all objects, time-sliced, each in its newest state.
+
+        Objects that are added during the iteration may be left out.
+        """
         async for entry in self._each_entry():
             yield self._look(entry) if entry.obj is None else entry.obj
 
-    def walk(self) -> Iterator[ObjectT_co]:
-        """Does what `each` does, for a reader that pauses by itself."""
+    def iterate_sync(self) -> Iterator[ObjectT_co]:
+        """Like `iterate`, for a caller that itself yields to the event loop between objects."""
         for namespace in tuple(self._entries):
             for name in self.names(namespace):
                 if (entry := self._entries.get(namespace, {}).get(name)) is not None:
@@ -168,7 +206,7 @@ class ObjectCache(Generic[ObjectT_co]):
                     yield entry
 
     def names(self, namespace: str = "") -> Sequence[str]:
-        """The names of the objects of a namespace, or of all that have none. It decodes none."""
+        """Returns the names of a namespace's objects ("": cluster-scoped objects), without decoding them."""
         return tuple(self._entries.get(namespace, ()))
 
     def all_keys(self) -> Sequence[Key]:
@@ -176,49 +214,60 @@ class ObjectCache(Generic[ObjectT_co]):
         return [(namespace, name) for namespace, entries in self._entries.items() for name in entries]
 
     def by_index(self, index: str, value: str) -> Objects[ObjectT_co]:
-        """The objects with a value in an index."""
+        """Returns the objects that an index lists under a value."""
         entries = self._indexes[index].buckets.get(value, ())
-        return [self._revive(it) if it.obj is None else it.obj for it in entries]
+        return [self._revive(entry) if entry.obj is None else entry.obj for entry in entries]
 
     async def each_in(self, index: str, value: str) -> AsyncIterator[ObjectT_co]:
-        """Yields what `by_index` returns, in slices. It leaves out objects that leave or come meanwhile."""
+        """Like `by_index`, but time-sliced. Skips objects that gain or lose the value meanwhile."""
         bucket = self._indexes[index].buckets.get(value, ())
         async for entry in iterate_time_sliced(tuple(bucket)):
             if entry in bucket:
                 yield self._look(entry) if entry.obj is None else entry.obj
 
     def one_in(self, index: str, value: str) -> ObjectT_co | None:
-        """The last object that has got a value in an index, None if none has it."""
+        """Returns the object that an index has most recently listed under a value, or None."""
         for entry in reversed(self._indexes[index].buckets.get(value, ())):
             return self._revive(entry) if entry.obj is None else entry.obj
         return None
 
     def count_in(self, index: str, value: str) -> int:
-        """How many objects have a value in an index. It decodes none."""
+        """Returns how many objects an index lists under a value, without decoding them."""
         return len(self._indexes[index].buckets.get(value, ()))
 
     def revisions_in(self, index: str, value: str) -> Sequence[int]:
-        """The revisions of the objects with a value in an index. It decodes none."""
+        """Returns the revisions of the objects that an index lists under a value, without decoding them."""
         return [entry.revision for entry in self._indexes[index].buckets.get(value, ())]
 
     def add_index(
-        self, name: str, by: IndexBy[ObjectT_co], *, sparse: bool = False, of_metadata: bool = False
+        self,
+        name: str,
+        index_function: IndexFunction[ObjectT_co],
+        *,
+        sparse: bool = False,
+        of_metadata: bool = False,
     ) -> None:
-        """Adds an index by the values that `by`, a pure function, returns for each object.
+        """Adds an index by the values that a pure function returns for each object.
 
-        sparse: most objects have no values, and get none while their spec stays the same.
-        of_metadata: the values stay the same while the object's metadata does.
-        A second index of the same name is taken to be the same.
+        If an index of this name exists already, it is assumed to be the same, and nothing happens.
+
+        Two flags let the cache skip the function for most updates:
+        sparse: most objects have no values, and such an object gains one only if its spec changes.
+        of_metadata: the values depend only on the object's metadata.
         """
         if name in self._indexes:
             return
-        index = self._indexes[name] = _Index(name, 1 << len(self._indexes), by, sparse, of_metadata)
+        index = _Index(name, 1 << len(self._indexes), index_function, sparse, of_metadata)
+        self._indexes[name] = index
         for entries in self._entries.values():
             for entry in entries.values():
-                index.file(entry, self._look(entry) if entry.obj is None else entry.obj)
+                index.update(entry, self._look(entry) if entry.obj is None else entry.obj)
 
     def put(self, key: Key, new: ObjectT_co | None, stored: bytes = b"", revision: int = 0) -> int:
-        """Stores an object's new state, None for a deleted one. Returns the parts that may differ."""
+        """Stores an object's new state, or removes the object if `new` is None.
+
+        Returns the parts that may have changed, as a mask of METADATA, SPEC and STATUS.
+        """
         if new is None:
             self._remove(key)
             return ALL_PARTS
@@ -237,9 +286,9 @@ class ObjectCache(Generic[ObjectT_co]):
         for index in self._indexes.values():
             if not (
                 (index.of_metadata and not parts & METADATA)
-                or (index.sparse and not parts & SPEC and not entry.indexed & index.bit)
+                or (index.sparse and not parts & SPEC and not entry.index_bits & index.bit)
             ):
-                index.file(entry, new)
+                index.update(entry, new)
         return parts
 
     def _remove(self, key: Key) -> None:
@@ -251,15 +300,19 @@ class ObjectCache(Generic[ObjectT_co]):
             del self._entries[key[0]]
         self._decoded.pop(entry, None)
         for bucket in entry.buckets:
-            bucket.index.leave(bucket, entry)
+            bucket.index.remove_from_bucket(bucket, entry)
 
-    async def empty(self) -> None:
-        """Drops all objects in slices. They would stay, because entries and buckets refer to each other."""
+    async def clear(self) -> None:
+        """Removes all objects, time-sliced.
+
+        Dropping the cache would not free them promptly, because entries and buckets form reference cycles.
+        """
         for namespace in tuple(self._entries):
             async for name in iterate_time_sliced(tuple(self._entries.get(namespace, ()))):
                 self._remove((namespace, name))
 
     def _look(self, entry: _Entry[ObjectT_co]) -> ObjectT_co:
+        """Decodes an entry without caching the result, so that a full scan evicts no other objects."""
         assert self._decode is not None
         return self._decode(entry.stored, entry.revision)
 
@@ -269,6 +322,8 @@ class ObjectCache(Generic[ObjectT_co]):
         return obj
 
     def _keep_decoded(self, entry: _Entry[ObjectT_co]) -> None:
+        """Records that an entry is decoded, and evicts the oldest decoded form if there are too many."""
         self._decoded[entry] = None
         if len(self._decoded) > self._decoded_max:
-            self._decoded.popitem(last=False)[0].obj = None
+            oldest, _ = self._decoded.popitem(last=False)
+            oldest.obj = None

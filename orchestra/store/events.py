@@ -29,20 +29,24 @@ log = get_logger("store.events")
 EventType = Literal["Normal", "Warning"]
 
 WINDOW_SECONDS = 600
+# The most Events that wait to be written. Beyond that, the oldest are dropped.
 QUEUE_BOUND = 1000
+# The most recent events that are remembered to detect repeats, and the most rate limits that are tracked.
 KNOWN_BOUND = 4096
 BATCH = 100
 MESSAGE_LENGTH_MAX = 1024
 # Rate limit for each object: a burst, then one more event each REFILL_SECONDS. Normal events and warnings
-# count apart, so that the restarts of a container do not hide why it fails.
+# have separate limits, so that the restarts of a container do not hide why it fails.
 BURST = 25
 REFILL_SECONDS = 300
-# Events with these reasons may go on for days. Each has a limit of its own, so that it hides no other event.
+# Events with these reasons (packets dropped by a NetworkPolicy) may repeat for days. Each reason has its own
+# limit for each object, so that it does not crowd out the object's other events.
 OWN_REFILL_SECONDS = {DROPPED: 10}
-# For objects that share their limits: one for Normal events, and one for warnings.
+# The refill interval for a group of objects that share their limits (see `EventRecorder.rate_limit_group`).
 SHARED_REFILL_SECONDS = 30
-# Every pod has several of these Normal events, so they share one more limit. It takes the place of the limits
-# of Kubernetes' clients, by which its scheduler and its controllers write some dozens of events a second.
+# Every pod has several Normal events with these reasons, so they also share one cluster-wide rate limit. It
+# replaces Kubernetes' client-side limits, which let its scheduler and controllers write only a few dozen
+# events per second.
 ROUTINE = frozenset(
     (
         "SuccessfulCreate",
@@ -57,6 +61,7 @@ ROUTINE = frozenset(
 )
 ROUTINE_BURST = 2000
 ROUTINE_PER_SECOND = 100
+# `Event.count` is an int32.
 _COUNT_MAX = 2**31 - 1
 RETRY_INITIAL_MS = 100
 RETRY_LIMIT_MS = 5_000
@@ -64,10 +69,11 @@ WRITE_TRIES = 5
 
 
 class _Identity(NamedTuple):
-    """Events that agree in all of this are counted as one."""
+    """Events that are equal in all these fields are repeats, and are counted in one Event object."""
 
+    # The uid of the involved object, and its "resource/namespace/name".
     uid: str
-    place: str
+    object_path: str
     component: str
     host: str
     type: str
@@ -80,33 +86,37 @@ class _Recorded(NamedTuple):
     """An Event as last queued, to increment its count."""
 
     event: core.Event
+    # When it last occurred, on the monotonic clock.
     last_ns: int
 
 
 @dataclass(slots=True)
 class _Bucket:
-    """A rate limit: how many events may be recorded now."""
+    """A token bucket. Recording an event takes one token."""
 
     tokens: float
-    at_ns: int
+    # On the monotonic clock.
+    refilled_at_ns: int
 
     def has_token(self, burst: int, refill_s: float, now_ns: int) -> bool:
-        """Adds the tokens of the time that has passed, and returns whether there is a whole one."""
-        self.tokens = min(burst, self.tokens + (now_ns - self.at_ns) / NS_PER_SECOND / refill_s)
-        self.at_ns = now_ns
+        """Refills the bucket by one token per `refill_s`, and returns whether it has a whole token."""
+        self.tokens = min(burst, self.tokens + (now_ns - self.refilled_at_ns) / NS_PER_SECOND / refill_s)
+        self.refilled_at_ns = now_ns
         return self.tokens >= 1
 
 
 @dataclass(frozen=True, slots=True)
 class RecorderStatus:
-    """Counts since the start. dropped: the queue was full; limited: by a rate limit; failed: the
-    store refused them.
-    """
+    """Numbers of events, for monitoring. All but `queued` count from the start of the recorder."""
 
     written: int = 0
+    # Discarded because the queue was full.
     dropped: int = 0
+    # Discarded by a rate limit.
     limited: int = 0
+    # Could not be built or written.
     failed: int = 0
+    # Waiting to be written now.
     queued: int = 0
 
 
@@ -129,27 +139,28 @@ class Recorder(Protocol):
 
 
 class EventRecorder:
-    """Records Events for one component. A supervisor runs `run`, which writes them.
-
-    Bound: QUEUE_BOUND events wait (the oldest are dropped), KNOWN_BOUND are remembered to be counted.
-    """
+    """Records Events under a default component's name. Nothing is written unless a task runs `run`."""
 
     def __init__(self, objects: ObjectStore, component: str, host: str = "") -> None:
         self._objects = objects
         self._component = component
         self._host = host
         self._rng = objects.rng
+        # The timestamp in the name of the newest Event. It increases strictly, even if the clock does not.
         self._named_ns = 0
+        # Both are in least-recently-used order. The buckets' keys are built in `_record`.
         self._known: OrderedDict[_Identity, _Recorded] = OrderedDict()
         self._buckets: OrderedDict[str, _Bucket] = OrderedDict()
         self._routine = _Bucket(ROUTINE_BURST, objects.clock.monotonic_ns())
-        # By namespace and name: an event that repeats while it waits is written once.
+        # By namespace and name, so that an event that repeats while it is queued is written only once.
         self._queue: OrderedDict[tuple[str, str], core.Event] = OrderedDict()
         self._wake = asyncio.Event()
         self._idle = asyncio.Event()
         self._idle.set()
+        # By the name of a field of RecorderStatus.
         self._counts: Counter[str] = Counter()
-        # Names the limits that an object's events share with those of other objects, or returns "".
+        # Returns the name of a group of objects that share their rate limits, or "" if the object has its
+        # own. The control plane groups a workload that scales to zero with its ever-changing pods.
         self.shared_subject: Callable[[ApiObject], str] = lambda obj: ""
 
     def status(self) -> RecorderStatus:
@@ -174,8 +185,9 @@ class EventRecorder:
     ) -> None:
         """Records an event about an object. Never blocks or raises.
 
-        host, component: the event's source, if not the recorder's own. times: how often it has happened.
-        field_path: the part of the object that it is about, such as `spec.containers{web}`.
+        host, component: the event's source, if it differs from the recorder's defaults.
+        times: how many occurrences this call reports.
+        field_path: the part of the object that the event is about, such as `spec.containers{web}`.
         """
         try:
             text = message[:MESSAGE_LENGTH_MAX]
@@ -217,7 +229,8 @@ class EventRecorder:
         if not self._allowed(subject, refill_s, now_ns):
             self._counts["limited"] += 1
             return
-        self._routine.tokens -= is_routine
+        if is_routine:
+            self._routine.tokens -= 1
         identity = _Identity(metadata.uid, place, component, host, type_, reason, message, field_path)
         known = self._known.get(identity)
         if known is not None and now_ns - known.last_ns < WINDOW_SECONDS * NS_PER_SECOND:
@@ -252,7 +265,8 @@ class EventRecorder:
         event.source.component = identity.component
         if identity.host:
             event.source.host = identity.host
-        # kubectl shows the events of one second in the order of their names, so these begin with the time.
+        # kubectl sorts the events of the same second by name, so the name's suffix begins with the time. The
+        # object's name is shortened so that the result stays within the limit of 253 characters.
         self._named_ns = max(wall_ns, self._named_ns + 1)
         name = f"{metadata.name[:230]}.{self._named_ns:016x}{self._rng.getrandbits(16):04x}"
         event.metadata.name = name
@@ -260,7 +274,8 @@ class EventRecorder:
         event.metadata.uid = self._objects.new_uid()
         event.metadata.creationTimestamp.CopyFrom(now)
         involved = event.involvedObject
-        involved.kind, involved.apiVersion = kind.kind, api_version_of(obj)
+        involved.kind = kind.kind
+        involved.apiVersion = api_version_of(obj)
         involved.name = metadata.name
         involved.uid = metadata.uid
         if identity.field_path:
@@ -272,7 +287,7 @@ class EventRecorder:
         return event
 
     def _allowed(self, subject: str, refill_s: int, now_ns: int) -> bool:
-        """Takes a token from the object's bucket; False if it is empty."""
+        """Takes a token from the bucket with this key. Returns False if the bucket is empty."""
         bucket = self._buckets.get(subject)
         if bucket is None:
             bucket = self._buckets[subject] = _Bucket(BURST, now_ns)
@@ -295,7 +310,7 @@ class EventRecorder:
         self._wake.set()
 
     async def flushed(self) -> None:
-        """Returns when all recorded events are written or given up. Needs a running `run`."""
+        """Returns when all recorded events have been written or discarded. `run` must be running."""
         await self._idle.wait()
 
     async def run(self) -> None:
@@ -309,6 +324,7 @@ class EventRecorder:
             self._idle.set()
 
     async def _write_some(self) -> None:
+        """Writes the oldest queued event, together with other queued events of its namespace."""
         namespace = next(iter(self._queue))[0]
         keys = list(islice((key for key in self._queue if key[0] == namespace), BATCH))
         batch = [self._queue.pop(key) for key in keys]

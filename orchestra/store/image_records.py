@@ -1,4 +1,10 @@
-"""The store's records of the masters' images: the tags, manifests and blobs of each repository."""
+"""The metadata of the masters' built-in image registry, as records in the replicated key-value store.
+
+Each tag, manifest and blob of a repository has one record: a JSON object under the key
+`PREFIX + "KIND/REPOSITORY@NAME"`. The contents of manifests and blobs are not in the store, but in files on
+the masters' disks. `images/registry` writes the records. Backups and the feed of image tags to the agents
+read them.
+"""
 
 import asyncio
 import json
@@ -14,35 +20,38 @@ from orchestra.store.mvcc.model import KeyValue, Put, Range
 log = get_logger("registry")
 
 PREFIX: Final = b"/registry/images.orchestra.dev/"
+# The kinds of records.
 TAGS = "tags"
 MANIFESTS = "manifests"
 BLOBS = "blobs"
-# This key is written whenever the record of a manifest or blob is removed, so that one comparison tells
-# whether all records are still there.
+# This key is written whenever the record of a manifest or blob is removed. So a transaction can check with a
+# single comparison that all records that it has read still exist.
 REMOVALS: Final = b"/registry/imageremovals.orchestra.dev"
-# In a backup, a piece has this prefix and its digest as its name.
+# In a backup's archive, the name of a blob or manifest is this prefix followed by its digest.
 PIECE_ITEMS: Final = "images/"
 
 
 class Record(NamedTuple):
-    """The record of one tag, manifest or blob of a repository."""
+    """The record of one tag, manifest or blob of a repository. The field names are the stored JSON keys."""
 
+    # TAGS, MANIFESTS or BLOBS.
     kind: str
     repository: str
     # The tag, or the digest of a manifest or blob.
     name: str
+    # For a tag, this and the following fields describe the manifest that it points to.
     digest: str
-    # The size of the manifest or blob itself.
+    # The size of the manifest or blob itself, in bytes.
     size: int
     # When it was pushed, in Unix time.
     pushed: int
     # Only manifests and tags have a media type, a subject and a total.
     media_type: str = ""
-    # The manifest that this one refers to.
+    # The digest in the manifest's `subject` field, for OCI's referrers API.
     subject: str = ""
-    # The size together with all its parts.
+    # The size in bytes of the manifest plus all blobs and manifests that it references, recursively.
     total: int = 0
-    # When the garbage collector found that nothing refers to this manifest or blob, in Unix time.
+    # When the garbage collector found that nothing refers to this manifest or blob, in Unix time, or 0.
     unused_since: int = 0
 
     @property
@@ -57,26 +66,22 @@ class Record(NamedTuple):
 
 def key_of(kind: str = "", repository: str = "", name: str = "") -> bytes:
     """Returns a record's key or, with fewer arguments, the prefix of a repository's or a kind's records."""
-    return PREFIX + (f"{kind}/" * bool(kind) + f"{repository}@{name}" * bool(repository)).encode()
+    suffix = f"{kind}/" if kind else ""
+    if repository:
+        suffix += f"{repository}@{name}"
+    return PREFIX + suffix.encode()
 
 
-def record_of(found: KeyValue) -> Record:
+def record_of(kv: KeyValue) -> Record:
     """Decodes a stored record, ignoring any fields that a later version has added."""
-    return Record(
-        **{name: value for name, value in json.loads(found.value).items() if name in Record._fields}
-    )
-
-
-async def read(store: Store, kind: str, repository: str, name: str) -> Record | None:
-    """Returns one record, or None if it does not exist. Raises: StoreUnavailable."""
-    return next(map(record_of, (await store.range(Range(key_of(kind, repository, name)))).kvs), None)
+    return Record(**{name: value for name, value in json.loads(kv.value).items() if name in Record._fields})
 
 
 async def read_all(store: Store, kind: str = "", repository: str = "") -> tuple[list[Record], int]:
-    """The records in the order of their keys, and the revision. Raises: StoreUnavailable."""
+    """Returns the matching records in key order, and the store's revision. Raises: StoreUnavailable."""
     prefix = key_of(kind, repository)
-    found = await store.range(Range(prefix, prefix_end(prefix)))
-    return [record_of(each) for each in found.kvs], found.revision
+    result = await store.range(Range(prefix, prefix_end(prefix)))
+    return [record_of(kv) for kv in result.kvs], result.revision
 
 
 async def follow(store: Store, kind: str = "") -> AsyncIterator[tuple[bytes, Record | None]]:
@@ -97,9 +102,15 @@ async def follow(store: Store, kind: str = "") -> AsyncIterator[tuple[bytes, Rec
             backoff.reset()
             with store.watch(prefix, prefix_end(prefix), start_revision=revision + 1) as watch:
                 async for batch in watch:
-                    for found in (event.kv for event in batch.events):
-                        (known.add if found.value else known.discard)(found.key)
-                        yield found.key, record_of(found) if found.value else None
+                    for event in batch.events:
+                        kv = event.kv
+                        # Only the event of a deletion has an empty value.
+                        if kv.value:
+                            known.add(kv.key)
+                            yield kv.key, record_of(kv)
+                        else:
+                            known.discard(kv.key)
+                            yield kv.key, None
         except (StoreUnavailable, Compacted) as error:
             log.debug("cannot follow the masters' images", why=error)
         await asyncio.sleep(backoff.next_ms() / 1000)

@@ -1,39 +1,48 @@
-"""The account of disk space on which the scheduler places claims that have no volume yet.
+"""Tracks the disk space on each node, so that the scheduler places pods where their new volumes fit.
 
-It keeps sums for each disk, so that a question about a node costs no pass over volumes. Free space is what
-agents have measured. It stays in memory, because it drifts all the time.
+A "claim" is a PersistentVolumeClaim. Orchestra's built-in provisioner creates each volume in a "folder" on
+the pod's node: VOLUMES_FOLDER in the agent's data directory, or a directory that the StorageClass names. Each
+folder is treated as a disk of its own. A class has one of three space rules: "measured" (a claim must fit
+into the free space), "reserved" (the declared sizes of all volumes must also fit on the disk), or
+"unchecked". For CSI drivers, the tracker uses their CSIStorageCapacity objects instead.
+
+The tracker keeps totals for each disk, so that checking a node does not iterate over volumes. The agents
+measure and report the free space. Those measurements stay in memory, because they change all the time.
 """
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from orchestra.objects import volumes
 from orchestra.objects.kinds import ApiObject, name_of
 from orchestra.objects.selectors import Selector, selector_from
 from orchestra.pb import storage
 
-# Stands for an amount that nobody has measured or declared.
+# The number of bytes that is assumed when a size is neither measured nor declared.
 UNLIMITED: Final = 1 << 80
 
 
 class Demand(NamedTuple):
-    """The bytes that the claims of one pod want on one disk of one node."""
+    """The space that the unbound claims of one pod would need on one disk of one node."""
 
     node: str
     folder: str
-    # Whether the sizes of all volumes on the disk count, and not only those of classes that reserve.
+    # Whether one of the claims has the rule "reserved". If so, the declared sizes of the disk's "measured"
+    # volumes count against the disk too, and not only those of its "reserved" volumes.
     reserves: bool
-    # The node's allocatable ephemeral-storage, which is the size of the disk of VOLUMES_FOLDER.
+    # The node's allocatable ephemeral-storage in bytes, which is the size of the disk of VOLUMES_FOLDER.
     allocatable: int
-    wanted: int
+    requested_bytes: int
 
 
 class _Class(NamedTuple):
-    """What the account needs of a StorageClass."""
+    """The settings of a StorageClass that the tracker needs."""
 
     provisioner: str
+    # One of `volumes.SPACE_RULES`.
     rule: str
+    # None if the class is "unchecked", or has another provisioner than the built-in one.
     folder: str | None
 
 
@@ -41,52 +50,71 @@ _UNKNOWN: Final = _Class("", volumes.SPACE_UNCHECKED, None)
 
 
 class _Offer(NamedTuple):
-    """A CSIStorageCapacity: the nodes that it is for, and the largest volume that they can get."""
+    """A CSIStorageCapacity: the nodes that it applies to, and the largest volume that they can provision."""
 
     nodes: Selector
-    limit: int
+    max_volume_bytes: int
+
+
+class _AssumedClaim(NamedTuple):
+    """A claim for which the scheduler has selected a node, and whose volume does not exist yet."""
+
+    node: str
+    class_name: str
+    requested_bytes: int
 
 
 class Space:
-    """Knows how much room each disk has. Give it every change of volumes, claims, classes and CSI objects.
+    """Computes the space that is available for new volumes on each disk.
 
-    `on_room` is called when a demand that `wait_for` was told of can be met, or the rules have changed.
+    Subscribe `object_changed` to the informers of PersistentVolumes, claims, StorageClasses, CSIDrivers and
+    CSIStorageCapacities, or pass a fixed set of such `objects`.
+
+    on_room: called when unschedulable pods should be retried: a demand that was passed to
+        `notify_when_satisfiable` now fits, a CSIDriver has changed, or a CSI driver reports more capacity.
     """
 
     def __init__(self, objects: Iterable[ApiObject] = (), on_room: Callable[[], None] = lambda: None) -> None:
         self._on_room = on_room
         self._classes: dict[str, _Class] = {}
-        # The sizes of the volumes in each folder of each node, by class.
+        # (node, folder) -> class name -> the declared bytes of the volumes there, including copies.
         self._held: dict[tuple[str, str], Counter[str]] = {}
-        # The uids of the claims that a volume names.
+        # A claim's uid -> the number of volumes whose claimRef has that uid.
         self._served: Counter[str] = Counter()
-        # The node, class and size of each claim that has a node and no volume, by uid; and their sums.
-        self._given: dict[str, tuple[str, str, int]] = {}
+        # By the claim's uid.
+        self._given: dict[str, _AssumedClaim] = {}
+        # Node -> class name -> the sum of the requested bytes in `_assumed_claims`.
         self._given_to: dict[str, Counter[str]] = {}
-        # The free bytes in each node's data directory.
+        # Node -> the free bytes on the disk with the agent's data directory.
         self.free: dict[str, int] = {}
-        # For each node whose agent measures the folders of classes: their sizes and free bytes. A folder that
-        # is missing has the size 0.
+        # Node -> folder -> (size, free space) in bytes. A folder that is missing on the node has the size 0.
+        # A node is absent if its agent does not measure folders.
         self._folders: dict[str, Mapping[str, tuple[int, int]]] = {}
+        # Folder -> the number of nodes on which it exists.
         self._nodes_with: Counter[str] = Counter()
-        # The smallest refused demand on each disk of each node.
+        # Node -> (folder, `DiskDemand.reserves`) -> the smallest demand that did not fit.
         self._refused: dict[str, dict[tuple[str, bool], Demand]] = {}
+        # The names of the CSIDrivers that have `storageCapacity: true`.
         self._tracking_drivers: set[str] = set()
-        # CSIStorageCapacities by class, by a label that their nodes need ("" if none), its value, and uid.
+        # Class name -> label key -> label value -> uid -> CSIStorageCapacity. The label is one of the
+        # object's `matchLabels`, so that a lookup skips those of other nodes. Without any, both are "".
         self._offers: dict[str, dict[str, dict[str, dict[str, _Offer]]]] = {}
         for obj in objects:
-            self.changed(None, obj)
+            self.object_changed(None, obj)
 
-    def changed(self, old: Any | None, new: Any | None) -> None:
-        """Takes a change of an object, as an informer's handler."""
+    def object_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        """An informer's handler: `old` is None for a new object, and `new` is None for a deleted one."""
         obj = old if new is None else new
         if isinstance(obj, storage.PersistentVolume):
-            self._volume_changed(old, new)
+            old_volume = old if isinstance(old, storage.PersistentVolume) else None
+            self._volume_changed(old_volume, None if new is None else obj)
         elif isinstance(obj, storage.PersistentVolumeClaim):
-            self._claim_changed(old, new)
+            old_claim = old if isinstance(old, storage.PersistentVolumeClaim) else None
+            self._claim_changed(old_claim, None if new is None else obj)
         elif isinstance(obj, storage.StorageClass):
-            rules = volumes.space_rule(obj), volumes.checked_folder(obj)
-            self._classes[obj.metadata.name] = _Class(obj.provisioner, *rules)
+            self._classes[obj.metadata.name] = _Class(
+                obj.provisioner, volumes.space_rule(obj), volumes.checked_folder(obj)
+            )
             if new is None:
                 del self._classes[obj.metadata.name]
         elif isinstance(obj, storage.CSIDriver):
@@ -103,25 +131,29 @@ class Space:
         for volume, sign in ((new, 1), (old, -1)):
             if volume is not None:
                 _add(self._served, volume.spec.claimRef.uid, sign)
+                # The parent of the volume's own directory.
                 folder = volumes.home_of(volume).rpartition("/")[0]
                 size = volume.spec.capacity
+                # The node with the volume's data, and the nodes with copies of it.
                 for node in volumes.holders(volume):
-                    held = self._held.setdefault((node, folder), Counter())
-                    _add(held, volumes.class_of(volume), sign * volumes.storage_bytes(size))
-                    if not held:
+                    by_class = self._held.setdefault((node, folder), Counter())
+                    _add(by_class, volumes.class_of(volume), sign * volumes.storage_bytes(size))
+                    if not by_class:
                         del self._held[node, folder]
         if new is not None:
             self.take_back(new.spec.claimRef.uid)
-        for node in volumes.holders(old) if old is not None else ():
-            self._look_for_room(node)
+        if old is not None:
+            for node in volumes.holders(old):
+                self._look_for_room(node)
 
     def _claim_changed(
         self, old: storage.PersistentVolumeClaim | None, new: storage.PersistentVolumeClaim | None
     ) -> None:
-        if new is not None and (node := new.metadata.annotations.get(volumes.SELECTED_NODE)):
-            # A claim that is bound counts on until its volume has been seen.
+        node = None if new is None else new.metadata.annotations.get(volumes.SELECTED_NODE)
+        if new is not None and node:
+            # A bound claim stays assumed until the tracker has seen its volume.
             if not new.spec.volumeName:
-                self.give(new, node)
+                self.assume_claim(new, node)
         elif old is not None and (new is None or volumes.SELECTED_NODE in old.metadata.annotations):
             self.take_back(_identity(old))
 
@@ -136,49 +168,50 @@ class Space:
             amount = obj.maximumVolumeSize if obj.HasField("maximumVolumeSize") else obj.capacity
             limit = volumes.storage_bytes({"storage": amount})
             offers[obj.metadata.uid] = _Offer(selector_from(obj.nodeTopology), limit)
-            if before is None or limit > before.limit:
+            if before is None or limit > before.max_volume_bytes:
                 self._on_room()
         elif not offers:
             del by_value[value]
 
-    def give(self, claim: storage.PersistentVolumeClaim, node: str) -> None:
-        """Counts a claim in full against a node until its volume exists. Safe to repeat."""
+    def assume_claim(self, claim: storage.PersistentVolumeClaim, node: str) -> None:
+        """Counts a claim's full size against a node until its volume exists. Idempotent."""
         uid = _identity(claim)
-        name = volumes.class_of(claim)
-        entry = node, name, volumes.storage_bytes(claim.spec.resources.requests)
-        if uid not in self._served and self._given.get(uid) != entry:
+        class_name = volumes.class_of(claim)
+        assumed = _AssumedClaim(node, class_name, volumes.storage_bytes(claim.spec.resources.requests))
+        if uid not in self._served and self._given.get(uid) != assumed:
             self.take_back(uid)
-            self._given[uid] = entry
-            _add(self._given_to.setdefault(node, Counter()), name, entry[2])
+            self._given[uid] = assumed
+            _add(self._given_to.setdefault(node, Counter()), class_name, assumed.requested_bytes)
 
     def take_back(self, uid: str) -> None:
-        """Stops counting a claim against the node that it was given to."""
+        """Undoes `assume_claim` for the claim with this uid, if it is assumed."""
         if uid in self._given:
-            node, name, size = self._given.pop(uid)
-            _add(self._given_to[node], name, -size)
+            node, class_name, size = self._given.pop(uid)
+            _add(self._given_to[node], class_name, -size)
             self._look_for_room(node)
 
     def given_node(self, claim: storage.PersistentVolumeClaim) -> str:
-        """Returns the node against which a claim counts, or ""."""
-        return self._given.get(_identity(claim), ("",))[0]
+        """Returns the node on which a claim is assumed, or "" if it is not assumed."""
+        assumed = self._given.get(_identity(claim))
+        return "" if assumed is None else assumed.node
 
-    def measured(self, node: str, free: int) -> None:
-        """Takes the free bytes of the disk with a node's data directory."""
+    def record_free_bytes(self, node: str, free: int) -> None:
+        """Records the measured free space of the disk with a node's data directory."""
         self.free[node] = free
         self._look_for_room(node)
 
     def measured_folders(self, node: str, folders: Mapping[str, tuple[int, int]]) -> None:
-        """Takes the size and the free bytes of each folder of a class on a node; 0 and 0 if it is missing."""
+        """Records the measured (size, free space) of each folder of a node. A missing folder has (0, 0)."""
         self._count_folders(node, -1)
         self._folders[node] = folders
         self._count_folders(node, 1)
         self._look_for_room(node)
 
-    def folders(self, node: str) -> Mapping[str, tuple[int, int]] | None:
-        """Returns what `measured_folders` was told; None for a node whose agent does not measure them."""
+    def folder_sizes(self, node: str) -> Mapping[str, tuple[int, int]] | None:
+        """Returns what `record_folder_sizes` last recorded, or None if the agent measures no folders."""
         return self._folders.get(node)
 
-    def forget(self, node: str) -> None:
+    def forget_node(self, node: str) -> None:
         """Drops the measurements of a node that was deleted."""
         self._count_folders(node, -1)
         for by_node in (self.free, self._folders, self._refused):
@@ -187,63 +220,70 @@ class Space:
             self._given_to.pop(node, None)
 
     def _count_folders(self, node: str, sign: int) -> None:
+        """Adds a node's existing folders to `_nodes_with_folder` (sign 1), or subtracts them (sign -1)."""
         for folder, (size, _) in self._folders.get(node, {}).items():
             if size:
                 _add(self._nodes_with, folder, sign)
 
-    def room(self, demand: Demand) -> int:
-        """Returns the bytes that new volumes may have on the disk of a demand."""
-        size, free = self._disk(demand)
-        for name, held in self._held.get((demand.node, demand.folder), {}).items():
-            rule = self._classes.get(name, _UNKNOWN).rule
+    def available_bytes(self, demand: Demand) -> int:
+        """Returns the space that is left for new volumes on the disk that a demand refers to."""
+        unreserved, free = self._disk(demand)
+        for class_name, declared_bytes in self._held.get((demand.node, demand.folder), {}).items():
+            rule = self._classes.get(class_name, _UNKNOWN).rule
             if rule == volumes.SPACE_RESERVED or (demand.reserves and rule == volumes.SPACE_MEASURED):
-                size -= held
-        room = min(size, free)
-        for name, given in self._given_to.get(demand.node, {}).items():
-            if self._classes.get(name, _UNKNOWN).folder == demand.folder:
-                room -= given
-        return room
+                unreserved -= declared_bytes
+        available = min(unreserved, free)
+        for class_name, assumed_bytes in self._given_to.get(demand.node, {}).items():
+            if self._classes.get(class_name, _UNKNOWN).folder == demand.folder:
+                available -= assumed_bytes
+        return available
 
     def _disk(self, demand: Demand) -> tuple[int, int]:
         if demand.folder == volumes.VOLUMES_FOLDER:
             return demand.allocatable, self.free.get(demand.node, UNLIMITED)
         folders = self._folders.get(demand.node)
         if folders is None or (demand.folder in folders and demand.folder not in self._nodes_with):
-            # If no node has the folder, any may be chosen: its agent then tells the pod what is missing.
+            # If the folder is missing on every node, any node may be chosen. Its agent then reports the
+            # missing folder on the pod.
             return UNLIMITED, UNLIMITED
-        # The first measurement of a new class's folder is on its way.
+        # The folder of a new class has no space until its first measurement arrives.
         return folders.get(demand.folder, (0, 0))
 
-    def driver_has_room(self, name: str, wanted: int, labels: Mapping[str, str]) -> bool:
-        """Whether a class's CSI driver has room for a node's volume. Source: Kubernetes' VolumeBinding."""
-        if self._classes.get(name, _UNKNOWN).provisioner not in self._tracking_drivers:
+    def driver_has_room(self, class_name: str, requested_bytes: int, node_labels: Mapping[str, str]) -> bool:
+        """Whether a class's CSI driver can provision a volume of this size for a node.
+
+        Source: the VolumeBinding plugin of Kubernetes' scheduler.
+        """
+        if self._classes.get(class_name, _UNKNOWN).provisioner not in self._tracking_drivers:
             return True
         return any(
-            offer.limit >= wanted and offer.nodes.matches(labels)
-            for key, by_value in self._offers.get(name, {}).items()
-            for offer in by_value.get(labels.get(key, ""), {}).values()
+            offer.max_volume_bytes >= requested_bytes and offer.nodes.matches(node_labels)
+            for key, by_value in self._offers.get(class_name, {}).items()
+            for offer in by_value.get(node_labels.get(key, ""), {}).values()
         )
 
-    def wait_for(self, demands: Iterable[Demand]) -> None:
-        """Has `on_room` called once, when the first of these refused demands can be met."""
+    def notify_when_satisfiable(self, demands: Iterable[Demand]) -> None:
+        """Arranges for `on_room` to be called as soon as one of these demands, which did not fit, fits."""
         for demand in demands:
             refused = self._refused.setdefault(demand.node, {})
             disk = (demand.folder, demand.reserves)
-            if disk not in refused or demand.wanted <= refused[disk].wanted:
+            if disk not in refused or demand.requested_bytes <= refused[disk].requested_bytes:
                 refused[disk] = demand
 
     def _look_for_room(self, node: str) -> None:
-        if any(self.room(each) >= each.wanted for each in self._refused.get(node, {}).values()):
+        demands = self._refused.get(node, {}).values()
+        if any(self.available_bytes(demand) >= demand.requested_bytes for demand in demands):
             del self._refused[node]
             self._on_room()
 
 
 def _identity(claim: storage.PersistentVolumeClaim) -> str:
-    """Returns a claim's uid, or the name of one that is only a manifest so far."""
+    """Returns a claim's uid, or its name if the claim has not been created and so has no uid."""
     return claim.metadata.uid or name_of(claim)
 
 
 def _add(counter: Counter[str], key: str, amount: int) -> None:
+    """Adds to a count, and removes the key when the count reaches zero."""
     counter[key] += amount
     if not counter[key]:
         del counter[key]

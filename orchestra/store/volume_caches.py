@@ -1,4 +1,8 @@
-"""The informers of pods, claims, volumes and classes, with the indexes that lead from one to the other."""
+"""The informers of pods, PersistentVolumeClaims, PersistentVolumes and StorageClasses, with indexes.
+
+The indexes follow the references between these objects backwards, for example from a claim to its pods. The
+storage controllers, the scheduler and the code that sends volumes to node agents use them.
+"""
 
 from typing import TYPE_CHECKING
 
@@ -15,9 +19,9 @@ _FREE_BY_CLASS = "free-class"
 
 
 class VolumeCaches:
-    """Finds related pods, claims, volumes and classes for the binder, the scheduler and the agents' hub.
+    """Looks up related pods, claims, volumes and classes.
 
-    A `key` is a claim's namespace/name.
+    A `key` is a claim's "namespace/name". `matching.UNBOUND` is a special index value for "no reference".
     """
 
     def __init__(self, informers: "Informers") -> None:
@@ -29,7 +33,7 @@ class VolumeCaches:
         self.pods.add_index(_BY_CLAIM, matching.claim_keys, sparse=True)
         self.volumes.add_index(_BY_CLAIM, lambda volume: [matching.reservation_key(volume)])
         self.volumes.add_index(
-            _FREE_BY_CLASS, lambda each: [] if each.spec.claimRef.name else [class_of(each)]
+            _FREE_BY_CLASS, lambda volume: [] if volume.spec.claimRef.name else [class_of(volume)]
         )
         self.claims.add_index(_BY_VOLUME, lambda claim: [claim.spec.volumeName or matching.UNBOUND])
 
@@ -47,17 +51,17 @@ class VolumeCaches:
         return self.classes.get("", class_of(claim))
 
     def pods_with(self, key: str) -> list[core.Pod]:
-        """The pods that name a claim."""
+        """The pods that use a claim."""
         return self.pods.by_index(_BY_CLAIM, key)
 
     def volumes_for(self, key: str) -> list[storage.PersistentVolume]:
-        """The volumes that name a claim; for UNBOUND, those that name none."""
+        """The volumes whose claimRef names a claim. If `key` is UNBOUND, the volumes without a claimRef."""
         return self.volumes.by_index(_BY_CLAIM, key)
 
     def free_volumes(self, storage_class: str) -> list[storage.PersistentVolume]:
-        """The volumes of a class that name no claim."""
+        """The volumes of a class that have no claimRef."""
         return self.volumes.by_index(_FREE_BY_CLASS, storage_class)
 
-    def claims_for(self, volume: str) -> list[storage.PersistentVolumeClaim]:
-        """The claims that name a volume; for UNBOUND, those that name none."""
-        return self.claims.by_index(_BY_VOLUME, volume)
+    def claims_for(self, volume_name: str) -> list[storage.PersistentVolumeClaim]:
+        """The claims with this `spec.volumeName`. For UNBOUND, the claims without one."""
+        return self.claims.by_index(_BY_VOLUME, volume_name)

@@ -1,7 +1,9 @@
 """Informers: caches of all objects of a kind, kept current by a watch. The model is client-go's.
 
-The process has one for each kind in use, shared by all readers. A change updates the cache first, then
-reaches the subscribers, in the store's order.
+A process has one informer for each kind in use, which all its controllers and other readers share. A change
+updates the cache first and then reaches the subscribed handlers, in the order of the store's revisions.
+
+`informer.py` has the informer of one kind, and `factory.py` creates and runs the shared informers.
 """
 
 from orchestra.store.cache import Key

@@ -1,4 +1,8 @@
-"""The informers of a process, which all its readers share."""
+"""Creates and runs the informers that all parts of a process share, like client-go's SharedInformerFactory.
+
+The set of kinds is not fixed: CustomResourceDefinitions add kinds to the kind registry (`ObjectStore.kinds`)
+and remove them again. The factory follows that registry, and stops the informer of a kind that is removed.
+"""
 
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
@@ -12,22 +16,24 @@ from orchestra.store.objects import ObjectStore
 
 
 class Informers:
-    """The shared informers of the process: one for each kind in use. That of a removed kind ends.
+    """The shared informers of the process: one for each kind in use.
 
-    They hold only the metadata of custom objects, and definitions without their schemas.
+    To save memory, they cache only the metadata of custom objects, and CustomResourceDefinitions without
+    their schemas. `on_unreadable` is called for each stored object that cannot be decoded.
     """
 
     def __init__(self, objects: ObjectStore, unreadable: Report = log_unreadable) -> None:
         self._objects = objects
         self._unreadable = unreadable
         self._informers: dict[Kind, Informer[Any]] = {}
+        # Set only while `run` is running.
         self._supervisor: Supervisor | None = None
         self._followers: list[Callable[[Kind], None]] = []
-        # The names of the informers' tasks.
+        # The names of the informers' tasks in the supervisor.
         self._tasks: dict[Kind, str] = {}
 
     def of(self, kind: Kind[ObjectT]) -> Informer[ObjectT]:
-        """The informer of a kind, created at first use. It runs while run() does."""
+        """Returns the informer of a kind, and creates it at first use. It is active while `run` runs."""
         informer = self._informers.get(kind)
         if informer is None:
             informer = self._informers[kind] = Informer(
@@ -41,29 +47,32 @@ class Informers:
         return self.of(kind).get(namespace, name)
 
     def of_all(
-        self, wanted: Callable[[Kind], bool], handler: Handler, parts: int = ALL_PARTS
+        self, is_wanted: Callable[[Kind], bool], handler: Handler, parts: int = ALL_PARTS
     ) -> Mapping[Kind, Informer]:
-        """The informers of every stored kind that is `wanted`, in a mapping that follows the registry.
+        """Subscribes a handler to the informer of every stored kind, present or future, that `is_wanted`.
 
-        `handler` is subscribed to each of them.
+        Returns those informers, in a mapping that changes as kinds are added and removed.
+        parts: see `Informer.subscribe`.
         """
         caches: dict[Kind, Informer] = {}
 
         def update(kind: Kind) -> None:
             if kind not in self._objects.kinds:
                 caches.pop(kind, None)
-            elif wanted(kind) and caches.get(kind) is not (cache := self.of(kind)):
-                caches[kind] = cache
-                cache.subscribe(handler, parts=parts)
+            elif is_wanted(kind):
+                cache = self.of(kind)
+                if caches.get(kind) is not cache:
+                    caches[kind] = cache
+                    cache.subscribe(handler, parts=parts)
 
         self.follow_kinds(update)
         for kind in self._objects.kinds.stored():
             update(kind)
         return caches
 
-    def follow_kinds(self, changed: Callable[[Kind], None]) -> None:
-        """Calls `changed` with each kind that the registry adds, replaces or removes, while run() does."""
-        self._followers.append(changed)
+    def follow_kinds(self, listener: Callable[[Kind], None]) -> None:
+        """Calls `listener` with each kind that the registry adds, replaces or removes while `run` runs."""
+        self._followers.append(listener)
 
     def _kind_changed(self, kind: Kind) -> None:
         if kind not in self._objects.kinds:
@@ -71,19 +80,21 @@ class Informers:
             name = self._tasks.pop(kind, None)
             if name is not None and self._supervisor is not None:
                 self._supervisor.cancel(name)
-        for changed in self._followers:
-            changed(kind)
+        for listener in self._followers:
+            listener(kind)
 
     def _start(self, informer: Informer) -> None:
         if self._supervisor is not None:
             kind = informer.kind
-            # An added kind can come back before its last informer has ended.
+            # A custom kind can be removed and added again before its old informer's task has ended. The
+            # registry's version keeps the names of the two tasks distinct.
             name = kind.plural if kind.is_built_in else f"{kind.resource}/{self._objects.kinds.version}"
             self._tasks[kind] = f"informer/{name}"
             self._supervisor.start(self._tasks[kind], informer.run)
 
     async def run(self) -> None:
         """Runs every informer until cancelled; one that crashes is restarted without the others."""
+        # Catch up with the custom kinds that were added or removed before this call.
         for kind in dict.fromkeys((*self._informers, *self._objects.kinds.stored())):
             if not kind.is_built_in:
                 self._kind_changed(kind)

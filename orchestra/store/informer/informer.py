@@ -1,4 +1,11 @@
-"""The informer of one kind: its list, its watch, and its subscribers."""
+"""The informer of one kind: it lists and watches the store, caches the objects, and calls handlers.
+
+The model is client-go's SharedIndexInformer, but handlers are called synchronously, right after the cache has
+changed. Controllers, the scheduler and other readers get their informers from `factory.Informers`.
+
+A "revision" is the store's global change counter, which objects show as their resourceVersion. The "parts" of
+an object are its metadata, spec and status, as a bit mask from `orchestra.store.change_detection`.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
@@ -20,21 +27,23 @@ from orchestra.store.objects.watches.object_watch import ObjectBatch, ObjectEven
 
 log = get_logger("store.informer")
 
+# Called with an object's old and new state. See `Informer.subscribe`.
 Handler = Callable[[ObjectT | None, ObjectT | None], None]
+# Called for a stored object that cannot be decoded.
 Report = Callable[[UnreadableObject], None]
 
 RETRY_INITIAL_MS = 50
 RETRY_LIMIT_MS = 5_000
 WAIT_REVISION_SECONDS = 5.0
 
-# Indexes that every informer has.
+# The names of the built-in indexes. BY_NODE exists only for kinds with `spec.nodeName`.
 BY_OWNER = "owner"
 BY_CONTROLLER = "controller"
 BY_NODE = "node"
 
 
 def log_unreadable(error: UnreadableObject) -> None:
-    """The Report of an informer that is given no other."""
+    """The default UnreadableHandler."""
     log.warning("an object cannot be read", why=error)
 
 
@@ -51,7 +60,7 @@ def owners(obj: ApiObject) -> Iterable[str]:
 
 
 def controller(obj: ApiObject) -> Iterable[str]:
-    """The uid of the owner that controls an object."""
+    """The uid of the owner that controls an object, as a list, which is empty if there is no such owner."""
     return [owner.uid for owner in obj.metadata.ownerReferences[:] if owner.controller]
 
 
@@ -62,11 +71,13 @@ def node_name(obj: Any) -> Iterable[str]:
 
 @dataclass(frozen=True, slots=True)
 class InformerStatus:
-    """An informer's state. lists: full lists read. errors: handlers and index functions that raised."""
+    """An informer's state, for monitoring."""
 
     objects: int
     revision: int
+    # How many full lists it has read.
     lists: int
+    # How often handlers and index functions have raised.
     handler_errors: int
     index_errors: int = 0
 
@@ -74,9 +85,10 @@ class InformerStatus:
 class Informer(ObjectCache[ObjectT_co]):
     """The objects of one kind, in memory, as of `revision`.
 
-    `synced` is set after the first full list. A key that holds no object goes to `unreadable`, and its last
-    state stays in the cache.
-    outline: returns the part of an object that the cache keeps, if that is not all of it.
+    `synced` is set after the first full list.
+
+    on_unreadable: called if a stored value cannot be decoded. The object's last good state stays cached.
+    trim: reduces an object to the fields that the cache should keep. Without it, whole objects are kept.
     """
 
     def __init__(
@@ -88,6 +100,7 @@ class Informer(ObjectCache[ObjectT_co]):
         decoded_max: int = DECODED_MAX,
     ) -> None:
         def decode(stored: bytes, revision: int) -> ObjectT_co:
+            # The managed fields stay in their compact ("packed") stored form.
             return kind.message.FromString(with_revision(kind, b"", stored, revision, packed=True))
 
         fields = kind.message.DESCRIPTOR.fields_by_name
@@ -101,23 +114,28 @@ class Informer(ObjectCache[ObjectT_co]):
         self._outline = outline
         self._unreadable = unreadable
         self.synced = asyncio.Event()
-        # The first list waits for this.
+        # If set, `run` awaits this once before the first list.
         self.before_list: Callable[[], Awaitable[None]] | None = None
         self._objects = objects
-        # Each handler with the parts whose updates it wants.
+        # Each handler, with the mask of the parts whose updates it wants.
         self._handlers: tuple[tuple[Handler[ObjectT_co], int], ...] = ()
-        # For a handler: the parts that its update may have touched. See `orchestra.store.change_detection`.
-        self.changed = ALL_PARTS
-        # Whether the cache has only a part of the watch's last batch, or may lack it whole.
-        self._is_applying = self._is_reading_ahead = False
+        # Valid while a handler runs: the mask of the parts that the current update may have changed.
+        self.changed_parts = ALL_PARTS
+        # True while a list or a batch of events is only partly in the cache.
+        self._is_applying = False
+        # True while the coalescer holds events that it has read from the watch but that are not applied yet.
+        self._is_reading_ahead = False
         self._revision = 0
+        # Whether the next watch can start from `_revision`. If not, it must start with a full list.
         self._resume = False
         self._lists = 0
-        # The revision of the last list. Objects may have come and gone unseen before it.
+        # The revision of the last list. Before it, objects may have been created and deleted unnoticed.
         self.listed_revision = 0
         self._handler_errors = 0
+        # The futures of the calls to `wait_revision`, each with the revision that it waits for.
         self._waiters: dict[asyncio.Future[None], int] = {}
         self._watch: ObjectWatch[ObjectT_co] | None = None
+        # None unless coalescing is on.
         self._gathering: Coalescer | None = None
         self.add_index(BY_OWNER, owners, of_metadata=True)
         self.add_index(BY_CONTROLLER, controller, of_metadata=True)
@@ -137,43 +155,54 @@ class Informer(ObjectCache[ObjectT_co]):
     def subscribe(
         self, handler: Handler[ObjectT_co], *, replays: bool = True, parts: int = ALL_PARTS
     ) -> Callable[[], None]:
-        """Calls `handler(old, new)` for every later change and, if it `replays`, for each cached object.
+        """Calls `handler(old, new)` for every later change. Returns a function that ends the subscription.
 
-        old is None for a new object; new is None for a deleted one, whose last state is old. The handler must
-        not block; its exceptions are logged and counted. Returns a function that ends the subscription.
-        parts: an update that touches none of them may be left out.
+        `old` is None for a new object. `new` is None for a deleted object, and `old` is then its last state.
+        The handler must not block. Its exceptions are logged and counted.
+
+        replays: first call the handler for each cached object, as if it were new.
+        parts: the handler may be skipped for an update that changes none of these parts.
         """
-        self._handlers += (subscription := (handler, parts),)
-        for obj in self.list() if replays else ():
-            self._tell((subscription,), None, obj)
+        subscription = (handler, parts)
+        self._handlers += (subscription,)
+        if replays:
+            for obj in self.list():
+                self._tell((subscription,), None, obj)
 
         def unsubscribe() -> None:
-            self._handlers = tuple(each for each in self._handlers if each is not subscription)
+            self._handlers = tuple(other for other in self._handlers if other is not subscription)
 
         return unsubscribe
 
     async def subscribe_in_slices(self, handler: Handler[ObjectT_co]) -> Callable[[], None]:
-        """Does what `subscribe` does, for a cache that may be large. It returns after the replay."""
-        told: set[Key] = set()
+        """Like `subscribe`, but yields to the event loop while it replays the cache, which may be large.
 
-        def meanwhile(old: "ObjectT_co | None", new: "ObjectT_co | None") -> None:
+        Returns after the replay.
+        """
+        delivered: set[Key] = set()
+
+        def handle_during_replay(old: "ObjectT_co | None", new: "ObjectT_co | None") -> None:
+            # The first call for each object must be a creation, even if it changes before its replay.
             key = self._key(latest(old, new))
-            is_known = key in told
-            told.add(key)
-            if is_known or new is not None:
-                handler(old if is_known else None, new)
+            was_delivered = key in delivered
+            delivered.add(key)
+            if was_delivered or new is not None:
+                handler(old if was_delivered else None, new)
 
-        unsubscribe = self.subscribe(meanwhile, replays=False)
+        unsubscribe = self.subscribe(handle_during_replay, replays=False)
         try:
-            async for obj in self.each():
-                if self._key(obj) not in told:
-                    self._tell(((meanwhile, ALL_PARTS),), None, obj)
+            async for obj in self.iterate():
+                if self._key(obj) not in delivered:
+                    self._tell(((handle_during_replay, ALL_PARTS),), None, obj)
         finally:
             unsubscribe()
         return self.subscribe(handler, replays=False)
 
-    def gather(self, *, is_on: bool) -> None:
-        """While it is on, the cache takes a burst of changes seconds late, and skips the states between."""
+    def set_coalescing(self, *, is_on: bool) -> None:
+        """Turns on or off the merging of bursts of changes, which saves CPU on a master that is not leader.
+
+        While it is on, the cache may lag by seconds, and skips intermediate states of objects.
+        """
         if self._gathering is not None:
             self._gathering.flush()
         self._gathering = Coalescer(self._objects.clock) if is_on else None
@@ -185,7 +214,9 @@ class Informer(ObjectCache[ObjectT_co]):
         return self._revision >= revision or self._watch.read_revision >= revision
 
     async def wait_revision(self, revision: int, timeout_seconds: float = WAIT_REVISION_SECONDS) -> None:
-        """Returns once the cache has every change of its kind up to a revision: to read one's own writes.
+        """Returns once the cache has every change of its kind up to a revision.
+
+        A caller uses it to read its own writes.
 
         Raises: DeadlineExceeded.
         """
@@ -210,7 +241,7 @@ class Informer(ObjectCache[ObjectT_co]):
             self._waiters.pop(waiter, None)
 
     async def catch_up(self, revision: int) -> None:
-        """Returns once has_seen() holds, however long that takes. Mostly it holds at once."""
+        """Like `wait_revision`, but without a timeout. It usually returns immediately."""
         while not self.has_seen(revision):
             try:
                 await self.wait_revision(revision)
@@ -220,8 +251,8 @@ class Informer(ObjectCache[ObjectT_co]):
     async def run(self) -> None:
         """Lists, then watches, until cancelled; lists again when missed changes have been compacted.
 
-        While the store is unavailable it retries with back-off. Other errors are raised for the supervisor;
-        the next run keeps the cache.
+        While the store is unavailable, it retries with back-off. It raises other errors, so that its
+        supervisor restarts it. The cache keeps its contents across such a restart.
         """
         if self.before_list is not None:
             await self.before_list()
@@ -245,6 +276,7 @@ class Informer(ObjectCache[ObjectT_co]):
 
     async def _follow(self, backoff: Backoff) -> None:
         """Watches from the cache's revision, or from a new list."""
+        # `shared=False` bypasses the watch cache that serves API clients.
         with self._objects.watch(
             self.kind, revision=self._revision if self._resume else 0, shared=False
         ) as watch:
@@ -263,8 +295,10 @@ class Informer(ObjectCache[ObjectT_co]):
                         self._is_reading_ahead = False
             finally:
                 self._watch = None
-                self._resume &= not self._is_applying
-                self._is_applying = self._is_reading_ahead = False
+                if self._is_applying:
+                    self._resume = False
+                self._is_applying = False
+                self._is_reading_ahead = False
         raise Unavailable(f"the watch of {self.kind.resource} has ended")
 
     def _key(self, obj: ApiObject) -> Key:
@@ -272,24 +306,30 @@ class Informer(ObjectCache[ObjectT_co]):
         return metadata.namespace, metadata.name
 
     async def _list(self, watch: ObjectWatch[ObjectT_co]) -> None:
-        """Replaces the cache by a new list. Subscribers see the differences only, and the deletions first."""
+        """Replaces the cache's contents by the full list with which the watch begins.
+
+        Handlers are called only for the differences, and for the deletions first.
+        """
         self._is_applying = True
-        gone = dict.fromkeys(self.all_keys())
+        # The cached keys that the list has not contained so far, as an ordered set.
+        unlisted = dict.fromkeys(self.all_keys())
         changed: list[ObjectEvent[ObjectT_co]] = []
-        is_first = not gone
+        was_empty = not unlisted
         async for batch in watch:
             for event in batch.events:
                 await yield_if_due(for_cache=True)
                 if (obj := self._read(event)) is None:
-                    gone.pop(self._key(name_only(self.kind, event.key)), None)
-                elif is_first:
+                    # An unreadable object still exists, so its last good state stays cached.
+                    unlisted.pop(self._key(name_only(self.kind, event.key)), None)
+                elif was_empty:
                     self._change(self._key(obj), obj, event)
                 else:
-                    gone.pop(key := self._key(obj), None)
+                    key = self._key(obj)
+                    unlisted.pop(key, None)
                     if self.revision_of(key) != event.revision:
                         changed.append(event)
             if batch.initial_end:
-                for key in gone:
+                for key in unlisted:
                     await yield_if_due(for_cache=True)
                     self._change(key, None, None)
                 self._lists += 1
@@ -300,7 +340,10 @@ class Informer(ObjectCache[ObjectT_co]):
                 return
 
     async def _apply(self, batch: ObjectBatch[ObjectT_co]) -> None:
-        """Gives way between revisions only, so that nobody sees a part of a transaction."""
+        """Applies a batch of events to the cache.
+
+        It yields to the event loop only between revisions, so that no reader sees half a transaction.
+        """
         self._is_applying = True
         revision = 0
         for event in batch.events:
@@ -313,31 +356,38 @@ class Informer(ObjectCache[ObjectT_co]):
         self._advance(batch.revision)
 
     def _read(self, event: ObjectEvent[ObjectT_co]) -> ObjectT_co | None:
+        """Returns an event's object, trimmed if the cache trims, or None if it cannot be decoded."""
         try:
             if self._outline is None:
                 return event.obj
-            cut = cut_for_outline(self.kind, event.value)
-            return self._outline((event if cut is event.value else event.with_object(event.type, cut)).obj)
+            # For a large CustomResourceDefinition, this drops the schemas before they are decoded.
+            value = cut_for_outline(self.kind, event.value)
+            if value is not event.value:
+                event = event.with_object(event.type, value)
+            return self._outline(event.obj)
         except UnreadableObject as error:
             if event.type == "DELETED":
-                stand_in: ObjectT_co = error.placeholder
-                return stand_in
+                # A deletion needs only the object's name, which the placeholder has.
+                placeholder: ObjectT_co = error.placeholder
+                return placeholder
             self._unreadable(error)
             return None
 
     def _change(self, key: Key, new: ObjectT_co | None, event: ObjectEvent[ObjectT_co] | None) -> None:
+        """Stores one object's new state (None: deleted), and calls the handlers."""
         old = self.get(*key)
         if old is None and new is None:
             return
-        # While a part is held, protobuf returns the same Python object to each reader instead of a new one.
-        held = [getattr(obj, part) for obj in (old, new) if obj is not None for part in self._parts]
+        # While a submessage is referenced, protobuf reuses its Python wrapper instead of creating one for
+        # each access. That speeds up the handlers and index functions.
+        submessages = [getattr(obj, part) for obj in (old, new) if obj is not None for part in self._parts]
         if old is not None and new is not None and old.metadata.uid != new.metadata.uid:
             # Deleted and created again since the last list: two changes, not an update.
             self._change(key, None, None)
             old = None
         parts = self.put(key, new) if event is None else self.put(key, new, event.value, event.revision)
         self._tell(self._handlers, old, new, parts)
-        del held
+        del submessages
 
     def _tell(
         self,
@@ -347,24 +397,25 @@ class Informer(ObjectCache[ObjectT_co]):
         parts: int = ALL_PARTS,
     ) -> None:
         is_update = old is not None and new is not None
-        for handler, wanted in handlers:
-            if is_update and not wanted & parts and wanted != ALL_PARTS:
+        for handler, wanted_parts in handlers:
+            # A handler for ALL_PARTS also gets the updates that change no part.
+            if is_update and not wanted_parts & parts and wanted_parts != ALL_PARTS:
                 continue
-            self.changed = parts
+            self.changed_parts = parts
             try:
                 handler(old, new)
-            except Exception as error:  # noqa: BLE001 - a subscriber's defect must not stop the others
+            except Exception as error:  # noqa: BLE001 - a bug in one handler must not stop the others
                 self._handler_errors += 1
                 name = "/".join(self._key(latest(old, new)))
                 log.error("an informer's handler has failed", error, kind=self.kind.resource, object=name)
 
-    async def empty(self) -> None:
-        """Drops all objects and handlers, without telling these. Call it after run() has ended."""
+    async def clear(self) -> None:
+        """Removes all objects and handlers, without calling the handlers. Call it after `run` has ended."""
         self._handlers = ()
-        await super().empty()
+        await super().clear()
 
     def _advance(self, revision: int) -> None:
         self._revision = revision
-        for waiter, wanted in list(self._waiters.items()):
-            if wanted <= revision and not waiter.done():
+        for waiter, awaited_revision in list(self._waiters.items()):
+            if awaited_revision <= revision and not waiter.done():
                 waiter.set_result(None)
