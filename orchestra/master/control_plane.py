@@ -97,7 +97,7 @@ class ControlPlane:
             None if api_endpoints is None else lambda commands: run_commands(self.hub, commands),
             self.scheduler.why_unplaced,
         )
-        self.recorder.shared_subject = self.controllers.sleepers.event_subject
+        self.recorder.rate_limit_group = self.controllers.sleepers.event_subject
         self.hub: AgentHub = AgentHub(
             self.objects,
             self.informers,
@@ -124,8 +124,8 @@ class ControlPlane:
             controller.pause()
         self.hub.follow()
         self.informers.of(POD).before_list = self._prepare
-        self.informers.of(POD).gather(is_on=True)
-        self.informers.of_all(lambda kind: kind is not EVENT, self._count_deletion, NO_PART)
+        self.informers.of(POD).set_coalescing(is_on=True)
+        self.informers.subscribe_all(lambda kind: kind is not EVENT, self._count_deletion, NO_PART)
         supervisor.start("image-tags", self.hub.tags.run)
         supervisor.start("informers", self.informers.run)
         supervisor.start("scheduler-view", self.scheduler.follow)
@@ -150,7 +150,7 @@ class ControlPlane:
     async def catch_up(self, term: LeaderTerm) -> None:
         """Takes over a term. Returns once the caches have all that earlier leaders have written."""
         # Handlers must not take what the last leader has done to pods for events of this term.
-        self.informers.of(POD).gather(is_on=False)
+        self.informers.of(POD).set_coalescing(is_on=False)
         await self.informers.of(POD).catch_up(self.objects.store.revision)
         self.objects.guarded_store.guards = tuple(term.guards)
         revision = await self._retrying(self.objects.newest_revision, "what the newest revision is")
@@ -195,7 +195,7 @@ class ControlPlane:
     async def release(self) -> None:
         """Frees the memory of a stopped plane in slices. Its parts refer to each other, so it would stay."""
         for informer in self.informers:
-            await informer.empty()
+            await informer.clear()
         self.scheduler.release()
 
     def _report_unreadable(self, error: UnreadableObject) -> None:

@@ -165,7 +165,7 @@ class ObjectCache(Generic[ObjectT_co]):
             return None
         if (entry := entries.get(name)) is None:
             return None
-        return self._revive(entry) if entry.obj is None else entry.obj
+        return self._decode_and_keep(entry) if entry.obj is None else entry.obj
 
     def revision_of(self, key: Key) -> int | None:
         """Returns the revision of an object's last change, or None if the object does not exist."""
@@ -179,7 +179,7 @@ class ObjectCache(Generic[ObjectT_co]):
         """
         namespaces = self._entries.values() if namespace is None else [self._entries.get(namespace, {})]
         return [
-            self._look(entry) if entry.obj is None else entry.obj
+            self._decode_entry(entry) if entry.obj is None else entry.obj
             for entries in namespaces
             for entry in entries.values()
         ]
@@ -189,17 +189,17 @@ class ObjectCache(Generic[ObjectT_co]):
 
         Objects that are added during the iteration may be left out.
         """
-        async for entry in self._each_entry():
-            yield self._look(entry) if entry.obj is None else entry.obj
+        async for entry in self._iterate_entries():
+            yield self._decode_entry(entry) if entry.obj is None else entry.obj
 
     def iterate_sync(self) -> Iterator[ObjectT_co]:
         """Like `iterate`, for a caller that itself yields to the event loop between objects."""
         for namespace in tuple(self._entries):
             for name in self.names(namespace):
                 if (entry := self._entries.get(namespace, {}).get(name)) is not None:
-                    yield self._look(entry) if entry.obj is None else entry.obj
+                    yield self._decode_entry(entry) if entry.obj is None else entry.obj
 
-    async def _each_entry(self) -> AsyncIterator[_Entry[ObjectT_co]]:
+    async def _iterate_entries(self) -> AsyncIterator[_Entry[ObjectT_co]]:
         for namespace in tuple(self._entries):
             async for name in iterate_time_sliced(tuple(self._entries.get(namespace, ()))):
                 if (entry := self._entries.get(namespace, {}).get(name)) is not None:
@@ -216,26 +216,26 @@ class ObjectCache(Generic[ObjectT_co]):
     def by_index(self, index: str, value: str) -> Objects[ObjectT_co]:
         """Returns the objects that an index lists under a value."""
         entries = self._indexes[index].buckets.get(value, ())
-        return [self._revive(entry) if entry.obj is None else entry.obj for entry in entries]
+        return [self._decode_and_keep(entry) if entry.obj is None else entry.obj for entry in entries]
 
-    async def each_in(self, index: str, value: str) -> AsyncIterator[ObjectT_co]:
+    async def iterate_by_index(self, index: str, value: str) -> AsyncIterator[ObjectT_co]:
         """Like `by_index`, but time-sliced. Skips objects that gain or lose the value meanwhile."""
         bucket = self._indexes[index].buckets.get(value, ())
         async for entry in iterate_time_sliced(tuple(bucket)):
             if entry in bucket:
-                yield self._look(entry) if entry.obj is None else entry.obj
+                yield self._decode_entry(entry) if entry.obj is None else entry.obj
 
-    def one_in(self, index: str, value: str) -> ObjectT_co | None:
+    def last_by_index(self, index: str, value: str) -> ObjectT_co | None:
         """Returns the object that an index has most recently listed under a value, or None."""
         for entry in reversed(self._indexes[index].buckets.get(value, ())):
-            return self._revive(entry) if entry.obj is None else entry.obj
+            return self._decode_and_keep(entry) if entry.obj is None else entry.obj
         return None
 
-    def count_in(self, index: str, value: str) -> int:
+    def count_by_index(self, index: str, value: str) -> int:
         """Returns how many objects an index lists under a value, without decoding them."""
         return len(self._indexes[index].buckets.get(value, ()))
 
-    def revisions_in(self, index: str, value: str) -> Sequence[int]:
+    def revisions_by_index(self, index: str, value: str) -> Sequence[int]:
         """Returns the revisions of the objects that an index lists under a value, without decoding them."""
         return [entry.revision for entry in self._indexes[index].buckets.get(value, ())]
 
@@ -261,7 +261,7 @@ class ObjectCache(Generic[ObjectT_co]):
         self._indexes[name] = index
         for entries in self._entries.values():
             for entry in entries.values():
-                index.update(entry, self._look(entry) if entry.obj is None else entry.obj)
+                index.update(entry, self._decode_entry(entry) if entry.obj is None else entry.obj)
 
     def put(self, key: Key, new: ObjectT_co | None, stored: bytes = b"", revision: int = 0) -> int:
         """Stores an object's new state, or removes the object if `new` is None.
@@ -282,7 +282,7 @@ class ObjectCache(Generic[ObjectT_co]):
         entry.stored = stored if self._decode is not None else b""
         self._decoded.pop(entry, None)
         if entry.stored:
-            self._keep_decoded(entry)
+            self._mark_decoded(entry)
         for index in self._indexes.values():
             if not (
                 (index.of_metadata and not parts & METADATA)
@@ -311,17 +311,17 @@ class ObjectCache(Generic[ObjectT_co]):
             async for name in iterate_time_sliced(tuple(self._entries.get(namespace, ()))):
                 self._remove((namespace, name))
 
-    def _look(self, entry: _Entry[ObjectT_co]) -> ObjectT_co:
+    def _decode_entry(self, entry: _Entry[ObjectT_co]) -> ObjectT_co:
         """Decodes an entry without caching the result, so that a full scan evicts no other objects."""
         assert self._decode is not None
         return self._decode(entry.stored, entry.revision)
 
-    def _revive(self, entry: _Entry[ObjectT_co]) -> ObjectT_co:
-        obj = entry.obj = self._look(entry)
-        self._keep_decoded(entry)
+    def _decode_and_keep(self, entry: _Entry[ObjectT_co]) -> ObjectT_co:
+        obj = entry.obj = self._decode_entry(entry)
+        self._mark_decoded(entry)
         return obj
 
-    def _keep_decoded(self, entry: _Entry[ObjectT_co]) -> None:
+    def _mark_decoded(self, entry: _Entry[ObjectT_co]) -> None:
         """Records that an entry is decoded, and evicts the oldest decoded form if there are too many."""
         self._decoded[entry] = None
         if len(self._decoded) > self._decoded_max:

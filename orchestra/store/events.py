@@ -32,8 +32,8 @@ WINDOW_SECONDS = 600
 # The most Events that wait to be written. Beyond that, the oldest are dropped.
 QUEUE_BOUND = 1000
 # The most recent events that are remembered to detect repeats, and the most rate limits that are tracked.
-KNOWN_BOUND = 4096
-BATCH = 100
+REMEMBERED_MAX = 4096
+BATCH_SIZE = 100
 MESSAGE_LENGTH_MAX = 1024
 # Rate limit for each object: a burst, then one more event each REFILL_SECONDS. Normal events and warnings
 # have separate limits, so that the restarts of a container do not hide why it fails.
@@ -41,13 +41,13 @@ BURST = 25
 REFILL_SECONDS = 300
 # Events with these reasons (packets dropped by a NetworkPolicy) may repeat for days. Each reason has its own
 # limit for each object, so that it does not crowd out the object's other events.
-OWN_REFILL_SECONDS = {DROPPED: 10}
+REFILL_SECONDS_BY_REASON = {DROPPED: 10}
 # The refill interval for a group of objects that share their limits (see `EventRecorder.rate_limit_group`).
 SHARED_REFILL_SECONDS = 30
 # Every pod has several Normal events with these reasons, so they also share one cluster-wide rate limit. It
 # replaces Kubernetes' client-side limits, which let its scheduler and controllers write only a few dozen
 # events per second.
-ROUTINE = frozenset(
+ROUTINE_REASONS = frozenset(
     (
         "SuccessfulCreate",
         "Scheduled",
@@ -147,11 +147,11 @@ class EventRecorder:
         self._host = host
         self._rng = objects.rng
         # The timestamp in the name of the newest Event. It increases strictly, even if the clock does not.
-        self._named_ns = 0
+        self._last_name_ns = 0
         # Both are in least-recently-used order. The buckets' keys are built in `_record`.
-        self._known: OrderedDict[_Identity, _Recorded] = OrderedDict()
+        self._recent: OrderedDict[_Identity, _Recorded] = OrderedDict()
         self._buckets: OrderedDict[str, _Bucket] = OrderedDict()
-        self._routine = _Bucket(ROUTINE_BURST, objects.clock.monotonic_ns())
+        self._routine_bucket = _Bucket(ROUTINE_BURST, objects.clock.monotonic_ns())
         # By namespace and name, so that an event that repeats while it is queued is written only once.
         self._queue: OrderedDict[tuple[str, str], core.Event] = OrderedDict()
         self._wake = asyncio.Event()
@@ -161,7 +161,7 @@ class EventRecorder:
         self._counts: Counter[str] = Counter()
         # Returns the name of a group of objects that share their rate limits, or "" if the object has its
         # own. The control plane groups a workload that scales to zero with its ever-changing pods.
-        self.shared_subject: Callable[[ApiObject], str] = lambda obj: ""
+        self.rate_limit_group: Callable[[ApiObject], str] = lambda obj: ""
 
     def status(self) -> RecorderStatus:
         """Counts since the start."""
@@ -211,40 +211,40 @@ class EventRecorder:
     ) -> None:
         clock = self._objects.clock
         now_ns = clock.monotonic_ns()
-        is_routine = reason in ROUTINE and type_ == "Normal"
-        if is_routine and not self._routine.has_token(ROUTINE_BURST, 1 / ROUTINE_PER_SECOND, now_ns):
+        is_routine = reason in ROUTINE_REASONS and type_ == "Normal"
+        if is_routine and not self._routine_bucket.has_token(ROUTINE_BURST, 1 / ROUTINE_PER_SECOND, now_ns):
             self._counts["limited"] += 1
             return
         metadata = obj.metadata
         wall_ns = clock.wall_ns()
-        place = f"{kind_of(obj).resource}/{metadata.namespace}/{metadata.name}"
-        subject = f"{metadata.uid or place}/{type_}"
+        object_path = f"{kind_of(obj).resource}/{metadata.namespace}/{metadata.name}"
+        bucket_key = f"{metadata.uid or object_path}/{type_}"
         refill_s = REFILL_SECONDS
-        if reason in OWN_REFILL_SECONDS:
-            subject = f"{subject}/{reason}"
-            refill_s = OWN_REFILL_SECONDS[reason]
-        elif shared := self.shared_subject(obj):
-            subject = f"{shared}/{type_}"
+        if reason in REFILL_SECONDS_BY_REASON:
+            bucket_key = f"{bucket_key}/{reason}"
+            refill_s = REFILL_SECONDS_BY_REASON[reason]
+        elif group := self.rate_limit_group(obj):
+            bucket_key = f"{group}/{type_}"
             refill_s = SHARED_REFILL_SECONDS
-        if not self._allowed(subject, refill_s, now_ns):
+        if not self._take_token(bucket_key, refill_s, now_ns):
             self._counts["limited"] += 1
             return
         if is_routine:
-            self._routine.tokens -= 1
-        identity = _Identity(metadata.uid, place, component, host, type_, reason, message, field_path)
-        known = self._known.get(identity)
-        if known is not None and now_ns - known.last_ns < WINDOW_SECONDS * NS_PER_SECOND:
+            self._routine_bucket.tokens -= 1
+        identity = _Identity(metadata.uid, object_path, component, host, type_, reason, message, field_path)
+        previous = self._recent.get(identity)
+        if previous is not None and now_ns - previous.last_ns < WINDOW_SECONDS * NS_PER_SECOND:
             event = core.Event()
-            event.CopyFrom(known.event)
+            event.CopyFrom(previous.event)
             event.count = min(event.count + times, _COUNT_MAX)
             event.lastTimestamp.CopyFrom(time_from_ns(wall_ns))
         else:
             event = self._new_event(obj, identity, wall_ns)
             event.count = times
-        self._known[identity] = _Recorded(event, now_ns)
-        self._known.move_to_end(identity)
-        if len(self._known) > KNOWN_BOUND:
-            self._known.popitem(last=False)
+        self._recent[identity] = _Recorded(event, now_ns)
+        self._recent.move_to_end(identity)
+        if len(self._recent) > REMEMBERED_MAX:
+            self._recent.popitem(last=False)
         self._enqueue(event)
 
     def _new_event(self, obj: ApiObject, identity: _Identity, wall_ns: int) -> core.Event:
@@ -267,8 +267,8 @@ class EventRecorder:
             event.source.host = identity.host
         # kubectl sorts the events of the same second by name, so the name's suffix begins with the time. The
         # object's name is shortened so that the result stays within the limit of 253 characters.
-        self._named_ns = max(wall_ns, self._named_ns + 1)
-        name = f"{metadata.name[:230]}.{self._named_ns:016x}{self._rng.getrandbits(16):04x}"
+        self._last_name_ns = max(wall_ns, self._last_name_ns + 1)
+        name = f"{metadata.name[:230]}.{self._last_name_ns:016x}{self._rng.getrandbits(16):04x}"
         event.metadata.name = name
         event.metadata.namespace = namespace
         event.metadata.uid = self._objects.new_uid()
@@ -286,15 +286,15 @@ class EventRecorder:
             involved.resourceVersion = metadata.resourceVersion
         return event
 
-    def _allowed(self, subject: str, refill_s: int, now_ns: int) -> bool:
+    def _take_token(self, bucket_key: str, refill_s: int, now_ns: int) -> bool:
         """Takes a token from the bucket with this key. Returns False if the bucket is empty."""
-        bucket = self._buckets.get(subject)
+        bucket = self._buckets.get(bucket_key)
         if bucket is None:
-            bucket = self._buckets[subject] = _Bucket(BURST, now_ns)
-            if len(self._buckets) > KNOWN_BOUND:
+            bucket = self._buckets[bucket_key] = _Bucket(BURST, now_ns)
+            if len(self._buckets) > REMEMBERED_MAX:
                 self._buckets.popitem(last=False)
         else:
-            self._buckets.move_to_end(subject)
+            self._buckets.move_to_end(bucket_key)
         if not bucket.has_token(BURST, refill_s, now_ns):
             return False
         bucket.tokens -= 1
@@ -320,13 +320,13 @@ class EventRecorder:
             self._wake.clear()
             while self._queue:
                 await yield_if_due()
-                await self._write_some()
+                await self._write_batch()
             self._idle.set()
 
-    async def _write_some(self) -> None:
+    async def _write_batch(self) -> None:
         """Writes the oldest queued event, together with other queued events of its namespace."""
         namespace = next(iter(self._queue))[0]
-        keys = list(islice((key for key in self._queue if key[0] == namespace), BATCH))
+        keys = list(islice((key for key in self._queue if key[0] == namespace), BATCH_SIZE))
         batch = [self._queue.pop(key) for key in keys]
         backoff = Backoff(RETRY_INITIAL_MS, RETRY_LIMIT_MS, rng=self._rng)
         for _ in range(WRITE_TRIES):

@@ -26,12 +26,12 @@ MANIFESTS = "manifests"
 BLOBS = "blobs"
 # This key is written whenever the record of a manifest or blob is removed. So a transaction can check with a
 # single comparison that all records that it has read still exist.
-REMOVALS: Final = b"/registry/imageremovals.orchestra.dev"
+REMOVALS_KEY: Final = b"/registry/imageremovals.orchestra.dev"
 # In a backup's archive, the name of a blob or manifest is this prefix followed by its digest.
-PIECE_ITEMS: Final = "images/"
+BACKUP_ITEM_PREFIX: Final = "images/"
 
 
-class Record(NamedTuple):
+class ImageRecord(NamedTuple):
     """The record of one tag, manifest or blob of a repository. The field names are the stored JSON keys."""
 
     # TAGS, MANIFESTS or BLOBS.
@@ -72,19 +72,21 @@ def key_of(kind: str = "", repository: str = "", name: str = "") -> bytes:
     return PREFIX + suffix.encode()
 
 
-def record_of(kv: KeyValue) -> Record:
+def record_of(kv: KeyValue) -> ImageRecord:
     """Decodes a stored record, ignoring any fields that a later version has added."""
-    return Record(**{name: value for name, value in json.loads(kv.value).items() if name in Record._fields})
+    return ImageRecord(
+        **{name: value for name, value in json.loads(kv.value).items() if name in ImageRecord._fields}
+    )
 
 
-async def read_all(store: Store, kind: str = "", repository: str = "") -> tuple[list[Record], int]:
+async def read_all(store: Store, kind: str = "", repository: str = "") -> tuple[list[ImageRecord], int]:
     """Returns the matching records in key order, and the store's revision. Raises: StoreUnavailable."""
     prefix = key_of(kind, repository)
     result = await store.range(Range(prefix, prefix_end(prefix)))
     return [record_of(kv) for kv in result.kvs], result.revision
 
 
-async def follow(store: Store, kind: str = "") -> AsyncIterator[tuple[bytes, Record | None]]:
+async def follow(store: Store, kind: str = "") -> AsyncIterator[tuple[bytes, ImageRecord | None]]:
     """Yields every record with its key, and then each change. A deleted record is yielded as None.
 
     It never ends. If the watch breaks, it lists all records again.

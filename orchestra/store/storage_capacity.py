@@ -23,7 +23,7 @@ from orchestra.pb import storage
 UNLIMITED: Final = 1 << 80
 
 
-class Demand(NamedTuple):
+class DiskDemand(NamedTuple):
     """The space that the unbound claims of one pod would need on one disk of one node."""
 
     node: str
@@ -36,7 +36,7 @@ class Demand(NamedTuple):
     requested_bytes: int
 
 
-class _Class(NamedTuple):
+class _ClassSettings(NamedTuple):
     """The settings of a StorageClass that the tracker needs."""
 
     provisioner: str
@@ -46,10 +46,10 @@ class _Class(NamedTuple):
     folder: str | None
 
 
-_UNKNOWN: Final = _Class("", volumes.SPACE_UNCHECKED, None)
+_UNKNOWN_CLASS: Final = _ClassSettings("", volumes.SPACE_UNCHECKED, None)
 
 
-class _Offer(NamedTuple):
+class _CsiCapacity(NamedTuple):
     """A CSIStorageCapacity: the nodes that it applies to, and the largest volume that they can provision."""
 
     nodes: Selector
@@ -64,7 +64,7 @@ class _AssumedClaim(NamedTuple):
     requested_bytes: int
 
 
-class Space:
+class CapacityTracker:
     """Computes the space that is available for new volumes on each disk.
 
     Subscribe `object_changed` to the informers of PersistentVolumes, claims, StorageClasses, CSIDrivers and
@@ -76,29 +76,29 @@ class Space:
 
     def __init__(self, objects: Iterable[ApiObject] = (), on_room: Callable[[], None] = lambda: None) -> None:
         self._on_room = on_room
-        self._classes: dict[str, _Class] = {}
+        self._classes: dict[str, _ClassSettings] = {}
         # (node, folder) -> class name -> the declared bytes of the volumes there, including copies.
-        self._held: dict[tuple[str, str], Counter[str]] = {}
+        self._volume_bytes: dict[tuple[str, str], Counter[str]] = {}
         # A claim's uid -> the number of volumes whose claimRef has that uid.
-        self._served: Counter[str] = Counter()
+        self._claims_with_volumes: Counter[str] = Counter()
         # By the claim's uid.
-        self._given: dict[str, _AssumedClaim] = {}
+        self._assumed_claims: dict[str, _AssumedClaim] = {}
         # Node -> class name -> the sum of the requested bytes in `_assumed_claims`.
-        self._given_to: dict[str, Counter[str]] = {}
+        self._assumed_bytes: dict[str, Counter[str]] = {}
         # Node -> the free bytes on the disk with the agent's data directory.
-        self.free: dict[str, int] = {}
+        self.free_bytes: dict[str, int] = {}
         # Node -> folder -> (size, free space) in bytes. A folder that is missing on the node has the size 0.
         # A node is absent if its agent does not measure folders.
         self._folders: dict[str, Mapping[str, tuple[int, int]]] = {}
         # Folder -> the number of nodes on which it exists.
-        self._nodes_with: Counter[str] = Counter()
+        self._nodes_with_folder: Counter[str] = Counter()
         # Node -> (folder, `DiskDemand.reserves`) -> the smallest demand that did not fit.
-        self._refused: dict[str, dict[tuple[str, bool], Demand]] = {}
+        self._unmet_demands: dict[str, dict[tuple[str, bool], DiskDemand]] = {}
         # The names of the CSIDrivers that have `storageCapacity: true`.
-        self._tracking_drivers: set[str] = set()
+        self._drivers_with_capacity: set[str] = set()
         # Class name -> label key -> label value -> uid -> CSIStorageCapacity. The label is one of the
         # object's `matchLabels`, so that a lookup skips those of other nodes. Without any, both are "".
-        self._offers: dict[str, dict[str, dict[str, dict[str, _Offer]]]] = {}
+        self._csi_capacities: dict[str, dict[str, dict[str, dict[str, _CsiCapacity]]]] = {}
         for obj in objects:
             self.object_changed(None, obj)
 
@@ -112,39 +112,39 @@ class Space:
             old_claim = old if isinstance(old, storage.PersistentVolumeClaim) else None
             self._claim_changed(old_claim, None if new is None else obj)
         elif isinstance(obj, storage.StorageClass):
-            self._classes[obj.metadata.name] = _Class(
+            self._classes[obj.metadata.name] = _ClassSettings(
                 obj.provisioner, volumes.space_rule(obj), volumes.checked_folder(obj)
             )
             if new is None:
                 del self._classes[obj.metadata.name]
         elif isinstance(obj, storage.CSIDriver):
-            self._tracking_drivers.discard(obj.metadata.name)
+            self._drivers_with_capacity.discard(obj.metadata.name)
             if new is not None and obj.spec.storageCapacity:
-                self._tracking_drivers.add(obj.metadata.name)
+                self._drivers_with_capacity.add(obj.metadata.name)
             self._on_room()
         elif isinstance(obj, storage.CSIStorageCapacity):
-            self._offer_changed(obj, exists=new is not None)
+            self._csi_capacity_changed(obj, exists=new is not None)
 
     def _volume_changed(
         self, old: storage.PersistentVolume | None, new: storage.PersistentVolume | None
     ) -> None:
         for volume, sign in ((new, 1), (old, -1)):
             if volume is not None:
-                _add(self._served, volume.spec.claimRef.uid, sign)
+                _add(self._claims_with_volumes, volume.spec.claimRef.uid, sign)
                 # The parent of the volume's own directory.
                 folder = volumes.home_of(volume).rpartition("/")[0]
                 size = volume.spec.capacity
                 # The node with the volume's data, and the nodes with copies of it.
                 for node in volumes.holders(volume):
-                    by_class = self._held.setdefault((node, folder), Counter())
+                    by_class = self._volume_bytes.setdefault((node, folder), Counter())
                     _add(by_class, volumes.class_of(volume), sign * volumes.storage_bytes(size))
                     if not by_class:
-                        del self._held[node, folder]
+                        del self._volume_bytes[node, folder]
         if new is not None:
-            self.take_back(new.spec.claimRef.uid)
+            self.forget_claim(new.spec.claimRef.uid)
         if old is not None:
             for node in volumes.holders(old):
-                self._look_for_room(node)
+                self._notify_if_room(node)
 
     def _claim_changed(
         self, old: storage.PersistentVolumeClaim | None, new: storage.PersistentVolumeClaim | None
@@ -155,57 +155,57 @@ class Space:
             if not new.spec.volumeName:
                 self.assume_claim(new, node)
         elif old is not None and (new is None or volumes.SELECTED_NODE in old.metadata.annotations):
-            self.take_back(_identity(old))
+            self.forget_claim(_claim_id(old))
 
-    def _offer_changed(self, obj: storage.CSIStorageCapacity, *, exists: bool) -> None:
+    def _csi_capacity_changed(self, obj: storage.CSIStorageCapacity, *, exists: bool) -> None:
         if not obj.HasField("nodeTopology"):
             return
         key, value = min(obj.nodeTopology.matchLabels.items(), default=("", ""))
-        by_value = self._offers.setdefault(obj.storageClassName, {}).setdefault(key, {})
-        offers = by_value.setdefault(value, {})
-        before = offers.pop(obj.metadata.uid, None)
+        by_value = self._csi_capacities.setdefault(obj.storageClassName, {}).setdefault(key, {})
+        capacities = by_value.setdefault(value, {})
+        before = capacities.pop(obj.metadata.uid, None)
         if exists:
             amount = obj.maximumVolumeSize if obj.HasField("maximumVolumeSize") else obj.capacity
             limit = volumes.storage_bytes({"storage": amount})
-            offers[obj.metadata.uid] = _Offer(selector_from(obj.nodeTopology), limit)
+            capacities[obj.metadata.uid] = _CsiCapacity(selector_from(obj.nodeTopology), limit)
             if before is None or limit > before.max_volume_bytes:
                 self._on_room()
-        elif not offers:
+        elif not capacities:
             del by_value[value]
 
     def assume_claim(self, claim: storage.PersistentVolumeClaim, node: str) -> None:
         """Counts a claim's full size against a node until its volume exists. Idempotent."""
-        uid = _identity(claim)
+        uid = _claim_id(claim)
         class_name = volumes.class_of(claim)
         assumed = _AssumedClaim(node, class_name, volumes.storage_bytes(claim.spec.resources.requests))
-        if uid not in self._served and self._given.get(uid) != assumed:
-            self.take_back(uid)
-            self._given[uid] = assumed
-            _add(self._given_to.setdefault(node, Counter()), class_name, assumed.requested_bytes)
+        if uid not in self._claims_with_volumes and self._assumed_claims.get(uid) != assumed:
+            self.forget_claim(uid)
+            self._assumed_claims[uid] = assumed
+            _add(self._assumed_bytes.setdefault(node, Counter()), class_name, assumed.requested_bytes)
 
-    def take_back(self, uid: str) -> None:
+    def forget_claim(self, uid: str) -> None:
         """Undoes `assume_claim` for the claim with this uid, if it is assumed."""
-        if uid in self._given:
-            node, class_name, size = self._given.pop(uid)
-            _add(self._given_to[node], class_name, -size)
-            self._look_for_room(node)
+        if uid in self._assumed_claims:
+            node, class_name, size = self._assumed_claims.pop(uid)
+            _add(self._assumed_bytes[node], class_name, -size)
+            self._notify_if_room(node)
 
-    def given_node(self, claim: storage.PersistentVolumeClaim) -> str:
+    def assumed_node(self, claim: storage.PersistentVolumeClaim) -> str:
         """Returns the node on which a claim is assumed, or "" if it is not assumed."""
-        assumed = self._given.get(_identity(claim))
+        assumed = self._assumed_claims.get(_claim_id(claim))
         return "" if assumed is None else assumed.node
 
     def record_free_bytes(self, node: str, free: int) -> None:
         """Records the measured free space of the disk with a node's data directory."""
-        self.free[node] = free
-        self._look_for_room(node)
+        self.free_bytes[node] = free
+        self._notify_if_room(node)
 
-    def measured_folders(self, node: str, folders: Mapping[str, tuple[int, int]]) -> None:
+    def record_folder_sizes(self, node: str, folders: Mapping[str, tuple[int, int]]) -> None:
         """Records the measured (size, free space) of each folder of a node. A missing folder has (0, 0)."""
         self._count_folders(node, -1)
         self._folders[node] = folders
         self._count_folders(node, 1)
-        self._look_for_room(node)
+        self._notify_if_room(node)
 
     def folder_sizes(self, node: str) -> Mapping[str, tuple[int, int]] | None:
         """Returns what `record_folder_sizes` last recorded, or None if the agent measures no folders."""
@@ -214,35 +214,36 @@ class Space:
     def forget_node(self, node: str) -> None:
         """Drops the measurements of a node that was deleted."""
         self._count_folders(node, -1)
-        for by_node in (self.free, self._folders, self._refused):
+        for by_node in (self.free_bytes, self._folders, self._unmet_demands):
             by_node.pop(node, None)
-        if not self._given_to.get(node):
-            self._given_to.pop(node, None)
+        if not self._assumed_bytes.get(node):
+            self._assumed_bytes.pop(node, None)
 
     def _count_folders(self, node: str, sign: int) -> None:
         """Adds a node's existing folders to `_nodes_with_folder` (sign 1), or subtracts them (sign -1)."""
         for folder, (size, _) in self._folders.get(node, {}).items():
             if size:
-                _add(self._nodes_with, folder, sign)
+                _add(self._nodes_with_folder, folder, sign)
 
-    def available_bytes(self, demand: Demand) -> int:
+    def available_bytes(self, demand: DiskDemand) -> int:
         """Returns the space that is left for new volumes on the disk that a demand refers to."""
         unreserved, free = self._disk(demand)
-        for class_name, declared_bytes in self._held.get((demand.node, demand.folder), {}).items():
-            rule = self._classes.get(class_name, _UNKNOWN).rule
+        for class_name, declared_bytes in self._volume_bytes.get((demand.node, demand.folder), {}).items():
+            rule = self._classes.get(class_name, _UNKNOWN_CLASS).rule
             if rule == volumes.SPACE_RESERVED or (demand.reserves and rule == volumes.SPACE_MEASURED):
                 unreserved -= declared_bytes
         available = min(unreserved, free)
-        for class_name, assumed_bytes in self._given_to.get(demand.node, {}).items():
-            if self._classes.get(class_name, _UNKNOWN).folder == demand.folder:
+        for class_name, assumed_bytes in self._assumed_bytes.get(demand.node, {}).items():
+            if self._classes.get(class_name, _UNKNOWN_CLASS).folder == demand.folder:
                 available -= assumed_bytes
         return available
 
-    def _disk(self, demand: Demand) -> tuple[int, int]:
+    def _disk(self, demand: DiskDemand) -> tuple[int, int]:
+        """Returns the size and the free space, in bytes, of the disk that a demand refers to."""
         if demand.folder == volumes.VOLUMES_FOLDER:
-            return demand.allocatable, self.free.get(demand.node, UNLIMITED)
+            return demand.allocatable, self.free_bytes.get(demand.node, UNLIMITED)
         folders = self._folders.get(demand.node)
-        if folders is None or (demand.folder in folders and demand.folder not in self._nodes_with):
+        if folders is None or (demand.folder in folders and demand.folder not in self._nodes_with_folder):
             # If the folder is missing on every node, any node may be chosen. Its agent then reports the
             # missing folder on the pod.
             return UNLIMITED, UNLIMITED
@@ -254,30 +255,30 @@ class Space:
 
         Source: the VolumeBinding plugin of Kubernetes' scheduler.
         """
-        if self._classes.get(class_name, _UNKNOWN).provisioner not in self._tracking_drivers:
+        if self._classes.get(class_name, _UNKNOWN_CLASS).provisioner not in self._drivers_with_capacity:
             return True
         return any(
-            offer.max_volume_bytes >= requested_bytes and offer.nodes.matches(node_labels)
-            for key, by_value in self._offers.get(class_name, {}).items()
-            for offer in by_value.get(node_labels.get(key, ""), {}).values()
+            capacity.max_volume_bytes >= requested_bytes and capacity.nodes.matches(node_labels)
+            for key, by_value in self._csi_capacities.get(class_name, {}).items()
+            for capacity in by_value.get(node_labels.get(key, ""), {}).values()
         )
 
-    def notify_when_satisfiable(self, demands: Iterable[Demand]) -> None:
+    def notify_when_satisfiable(self, demands: Iterable[DiskDemand]) -> None:
         """Arranges for `on_room` to be called as soon as one of these demands, which did not fit, fits."""
         for demand in demands:
-            refused = self._refused.setdefault(demand.node, {})
+            unmet = self._unmet_demands.setdefault(demand.node, {})
             disk = (demand.folder, demand.reserves)
-            if disk not in refused or demand.requested_bytes <= refused[disk].requested_bytes:
-                refused[disk] = demand
+            if disk not in unmet or demand.requested_bytes <= unmet[disk].requested_bytes:
+                unmet[disk] = demand
 
-    def _look_for_room(self, node: str) -> None:
-        demands = self._refused.get(node, {}).values()
+    def _notify_if_room(self, node: str) -> None:
+        demands = self._unmet_demands.get(node, {}).values()
         if any(self.available_bytes(demand) >= demand.requested_bytes for demand in demands):
-            del self._refused[node]
+            del self._unmet_demands[node]
             self._on_room()
 
 
-def _identity(claim: storage.PersistentVolumeClaim) -> str:
+def _claim_id(claim: storage.PersistentVolumeClaim) -> str:
     """Returns a claim's uid, or its name if the claim has not been created and so has no uid."""
     return claim.metadata.uid or name_of(claim)
 

@@ -50,7 +50,7 @@ class VolumeCaches:
         """A claim's class, if it exists."""
         return self.classes.get("", class_of(claim))
 
-    def pods_with(self, key: str) -> list[core.Pod]:
+    def pods_using(self, key: str) -> list[core.Pod]:
         """The pods that use a claim."""
         return self.pods.by_index(_BY_CLAIM, key)
 

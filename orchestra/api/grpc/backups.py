@@ -19,7 +19,7 @@ from orchestra.objects.volumes.copies import COPY_FOLDER, read_copies
 from orchestra.pb import backups_v1_pb2 as pb
 from orchestra.pb import storage
 from orchestra.pb.copies_v1_pb2 import CopyCommand
-from orchestra.store.image_records import PIECE_ITEMS, PREFIX, record_of
+from orchestra.store.image_records import BACKUP_ITEM_PREFIX, PREFIX, record_of
 from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
@@ -84,7 +84,8 @@ class BackupsService:
             return []
         records = {(each := record_of(kv)).digest: each async for kv in self._registry.records.scan(PREFIX)}
         return [
-            (PIECE_ITEMS + digest, self._registry.pieces.chunks(each)) for digest, each in records.items()
+            (BACKUP_ITEM_PREFIX + digest, self._registry.pieces.chunks(each))
+            for digest, each in records.items()
         ]
 
     async def _volumes(self) -> list[tuple[str, AsyncGenerator[bytes, None]]]:

@@ -103,7 +103,7 @@ async def _add_states(figures: Metrics, informers: Informers, revision: int) -> 
         informer = informers.of(kind)
         await informer.wait_revision(revision)
         if kind is not POD or len(informer) <= POD_SERIES_MAX:
-            for obj in informer.walk():
+            for obj in informer.iterate_sync():
                 await yield_if_due(for_response=True)
                 yield obj
         else:

@@ -65,7 +65,7 @@ from orchestra.security.auth.node_authorizer import CONNECT_AGENT
 from orchestra.store.events import Recorder
 from orchestra.store.informer import Informers
 from orchestra.store.objects import ObjectStore
-from orchestra.store.storage_capacity import Space
+from orchestra.store.storage_capacity import CapacityTracker
 
 log = get_logger("agents")
 
@@ -95,7 +95,7 @@ class AgentHub:
         eviction_grace_ms: int = 0,
         service_use: ServiceUse | None = None,
         loads: PodLoads | None = None,
-        space: Space | None = None,
+        space: CapacityTracker | None = None,
         large_nodes: int = LARGE_NODES,
     ) -> None:
         self.informers = informers
@@ -123,7 +123,7 @@ class AgentHub:
         self.tags = TagFeed(objects.store, self.rounds)
         self.routes = RouteFeed(self._sessions)
         self._loads = LoadFeed(loads or PodLoads(objects.clock), self._sessions, self.usage_queries)
-        self.resources = ResourceFeed(informers, self._sessions, space or Space())
+        self.resources = ResourceFeed(informers, self._sessions, space or CapacityTracker())
         self._ranges = NodeRanges(objects, informers)
         self._vouching = Vouching(liveness, eviction_grace_ms / 1000)
         self.lease_extension = LeaseExtension(objects, liveness, lease_ms)

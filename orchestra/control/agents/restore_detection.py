@@ -91,7 +91,7 @@ async def _doubt_pods(objects: ObjectStore, informers: Informers) -> None:
 
     uids: set[str] = set()
     ready: list[core.Pod] = []
-    async for pod in informers.of(POD).each():
+    async for pod in informers.of(POD).iterate():
         if is_ready(pod) or is_marked_node_lost(pod):
             uids.add(pod.metadata.uid)
         if is_ready(pod):

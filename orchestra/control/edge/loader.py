@@ -40,7 +40,7 @@ class EdgeWaker:
         self._feed = feed
         self._wanted = frozenset(resource for resources in PARTS.values() for resource in resources)
         self._changed = asyncio.Event()
-        self._caches = context.informers.of_all(self._is_wanted, self._object_changed)
+        self._caches = context.informers.subscribe_all(self._is_wanted, self._object_changed)
         context.informers.follow_kinds(lambda kind: self._changed.set())
         # None while the cluster has had no routes.
         self.edge: Edge | None = None

@@ -29,7 +29,7 @@ from orchestra.store.events import EventType
 from orchestra.store.informer import BY_NODE
 from orchestra.store.objects.authors import controller_author, writing_as
 from orchestra.store.objects.verbs.evicting import BY_API
-from orchestra.store.storage_capacity import Space
+from orchestra.store.storage_capacity import CapacityTracker
 from orchestra.store.volume_caches import VolumeCaches
 
 if TYPE_CHECKING:
@@ -81,7 +81,7 @@ class NodeKeeper:
     def __init__(
         self,
         context: ControllerContext,
-        space: Space,
+        space: CapacityTracker,
         provider: Provider,
         is_master: Callable[[core.Node], bool],
     ) -> None:
@@ -266,7 +266,7 @@ class NodeKeeper:
         self._planned_at, nodes = self._now(), of(NODE).list()
         removable = {shape.name for shape in provider.shapes if shape.removable}
         if not (
-            of(POD).count_in(BY_NODE, "")
+            of(POD).count_by_index(BY_NODE, "")
             or any(shape.least > len(self._nodes_of(shape)) for shape in provider.shapes)
             or any(shape_name(node) in removable or stage_of(node)[0] for node in nodes)
         ):
@@ -277,7 +277,7 @@ class NodeKeeper:
             self._planned_at,
             provider.shapes,
             nodes,
-            of(POD).walk(),
+            of(POD).iterate_sync(),
             provider.timeout_seconds,
             {shape.name: self._record(shape) for shape in provider.shapes},
             self._unneeded_since_ns.keys(),

@@ -24,7 +24,7 @@ from orchestra.objects.volumes.matching import claim_key
 from orchestra.pb import core, storage
 from orchestra.store.events import Recorder
 from orchestra.store.objects import ObjectStore
-from orchestra.store.storage_capacity import Space
+from orchestra.store.storage_capacity import CapacityTracker
 
 log = get_logger("scheduler")
 
@@ -37,7 +37,7 @@ class Binder:
         objects: ObjectStore,
         ledger: Ledger,
         preemptor: Preemptor,
-        space: Space,
+        space: CapacityTracker,
         recorder: Recorder,
         clock: Clock,
     ) -> None:
@@ -115,7 +115,7 @@ class Binder:
         try:
             await self._objects.update(changed)
         except ApiError as error:
-            self._space.take_back(claim.metadata.uid)
+            self._space.forget_claim(claim.metadata.uid)
             log.debug("a claim's node could not be written", claim=claim_key(claim), error=error)
             self._ledger.queue.failed(key, self._clock.monotonic_ns(), parked=False)
 

@@ -73,7 +73,7 @@ class Rebalancer:
         await self._informers.wait_synced()
         while True:
             self._steady = set()
-            async for node in self._nodes.each():
+            async for node in self._nodes.iterate():
                 if is_ready(node):
                     self._steady.add(name_of(node))
             await asyncio.sleep(self._interval_seconds() or _OFF_SECONDS)
@@ -114,7 +114,7 @@ class Rebalancer:
         paused_ns = self._now_ns()
         for move in moves(
             self._nodes.list(),
-            self._pods.walk(),
+            self._pods.iterate_sync(),
             owners,
             budgets,
             lambda node: node in self._steady,

@@ -44,7 +44,7 @@ from orchestra.store.informer import Informer, Informers, latest
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.authors import SCHEDULER
 from orchestra.store.objects.worker_pool import run_workers
-from orchestra.store.storage_capacity import Space
+from orchestra.store.storage_capacity import CapacityTracker
 from orchestra.store.volume_caches import VolumeCaches
 
 if TYPE_CHECKING:
@@ -78,13 +78,13 @@ class Scheduler:
         self._preemptor = Preemptor(objects, informers, recorder)
         self._policies = informers.of(NETWORK_POLICY)
         self.selections = PolicySelections()
-        self.space = Space(on_room=partial(self._retry_users, UNBOUND))
+        self.space = CapacityTracker(on_room=partial(self._retry_users, UNBOUND))
         self._drivers = informers.of(CSI_DRIVER), informers.of(CSI_STORAGE_CAPACITY)
         self._nearest = NearestNodes(self._pods, recorder, lambda: self._ledger.cycle)
         self._reset()
         self._has_run = False
         for informer in (self._volumes.classes, self._volumes.volumes, self._volumes.claims, *self._drivers):
-            informer.subscribe(self.space.changed)
+            informer.subscribe(self.space.object_changed)
         self._policies.subscribe(self._policy_changed)
         self._volumes.claims.subscribe(partial(self._storage_changed, claim_key))
         self._volumes.volumes.subscribe(partial(self._storage_changed, reservation_key))
@@ -113,7 +113,7 @@ class Scheduler:
         return why_unplaced(pods, node, present, self.selections, self._ledger.cycle)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        if old is None or new is None or matters(old, new, is_only_status=self._pods.changed == STATUS):
+        if old is None or new is None or matters(old, new, is_only_status=self._pods.changed_parts == STATUS):
             self._changed(POD, old, new)
         if old is not None and new is not None and not new.spec.nodeName and has_new_needs(old, new):
             self._queue.retry(name_of(new))
@@ -132,7 +132,7 @@ class Scheduler:
     def _retry_users(self, key: str) -> None:
         """Tries the pods of a claim again; for UNBOUND, those of all claims without a volume."""
         for claim in map(claim_key, self._volumes.claims_for(key)) if key == UNBOUND else [key]:
-            for pod in self._volumes.pods_with(claim):
+            for pod in self._volumes.pods_using(claim):
                 self._queue.retry(f"{pod.metadata.namespace}/{pod.metadata.name}")
                 self._wake.set()
 
@@ -264,7 +264,7 @@ class Scheduler:
         ledger.awaited.add(uid)
         if node is not None and preemption is None:
             for claim in needs.unbound:
-                self.space.give(claim, node)
+                self.space.assume_claim(claim, node)
         writes.append(partial(self._binder.prepare, pod, node, needs, preemption))
         # The next plan has to know of these victims.
         return preemption is None
@@ -307,7 +307,7 @@ class Scheduler:
                 if node is None:
                     preemption = self._preemptor.plan(ledger, pod, limited)
             if node is None:
-                self.space.wait_for(needs.refused)
+                self.space.notify_when_satisfiable(needs.refused)
                 node, refused = (preemption.node, None) if preemption else (None, limited)
         ledger.earlier.pop(uid, None)
         if node is not None:

@@ -10,7 +10,7 @@ from orchestra.control.scheduling.model.nodes import NodeView
 from orchestra.objects import volumes
 from orchestra.objects.volumes import matching
 from orchestra.pb import core, storage
-from orchestra.store.storage_capacity import UNLIMITED, Demand, Space
+from orchestra.store.storage_capacity import UNLIMITED, CapacityTracker, DiskDemand
 from orchestra.store.volume_caches import VolumeCaches
 
 NO_VOLUME: Final = "node(s) didn't find available persistent volumes to bind"
@@ -28,7 +28,7 @@ class VolumeNeeds:
     # The claims that the binder completes once they have a node. The pod waits for them.
     unbound: list[storage.PersistentVolumeClaim] = field(default_factory=list)
     # What the claims want of each disk that has too little room.
-    refused: list[Demand] = field(default_factory=list)
+    refused: list[DiskDemand] = field(default_factory=list)
     # For which program of others an unbound claim waits once it has a node, or "".
     awaited: str = ""
 
@@ -47,8 +47,10 @@ class PodClaims:
     free space nor CSI's objects until it is told of them.
     """
 
-    def __init__(self, caches: VolumeCaches, view: ClusterView, space: Space | None = None) -> None:
-        self.space = space or Space([*caches.classes.list(), *caches.volumes.list(), *caches.claims.list()])
+    def __init__(self, caches: VolumeCaches, view: ClusterView, space: CapacityTracker | None = None) -> None:
+        self.space = space or CapacityTracker(
+            [*caches.classes.list(), *caches.volumes.list(), *caches.claims.list()]
+        )
         self._caches = caches
         self._view = view
 
@@ -106,7 +108,7 @@ class PodClaims:
         modes = list(claim.spec.accessModes)
         if is_bound and ("ReadWriteMany" in modes or "ReadOnlyMany" in modes):
             return ""
-        for other in self._caches.pods_with(matching.claim_key(claim)):
+        for other in self._caches.pods_using(matching.claim_key(claim)):
             if node := self._view.node_of(other.metadata.uid):
                 if "ReadWriteOncePod" in modes:
                     return f"is ReadWriteOncePod, and the pod {other.metadata.name} uses it"
@@ -144,7 +146,7 @@ class PodClaims:
             volumes.storage_bytes(claim.spec.resources.requests),
             volumes.checked_folder(made_by),
             volumes.space_rule(made_by) == volumes.SPACE_RESERVED,
-            self.space.given_node(claim),
+            self.space.assumed_node(claim),
             volumes.class_of(claim) if volumes.is_external(made_by) else "",
         )
 
@@ -162,8 +164,8 @@ class PodClaims:
                 return False
         for folder, (reserves, size) in wanted.items():
             allocatable = node.allocatable.get("ephemeral-storage", UNLIMITED)
-            demand = Demand(node.name, folder, reserves, allocatable, size)
-            if self.space.room(demand) < size:
+            demand = DiskDemand(node.name, folder, reserves, allocatable, size)
+            if self.space.available_bytes(demand) < size:
                 needs.refused.append(demand)
                 return False
         return True

@@ -133,7 +133,7 @@ class Reading:
             try:
                 for node in await self.session.client.node_usage(timeout=_MEASURING_SECONDS):
                     if node.HasField("disk_free_bytes"):
-                        self.storage.space.measured(node.name, node.disk_free_bytes)
+                        self.storage.space.record_free_bytes(node.name, node.disk_free_bytes)
             except ApiError:
                 self.note("The free space of the nodes' disks could not be read, so only their sizes count.")
             for each in self.manifests:

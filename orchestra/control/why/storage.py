@@ -16,7 +16,7 @@ from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.objects.volumes import matching
 from orchestra.pb import core, meta, storage
 from orchestra.store.cache import Key, ObjectCache
-from orchestra.store.storage_capacity import Space
+from orchestra.store.storage_capacity import CapacityTracker
 from orchestra.store.volume_caches import VolumeCaches
 
 if TYPE_CHECKING:
@@ -27,7 +27,7 @@ class ListedStorage(VolumeCaches):
     """The Storage of a Model. It also has the claims that are only drafted."""
 
     def __init__(self, objects: Sequence[ApiObject]) -> None:
-        self.space = Space(objects)
+        self.space = CapacityTracker(objects)
         self._listed: defaultdict[Kind, ObjectCache] = defaultdict(ObjectCache)
         super().__init__(cast("Informers", self))
         for obj in objects:
@@ -76,7 +76,7 @@ class ListedStorage(VolumeCaches):
         """Returns the wanted and the free bytes of each node that lacks space for a pod's claims."""
         with self._own_claims(pod):
             refused = PodClaims(self, view, self.space).needs(pod).refused
-        return {each.node: (each.wanted, self.space.room(each)) for each in refused}
+        return {each.node: (each.requested_bytes, self.space.available_bytes(each)) for each in refused}
 
     @contextmanager
     def used_by(self, view: ClusterView, pod: core.Pod, node: str) -> Iterator[None]:
@@ -127,12 +127,12 @@ class ListedStorage(VolumeCaches):
         before = listed.get(*_key(obj))
         edit(changed)
         listed.put(_key(obj), changed)
-        self.space.changed(before, changed)
+        self.space.object_changed(before, changed)
         try:
             yield
         finally:
             listed.put(_key(obj), before)
-            self.space.changed(changed, before)
+            self.space.object_changed(changed, before)
 
 
 def _key(obj: ApiObject) -> Key:

@@ -5,14 +5,14 @@ from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
 from orchestra.images.registry.disk import FOLDER, Disk
-from orchestra.store.image_records import PIECE_ITEMS, PREFIX, Record, record_of
+from orchestra.store.image_records import BACKUP_ITEM_PREFIX, PREFIX, ImageRecord, record_of
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.machine import Machine
 from orchestra.store.mvcc.model import Range
 from orchestra.store.persistence.backup_archive import Annex
 
 
-def records_in(store: Machine) -> list[Record]:
+def records_in(store: Machine) -> list[ImageRecord]:
     """Returns the records of all tags, manifests and blobs in a backup's store."""
     return [record_of(kv) for kv in store.range(Range(PREFIX, prefix_end(PREFIX))).kvs]
 
@@ -23,23 +23,23 @@ def piece_items(data_dir: Path, store: Machine) -> Iterator[tuple[str, bytes, st
     for digest in dict.fromkeys(record.digest for record in records_in(store)):
         try:
             for chunk in disk.chunks(digest):
-                yield PIECE_ITEMS + digest, chunk, ""
+                yield BACKUP_ITEM_PREFIX + digest, chunk, ""
         except (OSError, OrchestraError) as error:
-            yield PIECE_ITEMS + digest, b"", str(error)
+            yield BACKUP_ITEM_PREFIX + digest, b"", str(error)
         else:
             # An empty blob has no chunk.
-            yield PIECE_ITEMS + digest, b"", ""
+            yield BACKUP_ITEM_PREFIX + digest, b"", ""
 
 
 def restore_pieces(annex: Annex, data_dir: Path) -> None:
     """Stores the pieces of a backup in a data directory. Raises: OrchestraError, OSError."""
     disk = Disk(data_dir / FOLDER)
-    for item in annex.items(PIECE_ITEMS):
+    for item in annex.items(BACKUP_ITEM_PREFIX):
         if not item.problem:
             draft = disk.draft()
             try:
                 for chunk in annex.chunks(item.name):
                     draft.append(chunk)
-                disk.keep(draft, item.name.removeprefix(PIECE_ITEMS))
+                disk.keep(draft, item.name.removeprefix(BACKUP_ITEM_PREFIX))
             finally:
                 draft.discard()

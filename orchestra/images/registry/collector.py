@@ -14,7 +14,15 @@ from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.images.registry.pieces import SPREAD_SECONDS_MAX, Pieces
 from orchestra.images.registry.records import BATCH, Records, parts_of, unwritten_since
 from orchestra.objects.kinds import REGISTRY
-from orchestra.store.image_records import MANIFESTS, PREFIX, REMOVALS, TAGS, Record, key_of, record_of
+from orchestra.store.image_records import (
+    MANIFESTS,
+    PREFIX,
+    REMOVALS_KEY,
+    TAGS,
+    ImageRecord,
+    key_of,
+    record_of,
+)
 from orchestra.store.mvcc.model import DeleteRange, Op, Put
 
 UNUSED_SECONDS: Final = 24 * 3600
@@ -26,7 +34,7 @@ _WORKLOADS: Final = (
 )
 
 
-def plan(records: Iterable[Record], used: Container[bytes], now: int) -> list[Op]:
+def plan(records: Iterable[ImageRecord], used: Container[bytes], now: int) -> list[Op]:
     """Returns the writes that mark unused records, unmark used ones, and delete the long unused.
 
     Manifests come before blobs. `now` is Unix time.
@@ -58,14 +66,16 @@ async def collect(records: Records, pieces: Pieces, now: int) -> None:
         return
     ops = plan(found.values(), await _used(records, pieces, found, revision), now)
     for at in range(0, len(ops), BATCH):
-        batch = [*ops[at : at + BATCH], Put(REMOVALS, b"")]
+        batch = [*ops[at : at + BATCH], Put(REMOVALS_KEY, b"")]
         done = await records.store.commit([unwritten_since(PREFIX, revision)], batch)
         if not done.succeeded:
             return
         revision = done.revision
 
 
-async def _used(records: Records, pieces: Pieces, found: Mapping[bytes, Record], revision: int) -> set[bytes]:
+async def _used(
+    records: Records, pieces: Pieces, found: Mapping[bytes, ImageRecord], revision: int
+) -> set[bytes]:
     """Returns the keys of the records that a tag, a manifest or a workload refers to.
 
     Even an unused manifest keeps its parts, so that an image is complete for as long as it exists.

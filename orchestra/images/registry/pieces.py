@@ -10,7 +10,7 @@ from orchestra.images.oci.digests import digest_of
 from orchestra.images.oci.manifests import Index, Manifest, parse_manifest
 from orchestra.images.registry.disk import Disk
 from orchestra.security.access.keyring.master_keys import MasterKeys
-from orchestra.store.image_records import Record
+from orchestra.store.image_records import ImageRecord
 
 if TYPE_CHECKING:
     from orchestra.images.registry.peers import Peers
@@ -43,13 +43,13 @@ class Pieces:
         made: type[Peers] = (await import_in_thread(f"{__package__}.peers")).Peers
         return made(self.disk, self.master, self._masters.addresses(), self._keys.dial_tls)
 
-    async def spread(self, record: Record) -> None:
+    async def spread(self, record: ImageRecord) -> None:
         """Copies a piece from this disk until a majority has it."""
         if copies := self._masters.image_holders() // 2:
             async with asyncio.timeout(SPREAD_SECONDS_MAX):
                 await (await self._peers()).send(record.digest, record.size, copies)
 
-    async def ensure(self, record: Record) -> None:
+    async def ensure(self, record: ImageRecord) -> None:
         """Fetches a piece unless this disk has it.
 
         Callers share one fetch, which survives their cancelling.
@@ -62,11 +62,11 @@ class Pieces:
             task.add_done_callback(lambda _: self._fetches.pop(digest))
         await asyncio.shield(self._fetches[digest])
 
-    async def _fetch(self, record: Record) -> None:
+    async def _fetch(self, record: ImageRecord) -> None:
         async with self._turns:
             await (await self._peers()).fetch(record.digest, record.size)
 
-    async def read(self, record: Record) -> bytes:
+    async def read(self, record: ImageRecord) -> bytes:
         """Returns the bytes of a manifest. A damaged file is replaced with another master's copy."""
         path = self.disk.path(record.digest)
         for _ in range(2):
@@ -77,14 +77,14 @@ class Pieces:
             await self.disk.run(path.unlink, True)
         raise Unavailable(f"the disk of master {self.master} damages {record.digest}")
 
-    async def chunks(self, record: Record) -> AsyncGenerator[bytes, None]:
+    async def chunks(self, record: ImageRecord) -> AsyncGenerator[bytes, None]:
         """Yields the bytes of a piece, and raises at their end if they do not have its digest."""
         await self.ensure(record)
         chunks = self.disk.chunks(record.digest)
         while chunk := await self.disk.run(next, chunks, b""):
             yield chunk
 
-    async def manifest(self, record: Record) -> Manifest | Index:
+    async def manifest(self, record: ImageRecord) -> Manifest | Index:
         """Reads a manifest or an index, and parses it."""
         return await self.disk.run(parse_manifest, await self.read(record), record.media_type)
 

@@ -7,7 +7,7 @@ from typing import Final
 from orchestra.base.errors import Unavailable
 from orchestra.images.oci.manifests import Descriptor, Index, Manifest
 from orchestra.images.registry.errors import Refusal
-from orchestra.store.image_records import BLOBS, MANIFESTS, REMOVALS, TAGS, Record, key_of, record_of
+from orchestra.store.image_records import BLOBS, MANIFESTS, REMOVALS_KEY, TAGS, ImageRecord, key_of, record_of
 from orchestra.store.kv.contract import Store
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Op, Put, Range, Result, Target
@@ -47,7 +47,7 @@ class Records:
 
     async def revision(self) -> int:
         """Returns the store's current revision."""
-        return (await self.store.range(Range(REMOVALS))).revision
+        return (await self.store.range(Range(REMOVALS_KEY))).revision
 
     async def scan(self, prefix: bytes, revision: int = 0, after: bytes = b"") -> AsyncIterator[KeyValue]:
         """Yields the keys with a prefix and their values, page by page and all at one revision."""
@@ -62,7 +62,7 @@ class Records:
             revision = revision or page.revision
             await asyncio.sleep(0)
 
-    async def find(self, key: bytes) -> Record | None:
+    async def find(self, key: bytes) -> ImageRecord | None:
         """Returns the record at a key, or None if there is none.
 
         It clears the collector's mark, because a client that hears of a piece may build on it.
@@ -83,11 +83,11 @@ class Records:
         return record_of(kv).digest if kv else ""
 
     async def add(
-        self, record: Record, parts: Sequence[tuple[bytes, Descriptor]] = (), tag: str = ""
+        self, record: ImageRecord, parts: Sequence[tuple[bytes, Descriptor]] = (), tag: str = ""
     ) -> None:
         """Writes a record and its tag, provided that all its parts exist at that moment."""
         for _ in range(_TRIES):
-            compare = [unwritten_since(REMOVALS, await self.revision())] if parts else []
+            compare = [unwritten_since(REMOVALS_KEY, await self.revision())] if parts else []
             total = record.size
             for key, part in parts:
                 found = await self.find(key)
@@ -115,7 +115,7 @@ class Records:
         """Deletes a tag. The manifest that it points to stays."""
         await self.store.commit((), [DeleteRange(key_of(TAGS, repository, tag))])
 
-    async def remove(self, record: Record) -> None:
+    async def remove(self, record: ImageRecord) -> None:
         """Deletes a record. If it is a manifest's, the tags that point to it are deleted first."""
         prefix = key_of(TAGS, record.repository)
         digest = record.digest
@@ -130,7 +130,7 @@ class Records:
                 ]
             ops.append(DeleteRange(record.key))
             done = await self.store.commit(
-                [unwritten_since(prefix, revision)], [*ops[:BATCH], Put(REMOVALS, b"")]
+                [unwritten_since(prefix, revision)], [*ops[:BATCH], Put(REMOVALS_KEY, b"")]
             )
             if done.succeeded and len(ops) <= BATCH:
                 return

@@ -21,7 +21,7 @@ from orchestra.images.registry.records import parts_of
 from orchestra.images.registry.service import RegistryService
 from orchestra.security.access.calls import CALLER
 from orchestra.security.auth.node_authorizer import CONNECT_PEER, image_right
-from orchestra.store.image_records import BLOBS, MANIFESTS, TAGS, Record, key_of, record_of
+from orchestra.store.image_records import BLOBS, MANIFESTS, TAGS, ImageRecord, key_of, record_of
 
 _DIGEST: Final = "docker-content-digest"
 _PAGE_MAX: Final = 10_000
@@ -59,13 +59,13 @@ class Exchange:
     async def _version(self) -> HttpResponse:
         return json_reply({})
 
-    async def _blob(self) -> Record:
+    async def _blob(self) -> ImageRecord:
         record = await self._records.find(key_of(BLOBS, self._name, check_digest(self._item)))
         if record is None:
             raise Refusal(404, "BLOB_UNKNOWN", f"{self._name} has no blob {self._item}")
         return record
 
-    async def _is_available(self, record: Record) -> bool:
+    async def _is_available(self, record: ImageRecord) -> bool:
         """Whether this master has a blob's file or can fetch it.
 
         If not, the client is told that the blob is missing and uploads it, which restores a lost one.
@@ -128,7 +128,7 @@ class Exchange:
                 await self._disk.run(self._disk.keep, draft, digest)
             finally:
                 await self._uploads.end(self._item)
-        record = Record(BLOBS, self._name, digest, digest, draft.size, int(time.time()))
+        record = ImageRecord(BLOBS, self._name, digest, digest, draft.size, int(time.time()))
         await self._pieces.spread(record)
         await self._records.add(record)
         return self._created("blobs", digest)
@@ -155,7 +155,7 @@ class Exchange:
             201, [("location", f"/v2/{self._name}/{part}/{digest}"), (_DIGEST, digest), *more]
         )
 
-    async def _manifest(self) -> Record:
+    async def _manifest(self) -> ImageRecord:
         name = self._name
         item = self._item
         digest = check_digest(item) if ":" in item else await self._records.tagged(name, item)
@@ -188,7 +188,7 @@ class Exchange:
                 413 if len(data) > MANIFEST_BYTES_MAX else 400, "MANIFEST_INVALID", str(error)
             ) from None
         subject = parsed.subject.digest if parsed.subject else ""
-        record = Record(
+        record = ImageRecord(
             MANIFESTS, self._name, digest, digest, len(data), int(time.time()), parsed.media_type, subject
         )
         await disk.run(disk.write, data, digest)

@@ -8,7 +8,7 @@ from orchestra.images.registry.backups import records_in
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, PERSISTENT_VOLUME, REGISTRY
 from orchestra.objects.volumes.backups import VOLUMES, saved_as, saved_volume
 from orchestra.pb import storage
-from orchestra.store.image_records import PIECE_ITEMS, TAGS
+from orchestra.store.image_records import BACKUP_ITEM_PREFIX, TAGS
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.machine import Machine
 from orchestra.store.mvcc.model import Range, RangeResult
@@ -41,15 +41,17 @@ def contents_of(file: Path) -> Contents:
     """Describes a backup that has been checked. Raises: StorageError."""
     store = store_of(file)
     with closing(Annex(SystemDisk(), file)) as annex:
-        pieces = annex.items(PIECE_ITEMS)
+        pieces = annex.items(BACKUP_ITEM_PREFIX)
         volumes = annex.items(VOLUMES)
     records = records_in(store)
     failed = {each.name: each.problem for each in pieces if each.problem}
     held = {each.name for each in pieces} - failed.keys()
     # Only the manifests say which tag needs which piece, so a repository counts as a whole.
-    lacking = {each.repository for each in records if PIECE_ITEMS + each.digest not in held}
+    lacking = {each.repository for each in records if BACKUP_ITEM_PREFIX + each.digest not in held}
     tags = [each for each in records if each.kind == TAGS]
-    broken = {each.repository: why for each in records if (why := failed.get(PIECE_ITEMS + each.digest))}
+    broken = {
+        each.repository: why for each in records if (why := failed.get(BACKUP_ITEM_PREFIX + each.digest))
+    }
     problems = [f"a part of the image {name}: {why}" for name, why in broken.items()]
     for item in volumes:
         if item.problem and (saved := saved_volume(item.name)):

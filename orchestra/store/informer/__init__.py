@@ -18,11 +18,11 @@ from orchestra.store.informer.informer import (
     Handler,
     Informer,
     InformerStatus,
-    Report,
-    controller,
+    UnreadableHandler,
+    controller_uids,
     latest,
     node_name,
-    owners,
+    owner_uids,
 )
 
 __all__ = [
@@ -37,9 +37,9 @@ __all__ = [
     "InformerStatus",
     "Informers",
     "Key",
-    "Report",
-    "controller",
+    "UnreadableHandler",
+    "controller_uids",
     "latest",
     "node_name",
-    "owners",
+    "owner_uids",
 ]

@@ -11,7 +11,7 @@ from orchestra.aio.supervisor import ActorStatus, Supervisor
 from orchestra.objects.kinds import Kind, ObjectT
 from orchestra.objects.trimmed_objects import outline_of
 from orchestra.store.change_detection import ALL_PARTS
-from orchestra.store.informer.informer import Handler, Informer, Report, log_unreadable
+from orchestra.store.informer.informer import Handler, Informer, UnreadableHandler, log_unreadable
 from orchestra.store.objects import ObjectStore
 
 
@@ -22,22 +22,22 @@ class Informers:
     their schemas. `on_unreadable` is called for each stored object that cannot be decoded.
     """
 
-    def __init__(self, objects: ObjectStore, unreadable: Report = log_unreadable) -> None:
+    def __init__(self, objects: ObjectStore, on_unreadable: UnreadableHandler = log_unreadable) -> None:
         self._objects = objects
-        self._unreadable = unreadable
+        self._on_unreadable = on_unreadable
         self._informers: dict[Kind, Informer[Any]] = {}
         # Set only while `run` is running.
         self._supervisor: Supervisor | None = None
-        self._followers: list[Callable[[Kind], None]] = []
+        self._kind_listeners: list[Callable[[Kind], None]] = []
         # The names of the informers' tasks in the supervisor.
-        self._tasks: dict[Kind, str] = {}
+        self._task_names: dict[Kind, str] = {}
 
     def of(self, kind: Kind[ObjectT]) -> Informer[ObjectT]:
         """Returns the informer of a kind, and creates it at first use. It is active while `run` runs."""
         informer = self._informers.get(kind)
         if informer is None:
             informer = self._informers[kind] = Informer(
-                self._objects, kind, self._unreadable, outline_of(kind)
+                self._objects, kind, self._on_unreadable, outline_of(kind)
             )
             self._start(informer)
         return informer
@@ -46,7 +46,7 @@ class Informers:
         """Returns a cached object, or None if there is none."""
         return self.of(kind).get(namespace, name)
 
-    def of_all(
+    def subscribe_all(
         self, is_wanted: Callable[[Kind], bool], handler: Handler, parts: int = ALL_PARTS
     ) -> Mapping[Kind, Informer]:
         """Subscribes a handler to the informer of every stored kind, present or future, that `is_wanted`.
@@ -72,15 +72,15 @@ class Informers:
 
     def follow_kinds(self, listener: Callable[[Kind], None]) -> None:
         """Calls `listener` with each kind that the registry adds, replaces or removes while `run` runs."""
-        self._followers.append(listener)
+        self._kind_listeners.append(listener)
 
     def _kind_changed(self, kind: Kind) -> None:
         if kind not in self._objects.kinds:
             self._informers.pop(kind, None)
-            name = self._tasks.pop(kind, None)
+            name = self._task_names.pop(kind, None)
             if name is not None and self._supervisor is not None:
                 self._supervisor.cancel(name)
-        for listener in self._followers:
+        for listener in self._kind_listeners:
             listener(kind)
 
     def _start(self, informer: Informer) -> None:
@@ -89,8 +89,8 @@ class Informers:
             # A custom kind can be removed and added again before its old informer's task has ended. The
             # registry's version keeps the names of the two tasks distinct.
             name = kind.plural if kind.is_built_in else f"{kind.resource}/{self._objects.kinds.version}"
-            self._tasks[kind] = f"informer/{name}"
-            self._supervisor.start(self._tasks[kind], informer.run)
+            self._task_names[kind] = f"informer/{name}"
+            self._supervisor.start(self._task_names[kind], informer.run)
 
     async def run(self) -> None:
         """Runs every informer until cancelled; one that crashes is restarted without the others."""

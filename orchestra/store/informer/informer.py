@@ -30,7 +30,7 @@ log = get_logger("store.informer")
 # Called with an object's old and new state. See `Informer.subscribe`.
 Handler = Callable[[ObjectT | None, ObjectT | None], None]
 # Called for a stored object that cannot be decoded.
-Report = Callable[[UnreadableObject], None]
+UnreadableHandler = Callable[[UnreadableObject], None]
 
 RETRY_INITIAL_MS = 50
 RETRY_LIMIT_MS = 5_000
@@ -54,12 +54,12 @@ def latest(old: ObjectT | None, new: ObjectT | None) -> ObjectT:
     return obj
 
 
-def owners(obj: ApiObject) -> Iterable[str]:
+def owner_uids(obj: ApiObject) -> Iterable[str]:
     """The uids of an object's owners."""
     return [owner.uid for owner in obj.metadata.ownerReferences[:]]
 
 
-def controller(obj: ApiObject) -> Iterable[str]:
+def controller_uids(obj: ApiObject) -> Iterable[str]:
     """The uid of the owner that controls an object, as a list, which is empty if there is no such owner."""
     return [owner.uid for owner in obj.metadata.ownerReferences[:] if owner.controller]
 
@@ -95,8 +95,8 @@ class Informer(ObjectCache[ObjectT_co]):
         self,
         objects: ObjectStore,
         kind: Kind[ObjectT_co],
-        unreadable: Report = log_unreadable,
-        outline: Callable[[ObjectT_co], ObjectT_co] | None = None,
+        on_unreadable: UnreadableHandler = log_unreadable,
+        trim: Callable[[ObjectT_co], ObjectT_co] | None = None,
         decoded_max: int = DECODED_MAX,
     ) -> None:
         def decode(stored: bytes, revision: int) -> ObjectT_co:
@@ -107,12 +107,12 @@ class Informer(ObjectCache[ObjectT_co]):
         super().__init__(
             is_namespaced=kind.namespaced,
             has_spec="spec" in fields and fields["spec"].number == 2,
-            decode=None if outline else decode,
+            decode=None if trim else decode,
             decoded_max=decoded_max,
         )
         self.kind = kind
-        self._outline = outline
-        self._unreadable = unreadable
+        self._trim = trim
+        self._on_unreadable = on_unreadable
         self.synced = asyncio.Event()
         # If set, `run` awaits this once before the first list.
         self.before_list: Callable[[], Awaitable[None]] | None = None
@@ -127,7 +127,7 @@ class Informer(ObjectCache[ObjectT_co]):
         self._is_reading_ahead = False
         self._revision = 0
         # Whether the next watch can start from `_revision`. If not, it must start with a full list.
-        self._resume = False
+        self._can_resume = False
         self._lists = 0
         # The revision of the last list. Before it, objects may have been created and deleted unnoticed.
         self.listed_revision = 0
@@ -136,10 +136,10 @@ class Informer(ObjectCache[ObjectT_co]):
         self._waiters: dict[asyncio.Future[None], int] = {}
         self._watch: ObjectWatch[ObjectT_co] | None = None
         # None unless coalescing is on.
-        self._gathering: Coalescer | None = None
-        self.add_index(BY_OWNER, owners, of_metadata=True)
-        self.add_index(BY_CONTROLLER, controller, of_metadata=True)
-        self._parts = [name for name in ("metadata", "spec", "status") if name in fields]
+        self._coalescer: Coalescer | None = None
+        self.add_index(BY_OWNER, owner_uids, of_metadata=True)
+        self.add_index(BY_CONTROLLER, controller_uids, of_metadata=True)
+        self._part_names = [name for name in ("metadata", "spec", "status") if name in fields]
         if hasattr(getattr(kind.new(), "spec", None), "nodeName"):
             self.add_index(BY_NODE, node_name)
 
@@ -167,7 +167,7 @@ class Informer(ObjectCache[ObjectT_co]):
         self._handlers += (subscription,)
         if replays:
             for obj in self.list():
-                self._tell((subscription,), None, obj)
+                self._call_handlers((subscription,), None, obj)
 
         def unsubscribe() -> None:
             self._handlers = tuple(other for other in self._handlers if other is not subscription)
@@ -193,7 +193,7 @@ class Informer(ObjectCache[ObjectT_co]):
         try:
             async for obj in self.iterate():
                 if self._key(obj) not in delivered:
-                    self._tell(((handle_during_replay, ALL_PARTS),), None, obj)
+                    self._call_handlers(((handle_during_replay, ALL_PARTS),), None, obj)
         finally:
             unsubscribe()
         return self.subscribe(handler, replays=False)
@@ -203,9 +203,9 @@ class Informer(ObjectCache[ObjectT_co]):
 
         While it is on, the cache may lag by seconds, and skips intermediate states of objects.
         """
-        if self._gathering is not None:
-            self._gathering.flush()
-        self._gathering = Coalescer(self._objects.clock) if is_on else None
+        if self._coalescer is not None:
+            self._coalescer.flush()
+        self._coalescer = Coalescer(self._objects.clock) if is_on else None
 
     def has_seen(self, revision: int) -> bool:
         """Whether the cache is known to have every change of its kind up to a revision, without waiting."""
@@ -225,8 +225,8 @@ class Informer(ObjectCache[ObjectT_co]):
             return
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiters[waiter] = revision
-        if self._gathering is not None:
-            self._gathering.flush()
+        if self._coalescer is not None:
+            self._coalescer.flush()
         if self._watch is not None:
             self._watch.request_progress()
         try:
@@ -260,10 +260,10 @@ class Informer(ObjectCache[ObjectT_co]):
         backoff = Backoff(RETRY_INITIAL_MS, RETRY_LIMIT_MS, rng=self._objects.rng)
         while True:
             try:
-                await self._follow(backoff)
+                await self._list_and_watch(backoff)
             except Expired as error:
                 log.info("too far behind, listing again", kind=self.kind.resource, why=error)
-                self._resume = False
+                self._can_resume = False
                 await asyncio.sleep(0)
             except (Unavailable, DeadlineExceeded) as error:
                 wait_ms = backoff.next_ms()
@@ -271,32 +271,32 @@ class Informer(ObjectCache[ObjectT_co]):
                 await asyncio.sleep(wait_ms / 1000)
             except Exception:
                 # Part of a batch may be in the cache: only a new list makes it complete.
-                self._resume = False
+                self._can_resume = False
                 raise
 
-    async def _follow(self, backoff: Backoff) -> None:
+    async def _list_and_watch(self, backoff: Backoff) -> None:
         """Watches from the cache's revision, or from a new list."""
         # `shared=False` bypasses the watch cache that serves API clients.
         with self._objects.watch(
-            self.kind, revision=self._revision if self._resume else 0, shared=False
+            self.kind, revision=self._revision if self._can_resume else 0, shared=False
         ) as watch:
             self._watch = watch
             try:
-                if not self._resume:
+                if not self._can_resume:
                     await self._list(watch)
                     backoff.reset()
                 async for batch in watch:
                     backoff.reset()
-                    if self._gathering is None or self._waiters:
+                    if self._coalescer is None or self._waiters:
                         await self._apply(batch)
                     else:
                         self._is_reading_ahead = True
-                        await self._apply(await self._gathering.coalesce(batch, watch))
+                        await self._apply(await self._coalescer.coalesce(batch, watch))
                         self._is_reading_ahead = False
             finally:
                 self._watch = None
                 if self._is_applying:
-                    self._resume = False
+                    self._can_resume = False
                 self._is_applying = False
                 self._is_reading_ahead = False
         raise Unavailable(f"the watch of {self.kind.resource} has ended")
@@ -318,11 +318,11 @@ class Informer(ObjectCache[ObjectT_co]):
         async for batch in watch:
             for event in batch.events:
                 await yield_if_due(for_cache=True)
-                if (obj := self._read(event)) is None:
+                if (obj := self._decode_event(event)) is None:
                     # An unreadable object still exists, so its last good state stays cached.
                     unlisted.pop(self._key(name_only(self.kind, event.key)), None)
                 elif was_empty:
-                    self._change(self._key(obj), obj, event)
+                    self._apply_change(self._key(obj), obj, event)
                 else:
                     key = self._key(obj)
                     unlisted.pop(key, None)
@@ -331,11 +331,11 @@ class Informer(ObjectCache[ObjectT_co]):
             if batch.initial_end:
                 for key in unlisted:
                     await yield_if_due(for_cache=True)
-                    self._change(key, None, None)
+                    self._apply_change(key, None, None)
                 self._lists += 1
                 self.listed_revision = batch.revision
                 await self._apply(ObjectBatch(batch.revision, changed))
-                self._resume = True
+                self._can_resume = True
                 self.synced.set()
                 return
 
@@ -350,46 +350,48 @@ class Informer(ObjectCache[ObjectT_co]):
             if event.revision != revision:
                 revision = event.revision
                 await yield_if_due(for_cache=True)
-            if (obj := self._read(event)) is not None:
-                self._change(self._key(obj), None if event.type == "DELETED" else obj, event)
+            if (obj := self._decode_event(event)) is not None:
+                self._apply_change(self._key(obj), None if event.type == "DELETED" else obj, event)
         self._is_applying = False
         self._advance(batch.revision)
 
-    def _read(self, event: ObjectEvent[ObjectT_co]) -> ObjectT_co | None:
+    def _decode_event(self, event: ObjectEvent[ObjectT_co]) -> ObjectT_co | None:
         """Returns an event's object, trimmed if the cache trims, or None if it cannot be decoded."""
         try:
-            if self._outline is None:
+            if self._trim is None:
                 return event.obj
             # For a large CustomResourceDefinition, this drops the schemas before they are decoded.
             value = cut_for_outline(self.kind, event.value)
             if value is not event.value:
                 event = event.with_object(event.type, value)
-            return self._outline(event.obj)
+            return self._trim(event.obj)
         except UnreadableObject as error:
             if event.type == "DELETED":
                 # A deletion needs only the object's name, which the placeholder has.
                 placeholder: ObjectT_co = error.placeholder
                 return placeholder
-            self._unreadable(error)
+            self._on_unreadable(error)
             return None
 
-    def _change(self, key: Key, new: ObjectT_co | None, event: ObjectEvent[ObjectT_co] | None) -> None:
+    def _apply_change(self, key: Key, new: ObjectT_co | None, event: ObjectEvent[ObjectT_co] | None) -> None:
         """Stores one object's new state (None: deleted), and calls the handlers."""
         old = self.get(*key)
         if old is None and new is None:
             return
         # While a submessage is referenced, protobuf reuses its Python wrapper instead of creating one for
         # each access. That speeds up the handlers and index functions.
-        submessages = [getattr(obj, part) for obj in (old, new) if obj is not None for part in self._parts]
+        submessages = [
+            getattr(obj, part) for obj in (old, new) if obj is not None for part in self._part_names
+        ]
         if old is not None and new is not None and old.metadata.uid != new.metadata.uid:
             # Deleted and created again since the last list: two changes, not an update.
-            self._change(key, None, None)
+            self._apply_change(key, None, None)
             old = None
         parts = self.put(key, new) if event is None else self.put(key, new, event.value, event.revision)
-        self._tell(self._handlers, old, new, parts)
+        self._call_handlers(self._handlers, old, new, parts)
         del submessages
 
-    def _tell(
+    def _call_handlers(
         self,
         handlers: Iterable[tuple[Handler[ObjectT_co], int]],
         old: ObjectT_co | None,

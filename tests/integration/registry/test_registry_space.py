@@ -15,7 +15,7 @@ from orchestra.images.registry.disk import Disk, reserve_of
 from orchestra.images.registry.errors import Refusal
 from orchestra.images.registry.service import RegistryService
 from orchestra.images.registry.uploads import IDLE_SECONDS_MAX, Uploads
-from orchestra.store.image_records import REMOVALS
+from orchestra.store.image_records import REMOVALS_KEY
 from tests.integration.access.secure_master import secure_master
 from tests.integration.registry.calls import ask, manifest_of, pull, push
 from tests.needs import needs_root
@@ -41,9 +41,9 @@ async def test_images_stay_while_a_tag_or_a_workload_names_them(master, service,
     await collect_on(service, *range(1, 6))
     kept = {path.name for path in tmp_path.glob("m1/registry/pieces/*")}
     assert kept == {pinned, new, digest_of(b"pinned"), digest_of(b"new")}
-    before = await service.records.store.get(REMOVALS)
+    before = await service.records.store.get(REMOVALS_KEY)
     await collect_on(service, 6)
-    assert await service.records.store.get(REMOVALS) == before
+    assert await service.records.store.get(REMOVALS_KEY) == before
 
 
 async def test_a_blob_that_a_push_has_asked_for_is_not_collected(master, service):

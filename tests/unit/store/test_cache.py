@@ -10,7 +10,7 @@ from orchestra.objects.kinds import POD
 from orchestra.pb import core, meta
 from orchestra.store.cache import ObjectCache
 from orchestra.store.change_detection import METADATA, NO_PART, SPEC, STATUS, changed_parts
-from orchestra.store.informer import BY_NODE, Informer, owners
+from orchestra.store.informer import BY_NODE, Informer, owner_uids
 from tests.unit.store.informer.test_informer import running
 from tests.unit.store.samples import pod
 
@@ -18,7 +18,7 @@ MANY = 4 * SLICE_STEPS
 INDEXES = {
     "labels": (lambda obj: sorted(obj.metadata.labels.values()), {}),
     "node": (lambda obj: [obj.spec.nodeName] if obj.spec.nodeName else [], {"sparse": True}),
-    "owner": (owners, {"of_metadata": True}),
+    "owner": (owner_uids, {"of_metadata": True}),
 }
 
 
@@ -53,7 +53,9 @@ def test_every_read_equals_a_pass_over_all_objects(seed):
         name, value = rng.choice(list(INDEXES)), rng.choice("xy")
         wanted = [obj for obj in model.values() if value in INDEXES[name][0](obj)]
         assert names(cache.by_index(name, value)) == names(wanted)
-        assert sorted(cache.revisions_in(name, value)) == sorted(obj.metadata.generation for obj in wanted)
+        assert sorted(cache.revisions_by_index(name, value)) == sorted(
+            obj.metadata.generation for obj in wanted
+        )
 
 
 async def test_an_object_that_is_decoded_again_equals_the_written_one(objects):
@@ -115,7 +117,7 @@ async def test_a_subscriber_is_spared_the_updates_of_other_parts(objects, store)
     told = {part: [] for part in (NO_PART, METADATA, SPEC, STATUS)}
     async with running(Informer(objects, POD)) as informer:
         for part, seen in told.items():
-            informer.subscribe(lambda old, new, seen=seen: seen.append(informer.changed), parts=part)
+            informer.subscribe(lambda old, new, seen=seen: seen.append(informer.changed_parts), parts=part)
         uid = (await objects.create(pod("a"))).metadata.uid
         await objects.mutate(POD, "default", "a", lambda it: not it.metadata.labels.update(a="b"))
         await objects.bind("default", "a", uid, "n1")

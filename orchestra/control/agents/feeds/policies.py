@@ -249,7 +249,7 @@ class PolicyFeed:
             await self._do(needs.set_pod(key, pod))
         if self._lacks_pods:
             self._lacks_pods = False
-            async for each in self._pods.each():
+            async for each in self._pods.iterate():
                 await self._do(needs.set_pod(key_of(each), each))
         # Removals come last, so that a pod is not left without the policy that replaces another.
         for key in sorted(policies, key=lambda key: self._policies.get(*key) is None):

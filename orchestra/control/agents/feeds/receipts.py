@@ -50,11 +50,11 @@ class Receipts:
         node = register.name
         return (
             register.receipt == self._digest(node)
-            and register.pod_count == self._pods.count_in(BY_NODE, node)
+            and register.pod_count == self._pods.count_by_index(BY_NODE, node)
             and not self._is_unsettled(node)
         )
 
     def _digest(self, node: str) -> bytes:
         """Revisions identify the pods too: a pod that has come or changed since has a newer one than all."""
-        revisions = sorted(self._pods.revisions_in(BY_NODE, node))
+        revisions = sorted(self._pods.revisions_by_index(BY_NODE, node))
         return hashlib.blake2b(repr(revisions).encode(), digest_size=16).digest()

@@ -11,7 +11,7 @@ from orchestra.objects.pods.resources import amount_of, is_extended
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, storage
 from orchestra.store.informer import Informers, latest
-from orchestra.store.storage_capacity import Space
+from orchestra.store.storage_capacity import CapacityTracker
 
 _KEY: Final = "node-resources"
 
@@ -19,7 +19,7 @@ _KEY: Final = "node-resources"
 class ResourceFeed:
     """Sends NodeResources to each agent that follows them, and keeps what agents measure in a Space."""
 
-    def __init__(self, informers: Informers, sessions: Sessions, space: Space) -> None:
+    def __init__(self, informers: Informers, sessions: Sessions, space: CapacityTracker) -> None:
         self._sessions = sessions
         self.space = space
         self._nodes = informers.of(NODE)
@@ -42,19 +42,19 @@ class ResourceFeed:
     def begin(self, session: AgentSession, register: agent.Register) -> None:
         """Takes the free space of a newly connected agent, and queues its order."""
         if session.follows_resources:
-            self.space.measured(session.node, register.disk_free_bytes)
-            self.space.measured_folders(session.node, self.space.folders(session.node) or {})
+            self.space.record_free_bytes(session.node, register.disk_free_bytes)
+            self.space.record_folder_sizes(session.node, self.space.folder_sizes(session.node) or {})
             self._send(session)
 
     def take_heartbeat(self, session: AgentSession, heartbeat: agent.Heartbeat) -> None:
         """Takes the free space of a node's data directory, unless its agent has no disk to measure."""
         if heartbeat.disk_free_bytes or session.follows_resources:
-            self.space.measured(session.node, heartbeat.disk_free_bytes)
+            self.space.record_free_bytes(session.node, heartbeat.disk_free_bytes)
 
     def take_report(self, node: str, report: agent.DiskReport) -> None:
         """Takes the measurements of those folders that a class names."""
         disks = {each.folder: (each.size_bytes, each.free_bytes) for each in report.disks}
-        self.space.measured_folders(node, {name: disks[name] for name in self._folders if name in disks})
+        self.space.record_folder_sizes(node, {name: disks[name] for name in self._folders if name in disks})
 
     def _order(self, node: str) -> bytes:
         resources = agent.NodeResources(extended=_extended(self._nodes.get("", node)), folders=self._folders)
@@ -68,7 +68,7 @@ class ResourceFeed:
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         if new is None:
-            self.space.forget(latest(old, new).metadata.name)
+            self.space.forget_node(latest(old, new).metadata.name)
         elif _extended(old) != _extended(new):
             self._send(self._sessions.get(new.metadata.name))
 

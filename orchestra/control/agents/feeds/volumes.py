@@ -45,8 +45,10 @@ class VolumeFeed:
         if obj is None:
             return set()
         if isinstance(obj, storage.PersistentVolumeClaim):
-            return {pod.spec.nodeName for pod in self._caches.pods_with(claim_key(obj))}
-        return {pod.spec.nodeName for pod in self._caches.pods_with(reservation_key(obj))}.union(holders(obj))
+            return {pod.spec.nodeName for pod in self._caches.pods_using(claim_key(obj))}
+        return {pod.spec.nodeName for pod in self._caches.pods_using(reservation_key(obj))}.union(
+            holders(obj)
+        )
 
     def _changed(
         self,

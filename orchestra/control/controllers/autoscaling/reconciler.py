@@ -75,7 +75,7 @@ class AutoscalersReconciler:
         self._autoscalers.subscribe(self._autoscaler_changed)
         pods = context.informers.of(POD)
         self._selections = Selectors(context.selections, self._pod_changed)
-        self._caches = context.informers.of_all(
+        self._caches = context.informers.subscribe_all(
             lambda kind: kind.scalable or not kind.is_built_in, self._target_changed
         )
         context.loads.subscribe(lambda key: self.queue.add(cast("Key", key)))

@@ -128,7 +128,7 @@ class CleanupReconciler:
         self._empty_since: dict[str, int] = {}
         self._definitions = context.informers.of(CUSTOM_RESOURCE_DEFINITION)
         self._definitions.subscribe(self._changed)
-        context.informers.of_all(lambda kind: not kind.is_built_in, self._object_changed)
+        context.informers.subscribe_all(lambda kind: not kind.is_built_in, self._object_changed)
         self.informers = (self._definitions,)
 
     def all_keys(self) -> list[str]:

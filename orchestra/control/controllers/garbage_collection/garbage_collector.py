@@ -61,7 +61,9 @@ class GarbageCollector:
         self._owned: dict[Kind, set[tuple[str, str]]] = {}
         # The dependents whose owners are of no known kind, by the owner's group and kind.
         self._undecided: dict[tuple[str, str], dict[ObjectKey, None]] = {}
-        self._caches = context.informers.of_all(lambda kind: kind is not EVENT, self._changed, METADATA)
+        self._caches = context.informers.subscribe_all(
+            lambda kind: kind is not EVENT, self._changed, METADATA
+        )
         context.informers.follow_kinds(self._kind_changed)
 
     @property
@@ -198,7 +200,7 @@ class GarbageCollector:
         return own + self._apis.dependents(uid)
 
     def _count_dependents(self, uid: str) -> int:
-        own = sum(cache.count_in(BY_OWNER, uid) for cache in self._owned_caches())
+        own = sum(cache.count_by_index(BY_OWNER, uid) for cache in self._owned_caches())
         return own + len(self._apis.dependents(uid))
 
     def _cached_owner(self, obj: ApiObject, reference: meta.OwnerReference) -> ApiObject | None:
@@ -241,7 +243,7 @@ class GarbageCollector:
         """Treats an object as an owner if its deletion waits for its dependents, else as a dependent."""
         if key[0] is _GONE:
             for cache in self._owned_caches():
-                async for dependent in cache.each_in(BY_OWNER, key[2]):
+                async for dependent in cache.iterate_by_index(BY_OWNER, key[2]):
                     self.queue.add(_key(dependent))
             for dependent in self._apis.dependents(key[2]):
                 self.queue.add(_key(dependent))

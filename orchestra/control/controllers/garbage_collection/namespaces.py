@@ -35,7 +35,7 @@ class NamespacesReconciler:
         self._namespaces = context.informers.of(NAMESPACE)
         self._namespaces.subscribe(self._namespace_changed)
         # Events change often and block no deletion, so that they need no cache here.
-        caches = context.informers.of_all(lambda kind: kind is not EVENT, self._object_changed)
+        caches = context.informers.subscribe_all(lambda kind: kind is not EVENT, self._object_changed)
         # An added kind may go again, so that no work waits for its cache.
         built_in = (cache for kind, cache in caches.items() if kind.is_built_in and kind.namespaced)
         self.informers: tuple[Informer, ...] = (self._namespaces, apis.services, *built_in)

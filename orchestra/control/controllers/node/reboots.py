@@ -84,7 +84,7 @@ class RebootsReconciler:
     async def reconcile(self, key: Key) -> Outcome:
         """Takes the plan's next steps."""
         await self._writes.seen(key, self._nodes, self._pods)
-        if not any([_is_concerned(node) async for node in self._nodes.each()]):
+        if not any([_is_concerned(node) async for node in self._nodes.iterate()]):
             return DONE
         # A write with an unknown outcome may have begun a reboot, or evicted a pod.
         await self._objects.check_guards()

@@ -46,7 +46,7 @@ class BudgetsReconciler:
         self._budgets.subscribe(self._budget_changed)
         for owners in self._owners.values():
             owners.subscribe(self._owner_changed)
-        context.informers.of_all(lambda kind: not kind.is_built_in, self._owner_changed)
+        context.informers.subscribe_all(lambda kind: not kind.is_built_in, self._owner_changed)
         self.informers: tuple[Informer, ...] = (self._budgets, self._pods, *self._owners.values())
 
     def all_keys(self) -> list[Key]:

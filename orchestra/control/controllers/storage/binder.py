@@ -124,7 +124,7 @@ class VolumesReconciler:
         named = caches.volume_of(claim)
         if name and named is None:
             named = await self._stored(PERSISTENT_VOLUME, "", name)
-        pods = caches.pods_with(claim_key(claim))
+        pods = caches.pods_using(claim_key(claim))
         users = [pod for pod in pods if _open_claims(pod)]
         # A pod that names its node never passes the scheduler.
         node = users[0].spec.nodeName if users else claim.metadata.annotations.get(volumes.SELECTED_NODE, "")

@@ -37,7 +37,7 @@ class EphemeralVolumesReconciler:
     def _claim_changed(
         self, old: storage.PersistentVolumeClaim | None, new: storage.PersistentVolumeClaim | None
     ) -> None:
-        for pod in self._caches.pods_with(claim_key(old)) if old is not None and new is None else ():
+        for pod in self._caches.pods_using(claim_key(old)) if old is not None and new is None else ():
             self._pod_changed(None, pod)
 
     def _lacking(self, pod: core.Pod) -> list[core.Volume]:

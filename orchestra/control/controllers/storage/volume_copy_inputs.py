@@ -71,7 +71,7 @@ class VolumeSights:
 
     def _pods(self, volume: storage.PersistentVolume) -> list[core.Pod]:
         ref = volume.spec.claimRef
-        pods = self.caches.pods_with(f"{ref.namespace}/{ref.name}") if self.claim(volume) else ()
+        pods = self.caches.pods_using(f"{ref.namespace}/{ref.name}") if self.claim(volume) else ()
         return [pod for pod in pods if not is_finished(pod)]
 
     def _lost_ns(self, node: str) -> int | None:

@@ -68,7 +68,7 @@ class DaemonSetReconciler:
                 self.queue.add(key)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        if old is not None and not self._placed and not self._pods.changed & METADATA:
+        if old is not None and not self._placed and not self._pods.changed_parts & METADATA:
             return
         after = _place(new)
         before = _place(old) if self._placed else None

@@ -6,7 +6,7 @@ from orchestra.control.controllers.plans.pods import is_active, is_ready
 from orchestra.control.controllers.workloads.plans.replica_sets import AlikePods
 from orchestra.objects.pods.labels import labels_of
 from orchestra.pb import core
-from orchestra.store.informer import BY_CONTROLLER, Informer, controller
+from orchestra.store.informer import BY_CONTROLLER, Informer, controller_uids
 
 # The index of pods by their controller and their labels.
 _ALIKE: Final = "alike"
@@ -17,12 +17,12 @@ _INACTIVE = "inactive/"
 
 
 def _likeness(pod: core.Pod) -> list[str]:
-    return [f"{uid}{labels_of(pod)}" for uid in controller(pod)]
+    return [f"{uid}{labels_of(pod)}" for uid in controller_uids(pod)]
 
 
 def _unserving(pod: core.Pod) -> list[str]:
     prefix = _INACTIVE if not is_active(pod) else "" if is_ready(pod) else _UNREADY
-    return [prefix + uid for uid in controller(pod)] if prefix else []
+    return [prefix + uid for uid in controller_uids(pod)] if prefix else []
 
 
 class PodCensus:
@@ -39,12 +39,12 @@ class PodCensus:
         Returns None if it has no pods, if their labels differ, or if more than `inactive_max` are inactive.
         """
         pods = self._pods
-        total = pods.count_in(BY_CONTROLLER, uid)
-        inactive = pods.count_in(_UNSERVING, _INACTIVE + uid)
-        if inactive > inactive_max or (sample := pods.one_in(BY_CONTROLLER, uid)) is None:
+        total = pods.count_by_index(BY_CONTROLLER, uid)
+        inactive = pods.count_by_index(_UNSERVING, _INACTIVE + uid)
+        if inactive > inactive_max or (sample := pods.last_by_index(BY_CONTROLLER, uid)) is None:
             return None
-        if pods.count_in(_ALIKE, _likeness(sample)[0]) != total:
+        if pods.count_by_index(_ALIKE, _likeness(sample)[0]) != total:
             return None
         active = total - inactive
-        alike = AlikePods(sample, active, active - pods.count_in(_UNSERVING, _UNREADY + uid))
+        alike = AlikePods(sample, active, active - pods.count_by_index(_UNSERVING, _UNREADY + uid))
         return alike, pods.by_index(_UNSERVING, _INACTIVE + uid)

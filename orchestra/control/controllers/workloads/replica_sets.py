@@ -113,9 +113,9 @@ class ReplicasReconciler:
     async def _pods_of(self, owner: ReplicaSetLike) -> list[core.Pod]:
         """The pods that an owner controls. Many are read in slices, because they may need decoding."""
         uid = owner.metadata.uid
-        if self._pods.count_in(BY_CONTROLLER, uid) <= replica_sets.PODS_A_STEP:
+        if self._pods.count_by_index(BY_CONTROLLER, uid) <= replica_sets.PODS_A_STEP:
             return self._pods.by_index(BY_CONTROLLER, uid)
-        return [pod async for pod in self._pods.each_in(BY_CONTROLLER, uid)]
+        return [pod async for pod in self._pods.iterate_by_index(BY_CONTROLLER, uid)]
 
     async def _related(self, owner: ReplicaSetLike) -> dict[str, int] | None:
         """The active pods of all ReplicaSets of the owner's Deployment, by node; None if it has none."""

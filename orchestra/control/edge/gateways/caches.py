@@ -39,7 +39,7 @@ async def run_with_caches(objects: ObjectStore, kinds: Collection[str], name: st
             defined: Iterable[Kind[Any]] = filter(
                 None, (objects.kinds.in_group(GROUP, each) for each in kinds)
             )
-            caches = {kind.kind: Informer(objects, kind, outline=_outline) for kind in defined}
+            caches = {kind.kind: Informer(objects, kind, trim=_outline) for kind in defined}
             async with Supervisor("gateways", rng=objects.rng) as tasks:
                 for kind, cache in caches.items():
                     tasks.start(f"informer/{kind}", cache.run)

@@ -19,7 +19,7 @@ from orchestra.objects.workloads.rollouts import ROLLED_OUT, progress_of
 from orchestra.objects.workloads.templates import same_template
 from orchestra.pb import core, meta
 from orchestra.pb import insight_v1_pb2 as pb
-from orchestra.store.events import MESSAGE_LENGTH_MAX, ROUTINE
+from orchestra.store.events import MESSAGE_LENGTH_MAX, ROUTINE_REASONS
 from orchestra.store.informer import Informers
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.encoding import UnreadableObject
@@ -146,7 +146,7 @@ class Marker:
                     except UnreadableObject as error:
                         log.debug("an event cannot be read", why=error)
                         continue
-                    is_routine = event.type == "Normal" and event.reason in ROUTINE
+                    is_routine = event.type == "Normal" and event.reason in ROUTINE_REASONS
                     is_told = event.reason in _TOLD_OTHERWISE and event.involvedObject.kind == kinds.NODE.kind
                     # Whoever may write events in one namespace must not write into the history of another.
                     is_at_home = event.metadata.namespace == (event.involvedObject.namespace or "default")

@@ -92,7 +92,7 @@ class SiteMonitor:
         now_ns = self._clock.wall_ns()
         services = ServiceChecks(self._sources, self._sockets, now_ns)
         probed: set[PodId] = set()
-        async for service in informers.of(kinds.SERVICE).each():
+        async for service in informers.of(kinds.SERVICE).iterate():
             probed.update(await services.pods_to_probe(service))
         await self._sockets.keep_only(probed)
         await self._sockets.refresh(probed, sockets_seconds, _AGENTS_SECONDS)
@@ -103,7 +103,7 @@ class SiteMonitor:
         async for entry in EntryChecks(self._sources, now_ns).each():
             if (worst := await _worst_of(entry, services, named)) is not None:
                 found[entry.name.namespace].append(SiteProblem(entry.name, worst))
-        async for service in informers.of(kinds.SERVICE).each():
+        async for service in informers.of(kinds.SERVICE).iterate():
             name = Name.of(service)
             if name[:2] not in named:
                 # Pods that are not ready are a problem of their application, which the overview names too.

@@ -231,7 +231,7 @@ class ServiceChecks:
             return known
         by_family: dict[str, _Endpoints] = {}
         may_sleep = False
-        async for found in self._slices.each_in(BY_SERVICE, "/".join(key)):
+        async for found in self._slices.iterate_by_index(BY_SERVICE, "/".join(key)):
             may_sleep = may_sleep or wakes([found])
             ready = [
                 it for it in found.endpoints if it.conditions.ready or not it.conditions.HasField("ready")

@@ -76,7 +76,10 @@ class Chain:
     async def _made_by(self, owner: ApiObject, kind: Kind[ObjectT]) -> list[ObjectT]:
         if not await self._rights.lists(kind, owner.metadata.namespace):
             return []
-        return [each async for each in self._informers.of(kind).each_in(BY_CONTROLLER, owner.metadata.uid)]
+        return [
+            each
+            async for each in self._informers.of(kind).iterate_by_index(BY_CONTROLLER, owner.metadata.uid)
+        ]
 
     async def _events(self, obj: ApiObject) -> list[pb.Mark]:
         """Returns an object's warnings and the scheduler's hint, the newest first."""

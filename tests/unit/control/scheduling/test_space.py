@@ -18,7 +18,7 @@ GI = 1 << 30
 async def world():
     async with scheduled_world() as made:
         await made.join("pi", ephemeral_storage="30Gi")
-        made.scheduler.space.measured("pi", 20 * GI)
+        made.scheduler.space.record_free_bytes("pi", 20 * GI)
         for rule in volumes.SPACE_RULES:
             await made.create(_class(rule, rule))
         yield made
@@ -92,23 +92,23 @@ async def test_drifting_space_writes_nothing_until_it_is_enough(world):
     assert await places(world) == ["full"]
     revision, events = world.store.revision, len(world.notes.events)
     for free in (21, 19, 24):
-        world.scheduler.space.measured("pi", free * GI)
+        world.scheduler.space.record_free_bytes("pi", free * GI)
         await asyncio.sleep(5)
     assert (world.store.revision, len(world.notes.events)) == (revision, events)
-    world.scheduler.space.measured("pi", 25 * GI)
+    world.scheduler.space.record_free_bytes("pi", 25 * GI)
     assert await places(world) == ["pi"]
 
 
 async def test_a_class_with_a_folder_is_compared_with_that_folders_disk(world):
     await world.join("bare")
     for node in ("pi", "bare"):
-        world.scheduler.space.measured_folders(node, {})
+        world.scheduler.space.record_folder_sizes(node, {})
     await world.create(_class("ssd", "measured", parameters={"folder": "/mnt/ssd/"}))
     await ask(world, "a", "ssd", "400Gi")
     await ask(world, "b", "ssd", "600Gi")
     assert await places(world) == ["full", "full"], "no disk has been measured yet"
-    world.scheduler.space.measured_folders("pi", {"/mnt/ssd": (1000 * GI, 500 * GI)})
-    world.scheduler.space.measured_folders("bare", {"/mnt/ssd": (0, 0)})
+    world.scheduler.space.record_folder_sizes("pi", {"/mnt/ssd": (1000 * GI, 500 * GI)})
+    world.scheduler.space.record_folder_sizes("bare", {"/mnt/ssd": (0, 0)})
     assert await places(world) == ["pi", "full"]
 
 

@@ -16,7 +16,7 @@ async def test_a_burst_is_merged_until_something_ends_that(objects, store, monke
     monkeypatch.setattr(coalescing, "CHANGES_PER_SECOND", 1)
     monkeypatch.setattr(coalescing, "OBJECTS_MAX", 5)
     async with running(Informer(objects, POD)) as informer:
-        informer.gather(is_on=True)
+        informer.set_coalescing(is_on=True)
         for name in ("gone", "again"):
             await objects.create(pod(name))
             await asyncio.sleep(0.01)
@@ -36,7 +36,7 @@ async def test_a_burst_is_merged_until_something_ends_that(objects, store, monke
         if end == "reader":
             await informer.wait_revision(store.revision, 0.1)
         elif end == "election":
-            informer.gather(is_on=False)
+            informer.set_coalescing(is_on=False)
         elif end == "bound":
             await objects.create(pod("fifth"))
         await asyncio.sleep(coalescing.SECONDS_MAX if end == "time" else 0.01)

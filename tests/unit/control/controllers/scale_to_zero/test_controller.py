@@ -359,7 +359,7 @@ async def test_an_undo_wakes_it_although_it_replaces_the_annotations(world: Worl
 
 async def test_the_events_of_many_cycles_do_not_pile_up(world: World, agents) -> None:
     recorder = EventRecorder(world.objects, "test")
-    recorder.shared_subject = world.group.sleepers.event_subject
+    recorder.rate_limit_group = world.group.sleepers.event_subject
     web = await create(world, deployment("web", BURST + 5))
     await serving(world, BURST + 5)
     for pod in world.active():

@@ -7,7 +7,7 @@ from orchestra.control.controllers.workloads.plans import replica_sets
 from orchestra.control.controllers.workloads.plans.replica_sets import ReplicasObserved
 from orchestra.control.controllers.workloads.pod_counts import PodCensus
 from orchestra.store.cache import ObjectCache
-from orchestra.store.informer import BY_CONTROLLER, controller
+from orchestra.store.informer import BY_CONTROLLER, controller_uids
 from tests.unit.control.controllers.workloads.plans.test_replica_sets import S, owner, pod
 
 
@@ -20,7 +20,7 @@ def outcome(observed):
 
 def test_counts_give_the_same_plan_wherever_they_are_used():
     rng, cache, compared = random.Random(1), ObjectCache(), 0
-    cache.add_index(BY_CONTROLLER, controller)
+    cache.add_index(BY_CONTROLLER, controller_uids)
     census = PodCensus(cache)
     for step in range(900):
         made = pod(
