@@ -1,5 +1,6 @@
-"""Values of objects as kubectl prints them: ages, labels, containers, volumes.
+"""Formats parts of objects as kubectl prints them: ages, labels, containers, volumes.
 
-The kinds' tables and descriptions are made of these. They return text and cells. The command line aligns them
-and guards the terminal (`orchestra.cli.printing`).
+The strategy of each kind (`orchestra.objects.strategies`) builds its output for `get` and `describe` from
+these helpers. Start with `description.py`. The helpers produce only plain text and table cells:
+`orchestra.cli.printing` aligns the columns and escapes terminal control characters.
 """

@@ -1,11 +1,18 @@
-"""Ages as kubectl prints them: two units for young objects (`2m1s`), one for older ones (`12m`)."""
+"""Formats ages and durations as kubectl does, for the AGE column of `get` and for other command output.
+
+A value has two units while the larger unit's number is small (`2m1s`), and one unit afterwards (`12m`).
+"""
 
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.pb import meta
 
 
 def duration(seconds: int) -> str:
-    """`5s`, `119s`, `2m1s`, `12m`, `3h7m`, `26h`, `2d3h`, `9d`, `2y40d`."""
+    """Formats a duration like Kubernetes' HumanDuration, from which the thresholds are taken.
+
+    Examples: `5s`, `119s`, `2m1s`, `12m`, `3h7m`, `26h`, `2d3h`, `9d`, `2y40d`.
+    """
+    # One second in the future is tolerated as clock skew between machines.
     if seconds < -1:
         return "<invalid>"
     if seconds < 0:
@@ -36,23 +43,24 @@ def _two(large: int, large_unit: str, small: int, small_unit: str) -> str:
 
 
 def time_ns(time: meta.Time | meta.MicroTime) -> int:
-    """Nanoseconds since the epoch; 0 when unset."""
+    """Converts a timestamp to nanoseconds since the Unix epoch. An unset timestamp gives 0."""
     return time.seconds * NS_PER_SECOND + time.nanos
 
 
 def since(time: meta.Time | meta.MicroTime, now_ns: int) -> str:
-    """The age of a moment, `<unknown>` when it is unset."""
+    """Formats the time that has passed since a timestamp, or returns `<unknown>` if it is unset."""
     return since_ns(time_ns(time), now_ns)
 
 
-def since_ns(at: int, now_ns: int) -> str:
-    """The age of a moment given in nanoseconds, `<unknown>` when it is 0."""
-    if not at:
+def since_ns(then_ns: int, now_ns: int) -> str:
+    """Formats the time that has passed since `then_ns`, or returns `<unknown>` if that is 0."""
+    if not then_ns:
         return "<unknown>"
-    elapsed = now_ns - at
-    return duration(elapsed // NS_PER_SECOND if elapsed >= 0 else -(-elapsed // NS_PER_SECOND))
+    elapsed_ns = now_ns - then_ns
+    # Round toward zero, as Go's integer division does.
+    return duration(elapsed_ns // NS_PER_SECOND if elapsed_ns >= 0 else -(-elapsed_ns // NS_PER_SECOND))
 
 
 def age(metadata: meta.ObjectMeta, now_ns: int) -> str:
-    """The age of an object."""
+    """Formats the time that has passed since the object was created."""
     return since(metadata.creationTimestamp, now_ns)

@@ -1,4 +1,8 @@
-"""What `describe` prints of a HorizontalPodAutoscaler."""
+"""Writes the output of `describe` for a HorizontalPodAutoscaler, in kubectl's format.
+
+`strategies/horizontal_pod_autoscaler.py` calls it. The last argument of `out.line` and `out.field` is the
+level of indentation.
+"""
 
 from typing import Any
 
@@ -7,7 +11,7 @@ from orchestra.pb import autoscaling_v2 as v2
 
 
 def describe_autoscaler(out: Description, obj: v2.HorizontalPodAutoscaler) -> None:
-    """Writes all but the events."""
+    """Writes the whole description, except for the Events."""
     spec = obj.spec
     status = obj.status
     out.metadata(obj.metadata)
@@ -15,9 +19,11 @@ def describe_autoscaler(out: Description, obj: v2.HorizontalPodAutoscaler) -> No
     out.field("Reference", f"{spec.scaleTargetRef.kind}/{spec.scaleTargetRef.name}")
     out.field("Metrics", "( current / target )")
     for index, metric in enumerate(spec.metrics):
-        seen = status.currentMetrics[index] if index < len(status.currentMetrics) else v2.MetricStatus()
+        observed = status.currentMetrics[index] if index < len(status.currentMetrics) else v2.MetricStatus()
+        # The type names the field that is set: ContainerResource is in `containerResource`.
         field = metric.type[:1].lower() + metric.type[1:]
-        out.field(*_metric(metric.type, getattr(metric, field), getattr(seen, field).current), 1)
+        name, values = _metric_texts(metric.type, getattr(metric, field), getattr(observed, field).current)
+        out.field(name, values, 1)
     out.field("Min replicas", spec.minReplicas if spec.HasField("minReplicas") else "<unset>")
     out.field("Max replicas", spec.maxReplicas)
     if spec.HasField("behavior"):
@@ -32,8 +38,11 @@ def describe_autoscaler(out: Description, obj: v2.HorizontalPodAutoscaler) -> No
         out.table(("Type", "Status", "Reason", "Message"), rows)
 
 
-def _metric(type_: str, source: Any, current: v2.MetricValueStatus) -> tuple[str, str]:
-    """A metric's name, and its value and target."""
+def _metric_texts(type_: str, source: Any, current: v2.MetricValueStatus) -> tuple[str, str]:
+    """Returns a metric's name, and the text `current / target`.
+
+    `source` is the message for the metric's type, such as a PodsMetricSource.
+    """
     target = source.target
     is_average = target.type == "AverageValue" if type_ == "Object" else target.HasField("averageValue")
     field = "averageValue" if is_average else "value"
@@ -41,10 +50,13 @@ def _metric(type_: str, source: Any, current: v2.MetricValueStatus) -> tuple[str
     if type_ == "Pods":
         return f'"{source.metric.name}" on pods', values
     if type_ in ("Object", "External"):
-        on = f" on {source.describedObject.kind}/{source.describedObject.name}" if type_ == "Object" else ""
-        return f'"{source.metric.name}"{on} (target {"average " * is_average}value)', values
-    of = f' of container "{source.container}"' if type_ == "ContainerResource" else ""
-    name = f"resource {source.name}{of} on pods"
+        subject = (
+            f" on {source.describedObject.kind}/{source.describedObject.name}" if type_ == "Object" else ""
+        )
+        target_type = "average value" if is_average else "value"
+        return f'"{source.metric.name}"{subject} (target {target_type})', values
+    container = f' of container "{source.container}"' if type_ == "ContainerResource" else ""
+    name = f"resource {source.name}{container} on pods"
     if is_average:
         return name, values
     share = "<unknown>"

@@ -1,4 +1,8 @@
-"""Describes containers, tolerations and pod templates."""
+"""Writes the sections of `describe` for containers, tolerations and pod templates, in kubectl's format.
+
+The `describe` methods of pods and workloads call it, and so does `orchestra rollout`. The last argument of
+`out.line` and `out.field` is the level of indentation.
+"""
 
 from collections.abc import Mapping, Sequence
 
@@ -16,7 +20,10 @@ def describe_containers(
     level: int = 0,
     pod: core.Pod | None = None,
 ) -> None:
-    """Describes containers, with their status if there is one. level: 1 in templates."""
+    """Writes a list of containers, each with its status if it has one.
+
+    `level` is 0 for a pod, and 1 within a pod template. `pod` supplies the values of downward API variables.
+    """
     by_name = {status.name: status for status in statuses or ()}
     out.line(f"{title}:" + ("" if specs else " <none>"), level)
     indent = " " if level else ""
@@ -64,18 +71,17 @@ def _container(
 
 
 def _ports(out: Description, spec: core.Container, status: core.ContainerStatus | None) -> None:
-    def text(ports: Sequence[core.ContainerPort], host: Mapping[int, int] | None) -> str:
-        shown = [
-            f"{port.containerPort if host is None else port.hostPort or host.get(port.containerPort, 0)}"
-            f"/{port.protocol or 'TCP'}" + (f" ({port.name})" if port.name else "")
-            for port in ports
-        ]
-        return ", ".join(shown)
-
-    several = "s" if len(spec.ports) > 1 else ""
-    given = {port.containerPort: port.hostPort for port in status.ports} if status is not None else {}
-    out.field(f"Port{several}", text(spec.ports, None) or "<none>", 2)
-    out.field(f"Host Port{several}", text(spec.ports, given) or "<none>", 2)
+    container_ports = []
+    host_ports = []
+    # The status lists the host ports that the node has assigned, which matter if the spec has none.
+    assigned = {port.containerPort: port.hostPort for port in status.ports} if status is not None else {}
+    for port in spec.ports:
+        suffix = f"/{port.protocol or 'TCP'}" + (f" ({port.name})" if port.name else "")
+        container_ports.append(f"{port.containerPort}{suffix}")
+        host_ports.append(f"{port.hostPort or assigned.get(port.containerPort, 0)}{suffix}")
+    plural = "s" if len(spec.ports) > 1 else ""
+    out.field(f"Port{plural}", ", ".join(container_ports) or "<none>", 2)
+    out.field(f"Host Port{plural}", ", ".join(host_ports) or "<none>", 2)
 
 
 def _state(out: Description, name: str, state: core.ContainerState) -> None:
@@ -103,18 +109,18 @@ def _state(out: Description, name: str, state: core.ContainerState) -> None:
 
 
 def describe_resources(out: Description, amounts: Mapping[str, meta.Quantity], level: int) -> None:
-    """Prints a line such as `cpu:  100m` for each resource, sorted by name."""
+    """Writes a line such as `cpu:  100m` for each resource, sorted by name."""
     for name in sorted(amounts):
         out.field(name, amounts[name].string, level)
 
 
 def int_or_string_text(port: meta.IntOrString) -> str:
-    """The number or the text."""
+    """Formats an IntOrString, whose `type` is 0 for an integer and 1 for a string."""
     return port.strVal if port.type else str(port.intVal)
 
 
 def probe_text(found: core.Probe) -> str:
-    """`http-get http://:8080/ delay=0s timeout=1s …`."""
+    """Formats a probe as `http-get http://:8080/ delay=0s timeout=1s …`."""
     handler = found.handler
     if handler.HasField("exec"):
         check = f"exec [{' '.join(handler.exec.command)}]"
@@ -135,22 +141,22 @@ def probe_text(found: core.Probe) -> str:
 
 
 def _pod_field(pod: core.Pod | None, path: str) -> str:
-    """The value of a fieldRef, "" if the pod has none."""
+    """Returns the value of the pod's field at a fieldRef's path, or "" if there is no such string."""
     if pod is None:
         return ""
     for prefix, values in (("labels", pod.metadata.labels), ("annotations", pod.metadata.annotations)):
         if path.startswith(f"metadata.{prefix}['") and path.endswith("']"):
             return values.get(path[len(f"metadata.{prefix}['") : -2], "")
-    at: object = pod
-    for step in path.split("."):
-        at = getattr(at, step, "")
-    return at if isinstance(at, str) else ""
+    value: object = pod
+    for field in path.split("."):
+        value = getattr(value, field, "")
+    return value if isinstance(value, str) else ""
 
 
 def _resource(spec: core.Container, selector: core.ResourceFieldSelector) -> str:
-    """The value of a resourceFieldRef."""
-    which, _, resource = selector.resource.partition(".")
-    quantities = spec.resources.limits if which == "limits" else spec.resources.requests
+    """Returns the value of a resourceFieldRef: the quantity divided by the divisor, rounded up."""
+    section, _, resource = selector.resource.partition(".")
+    quantities = spec.resources.limits if section == "limits" else spec.resources.requests
     if resource not in quantities:
         return "node allocatable" if selector.resource in ("limits.cpu", "limits.memory") else "0"
     divisor = parse_quantity(selector.divisor.string or "1").nanos or parse_quantity("1").nanos
@@ -187,13 +193,12 @@ def _environment(out: Description, spec: core.Container, pod: core.Pod | None) -
             optional = str(file.optional).lower()
             out.line(f"{variable.name}:\t<set to the key '{file.key}' {where}>\tOptional: {optional}", 3)
         else:
-            secret = source_of.HasField("secretKeyRef")
-            key = source_of.secretKeyRef if secret else source_of.configMapKeyRef
-            where = (
-                f"in secret '{key.localObjectReference.name}'"
-                if secret
-                else (f"of config map '{key.localObjectReference.name}'")
-            )
+            if source_of.HasField("secretKeyRef"):
+                key: core.SecretKeySelector | core.ConfigMapKeySelector = source_of.secretKeyRef
+                where = f"in secret '{key.localObjectReference.name}'"
+            else:
+                key = source_of.configMapKeyRef
+                where = f"of config map '{key.localObjectReference.name}'"
             optional = str(key.optional).lower()
             out.line(f"{variable.name}:\t<set to the key '{key.key}' {where}>\tOptional: {optional}", 3)
 
@@ -207,10 +212,10 @@ def _mounts(out: Description, spec: core.Container) -> None:
         out.line(f"{mount.mountPath} from {mount.name} ({flags})", 3)
 
 
-def toleration_texts(found: Sequence[core.Toleration]) -> list[str]:
-    """`key=value:effect op=Exists for 30s`, by key."""
+def toleration_texts(tolerations: Sequence[core.Toleration]) -> list[str]:
+    """Formats each toleration as `key=value:effect op=Exists for 30s`, sorted by key."""
     lines = []
-    for toleration in sorted(found, key=lambda toleration: toleration.key):
+    for toleration in sorted(tolerations, key=lambda toleration: toleration.key):
         text = toleration.key
         if toleration.value:
             text += f"={toleration.value}"

@@ -1,4 +1,4 @@
-"""Labels, selectors and containers in table cells."""
+"""Formats labels, label selectors and lists of containers as kubectl does, for `get` and `describe`."""
 
 from collections.abc import Mapping, Sequence
 
@@ -6,12 +6,12 @@ from orchestra.pb import core, meta
 
 
 def labels_text(labels: Mapping[str, str]) -> str:
-    """`a=b,c=d`, or `<none>`."""
+    """Formats labels as `a=b,c=d`, or as `<none>`."""
     return ",".join(f"{key}={labels[key]}" for key in sorted(labels)) or "<none>"
 
 
 def selector_text(selector: meta.LabelSelector) -> str:
-    """`a=b,c in (d,e),!f`, or `<none>`."""
+    """Formats a label selector as `a=b,c in (d,e),!f`, or as `<none>` if it is empty."""
     requirements = [f"{key}={selector.matchLabels[key]}" for key in sorted(selector.matchLabels)]
     for requirement in selector.matchExpressions:
         values = ",".join(sorted(requirement.values))
@@ -27,6 +27,6 @@ def selector_text(selector: meta.LabelSelector) -> str:
 
 
 def container_cells(containers: Sequence[core.Container]) -> list[str]:
-    """The CONTAINERS and IMAGES columns."""
+    """Returns the cells for the CONTAINERS and IMAGES columns of a workload."""
     images = [container.image for container in containers if container.image]
     return [",".join(container.name for container in containers), ",".join(images) or "<none>"]

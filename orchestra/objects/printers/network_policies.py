@@ -1,4 +1,7 @@
-"""The description of a NetworkPolicy, as kubectl prints it, and the parts of its rules in few words."""
+"""Formats the spec of a NetworkPolicy as `kubectl describe` does.
+
+`orchestra can-reach` also uses `port_text`. The last argument of `out.line` is the level of indentation.
+"""
 
 from collections.abc import Sequence
 from typing import Any
@@ -10,18 +13,19 @@ from orchestra.pb import networking
 
 
 def port_text(port: networking.NetworkPolicyPort) -> str:
-    """`80/TCP`, `http/TCP`, `8000-8080/TCP` or `<any>/TCP`."""
+    """Formats a port as `80/TCP`, `http/TCP`, `8000-8080/TCP` or `<any>/TCP`."""
     first = intstr.value_of(port.port) if port.HasField("port") else "<any>"
-    return f"{first}{f'-{port.endPort}' if port.endPort else ''}/{port.protocol or 'TCP'}"
+    range_end = f"-{port.endPort}" if port.endPort else ""
+    return f"{first}{range_end}/{port.protocol or 'TCP'}"
 
 
 def describe_spec(out: Description, spec: networking.NetworkPolicySpec) -> None:
     """Writes the section `Spec`."""
     pods = selector_text(spec.podSelector)
-    everything = " (Allowing the specific traffic to all pods in this namespace)" * (pods == "<none>")
+    note = " (Allowing the specific traffic to all pods in this namespace)" if pods == "<none>" else ""
     out.line("Spec:")
-    out.line(f"PodSelector:     {pods}{everything}", 1)
-    for direction, peers, end in (("ingress", "from", "source"), ("egress", "to", "destination")):
+    out.line(f"PodSelector:     {pods}{note}", 1)
+    for direction, peers_field, peer_role in (("ingress", "from", "source"), ("egress", "to", "destination")):
         if direction.title() not in spec.policyTypes:
             out.line(f"Not affecting {direction} traffic", 1)
             continue
@@ -35,11 +39,13 @@ def describe_spec(out: Description, spec: networking.NetworkPolicySpec) -> None:
             if not rule.ports:
                 out.line("To Port: <any> (traffic allowed to all ports)", 2)
             for port in rule.ports:
-                out.line(f"To Port{' Range' * bool(port.endPort)}: {port_text(port)}", 2)
-            if not getattr(rule, peers):
-                out.line(f"{peers.title()}: <any> (traffic not restricted by {end})", 2)
-            for peer in getattr(rule, peers):
-                out.line(f"{peers.title()}:", 2)
+                title = "To Port Range" if port.endPort else "To Port"
+                out.line(f"{title}: {port_text(port)}", 2)
+            peers = getattr(rule, peers_field)
+            if not peers:
+                out.line(f"{peers_field.title()}: <any> (traffic not restricted by {peer_role})", 2)
+            for peer in peers:
+                out.line(f"{peers_field.title()}:", 2)
                 _peer(out, peer)
     out.line(f"Policy Types: {', '.join(spec.policyTypes) or '<none>'}", 1)
 

@@ -1,4 +1,4 @@
-"""What the tables and descriptions of PersistentVolumes and their claims share."""
+"""Formats the fields that PersistentVolumes and PersistentVolumeClaims share, for `get` and `describe`."""
 
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
@@ -14,22 +14,22 @@ _SHORT = {"ReadWriteOnce": "RWO", "ReadOnlyMany": "ROX", "ReadWriteMany": "RWX",
 
 
 def access_modes(modes: Sequence[str]) -> str:
-    """`RWO,ROX`: each mode once, in a fixed order."""
+    """Formats access modes as `RWO,ROX`: each mode appears once, in a fixed order."""
     return ",".join(short for mode, short in _SHORT.items() if mode in modes)
 
 
 def storage_amount(amounts: Mapping[str, meta.Quantity]) -> str:
-    """`1Gi`, the amount of storage."""
+    """Returns the `storage` entry of a capacity or of resource requests, such as `1Gi`."""
     return amounts["storage"].string if "storage" in amounts else "0"
 
 
 def phase(obj: "storage.PersistentVolume | storage.PersistentVolumeClaim") -> str:
-    """The phase of a volume or claim; Terminating once it is deleted."""
+    """Returns the phase of a volume or claim, or `Terminating` if it is being deleted."""
     return "Terminating" if obj.metadata.HasField("deletionTimestamp") else str(obj.status.phase)
 
 
 def describe_phase(out: Description, obj: "storage.PersistentVolume | storage.PersistentVolumeClaim") -> None:
-    """The phase, and for how long the object has been terminating."""
+    """Writes the phase and, for an object that is being deleted, how long it has been terminating."""
     is_deleted = obj.metadata.HasField("deletionTimestamp")
     lasts = f" (lasts {since(obj.metadata.deletionTimestamp, out.now_ns)})" if is_deleted else ""
     out.field("Status", phase(obj) + lasts)

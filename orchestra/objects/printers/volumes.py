@@ -1,4 +1,7 @@
-"""Describes a pod's volumes."""
+"""Writes the `Volumes:` section of `describe` for pods and pod templates, in kubectl's format.
+
+The last argument of `out.line` and `out.field` is the level of indentation.
+"""
 
 from collections.abc import Sequence
 
@@ -6,6 +9,7 @@ from orchestra.objects.codec import to_json
 from orchestra.objects.printers.description import Description
 from orchestra.pb import core
 
+# The text of the `Type:` line, by the name of the field that is set in the VolumeSource.
 _TYPES = {
     "emptyDir": "EmptyDir (a temporary directory that shares a pod's lifetime)",
     "hostPath": "HostPath (bare host directory volume)",
@@ -19,13 +23,13 @@ _TYPES = {
 }
 
 
-def describe_volumes(out: Description, found: Sequence[core.Volume], level: int = 0) -> None:
-    """Describes volumes by their sources."""
-    if not found:
+def describe_volumes(out: Description, volumes: Sequence[core.Volume], level: int = 0) -> None:
+    """Writes the name and source of each volume. `level` is 0 for a pod, and 1 within a pod template."""
+    if not volumes:
         out.line("Volumes:\t<none>", level)
         return
     out.line("Volumes:", level)
-    for volume in found:
+    for volume in volumes:
         out.line((" " if level else "") + f"{volume.name}:", 1)
         kind = next((field.name for field, _ in volume.volumeSource.ListFields()), "")
         if not kind:

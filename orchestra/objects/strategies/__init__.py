@@ -1,4 +1,6 @@
-"""The rules of each kind: its defaults, validation, columns, description and documentation.
+"""The behavior that is specific to each kind: defaults, validation, table columns, `describe` and field docs.
 
-Each kind has a module with a `STRATEGY`, named after the kind. It loads when it is first needed.
+Start with `strategy.py`, which defines the base class `Strategy` and documents its hooks. Each other module
+is named after a kind, and has an instance `STRATEGY`. `strategy_of(kind)` imports the module when it is first
+needed.
 """

@@ -1,4 +1,8 @@
-"""What all custom kinds have in common. `orchestra.objects.custom` has the rules of each."""
+"""The strategy that all custom resources share, whichever CustomResourceDefinition has added their kind.
+
+A strategy holds the kind-specific rules of the API; `strategy.py` documents its attributes. The rules that
+come from a particular definition, such as its schema, are in `orchestra.objects.custom`.
+"""
 
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.strategies.strategy import Strategy
@@ -6,11 +10,15 @@ from orchestra.objects.syntax.tree import VALUES_MAX
 
 
 class CustomStrategy(Strategy[ApiObject]):
-    """Any change outside of the metadata is a new generation, unless it is one of a status subresource."""
+    """The strategy for custom resources.
+
+    Any change outside of the metadata increments the generation, except a write of the `status` subresource.
+    """
 
     has_generation = True
     update_needs_version = True
     status_metadata = ()
+    # Custom objects may contain more JSON values than most built-in kinds.
     values_max = VALUES_MAX
 
 

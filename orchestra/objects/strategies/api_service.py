@@ -28,6 +28,7 @@ class ApiServiceStrategy(Strategy[Service]):
         set_client_defaults(obj.spec)
 
     def prepare_create(self, obj: Service, now_ns: int) -> None:
+        # An APIService without a Service is served by the masters themselves, so it is always available.
         if not obj.spec.HasField("service"):
             reason, message = LOCAL
             since = time_from_ns(now_ns)
@@ -37,6 +38,7 @@ class ApiServiceStrategy(Strategy[Service]):
 
     def validate(self, errors: FieldErrors, obj: Service) -> None:
         spec = obj.spec
+        # Invalid parts can be of any length, so the message below shows only the first 320 characters.
         name = f"{spec.version}.{spec.group}"
         if obj.metadata.name != name:
             errors.invalid(
@@ -73,8 +75,11 @@ class ApiServiceStrategy(Strategy[Service]):
     def row(self, obj: Service, now_ns: int) -> list[str]:
         service = obj.spec.service
         available = "Unknown"
-        if (one := availability(obj)) is not None:
-            available = f"{one.status} ({one.reason})" if one.status != "True" and one.reason else one.status
+        condition = availability(obj)
+        if condition is not None:
+            available = condition.status
+            if condition.status != "True" and condition.reason:
+                available += f" ({condition.reason})"
         server = f"{service.namespace}/{service.name}" if obj.spec.HasField("service") else "Local"
         return [obj.metadata.name, server, available, age(obj.metadata, now_ns)]
 

@@ -14,11 +14,12 @@ from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb.certificates import CertificateSigningRequest as Request
 from orchestra.pb.certificates import CertificateSigningRequestCondition as Condition
 
-# The name under which the masters sign requests.
+# The only signerName for which the masters issue certificates.
 CLIENT_SIGNER: Final = "kubernetes.io/kube-apiserver-client"
 APPROVED: Final = "Approved"
 DENIED: Final = "Denied"
 FAILED: Final = "Failed"
+# Conditions that must be True, and can never be removed.
 _FINAL: Final = (APPROVED, DENIED, FAILED)
 _SECONDS_MIN: Final = 600
 _REQUEST_BYTES_MAX: Final = 64 << 10
@@ -31,24 +32,26 @@ _USAGES: Final = (
 
 DOCS = {
     "CertificateSigningRequest": {
-        "": "Asks a signer for a certificate, which it issues after `orchestra certificate approve`.",
+        "": "A request for a certificate. The signer issues it after `orchestra certificate approve`.",
         "spec": "The request. It cannot change.",
-        "status": "The decision, and the certificate.",
+        "status": "The approval or denial, and the issued certificate.",
     },
     "CertificateSigningRequestSpec": {
         "": "The request.",
-        "request": "A PEM block CERTIFICATE REQUEST, in base64.",
-        "signerName": f"Who is to sign it. The masters are {CLIENT_SIGNER}.",
-        "expirationSeconds": "How long the certificate is to last: at least 600. Masters give up to a year.",
-        "usages": 'What the certificate is for, such as "client auth".',
-        "username": "Who has created the request. The server sets it.",
-        "uid": "Always empty: users have only names.",
-        "groups": "The groups of the request's creator. The server sets them.",
+        "request": "A PEM block of type CERTIFICATE REQUEST, in base64.",
+        "signerName": f"The signer that should issue the certificate. The masters sign for {CLIENT_SIGNER}.",
+        "expirationSeconds": "The requested lifetime of the certificate: at least 600 seconds. The masters grant "
+        "up to a year.",
+        "usages": 'The key usages of the certificate, such as "client auth".',
+        "username": "The user who created the request. The server sets it.",
+        "uid": "Always empty, because users in Orchestra have no UIDs.",
+        "groups": "The groups of the user who created the request. The server sets them.",
     },
     "CertificateSigningRequestStatus": {
-        "": "The decision, and the certificate.",
-        "conditions": "Approved or Denied by an approver, Failed by the signer. These three stay once set.",
-        "certificate": "The certificate and those that lead to its authority, as PEM in base64.",
+        "": "The approval or denial, and the issued certificate.",
+        "conditions": "An approver sets Approved or Denied, and the signer sets Failed. These three cannot be "
+        "removed.",
+        "certificate": "The issued certificate and its intermediate certificates, as PEM in base64.",
     },
 }
 
@@ -67,7 +70,7 @@ def add_condition(request: Request, type_: str, reason: str, message: str, now_n
 
 
 def decisions_of(request: Request) -> list[Condition]:
-    """The conditions that only an approver writes."""
+    """Returns the Approved and Denied conditions, which only an approver may write."""
     return [each for each in request.status.conditions if each.type in (APPROVED, DENIED)]
 
 
@@ -88,8 +91,12 @@ def _validate_conditions(errors: FieldErrors, new: Request, old: Request) -> Non
 
 
 def _state(request: Request) -> str:
+    """Returns the text of the CONDITION column, such as `Approved,Issued`."""
     words = [each.type for each in decisions_of(request)] or ["Pending"]
-    words += [FAILED] * has_condition(request, FAILED) + ["Issued"] * bool(request.status.certificate)
+    if has_condition(request, FAILED):
+        words.append(FAILED)
+    if request.status.certificate:
+        words.append("Issued")
     return ",".join(words)
 
 
@@ -121,7 +128,7 @@ SUBRESOURCES = {"approval": Approval()}
 class CertificateSigningRequestStrategy(Strategy[Request]):
     """The rules of CertificateSigningRequests.
 
-    The code that reads PEM is imported only when it is needed, because printing a table does without it.
+    The PEM parser is imported inside the methods, so that printing a table does not load it.
     """
 
     name_syntax = "path_segment"
@@ -131,6 +138,7 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
     docs = DOCS
 
     def prepare_create(self, obj: Request, now_ns: int) -> None:
+        # The server fills in the requester from the authenticated identity, not from what the client sent.
         for field in ("username", "uid", "groups"):
             obj.spec.ClearField(field)
 
@@ -166,7 +174,7 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
             elif b"PRIVATE KEY-----" in spec.request:
                 errors.forbidden("spec.request", "it has a private key in it: send only the request")
             else:
-                applicant_of(spec.request)
+                applicant_of(spec.request)  # Parses the PEM request, and raises ValueError if it is invalid.
         except ValueError as problem:
             errors.invalid("spec.request", f"{len(spec.request)} bytes", str(problem))
         errors.check_required(
@@ -176,6 +184,7 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
             errors.at_least("spec.expirationSeconds", spec.expirationSeconds, _SECONDS_MIN)
         if not spec.usages:
             errors.required("spec.usages", 'such as "client auth"')
+        # A longer list must contain a duplicate or an unknown usage within this prefix.
         for at, usage in enumerate(spec.usages[: len(_USAGES) + 1]):
             errors.one_of(f"spec.usages[{at}]", usage, _USAGES, optional=False)
             errors.unique(f"spec.usages[{at}]", usage, seen)
@@ -184,8 +193,10 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
         from orchestra.objects.certificate_requests import are_certificates
 
         _validate_conditions(errors, new, old)
-        # `prepare_status_update` has kept their content. Their times may differ: release 0.5.0 stored
-        # conditions without any, and each update fills those in.
+        # Compare only the types. `prepare_status_update` has already restored the content of these
+        # conditions, but
+        # their timestamps may differ: release 0.5.0 stored conditions without timestamps, and an update adds
+        # them.
         if [each.type for each in decisions_of(new)] != [each.type for each in decisions_of(old)]:
             errors.forbidden("status.conditions", "only the subresource approval writes Approved and Denied")
         pem = new.status.certificate

@@ -7,17 +7,19 @@ from orchestra.pb import rbac
 
 DOCS = {
     "ClusterRole": {
-        "": "Rights that a RoleBinding grants in its namespace, and a ClusterRoleBinding everywhere.",
-        "aggregationRule": "Has the master replace the rules with those of other ClusterRoles.",
+        "": "Permissions that a RoleBinding grants in its namespace, or a ClusterRoleBinding in the whole cluster.",
+        "aggregationRule": "If set, a controller replaces the rules with the combined rules of other ClusterRoles.",
         "rules": role.DOCS["Role"]["rules"],
     },
-    "AggregationRule": {"clusterRoleSelectors": "Select the ClusterRoles whose rules are taken."},
+    "AggregationRule": {
+        "clusterRoleSelectors": "Label selectors for the ClusterRoles whose rules are combined."
+    },
     "PolicyRule": role.DOCS["PolicyRule"],
 }
 
 
 class ClusterRoleStrategy(role.RoleStrategy[rbac.ClusterRole]):
-    """A Role that may name paths, and collect the rules of others."""
+    """Like the strategy for Roles, but also allows nonResourceURLs and an aggregationRule."""
 
     update_creates = True
     docs = DOCS

@@ -13,7 +13,7 @@ DOCS = {
 
 
 class ClusterRoleBindingStrategy(role_binding.RoleBindingStrategy):
-    """A RoleBinding without a namespace."""
+    """The strategy for RoleBindings, with the documentation of the cluster-scoped kind."""
 
     update_creates = True
     docs = DOCS

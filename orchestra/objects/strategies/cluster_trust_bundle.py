@@ -8,20 +8,20 @@ from orchestra.pb.certificates import ClusterTrustBundle
 
 DOCS = {
     "ClusterTrustBundle": {
-        "": "Certificates of authorities. A pod of any namespace mounts them in a projected volume.",
+        "": "A set of CA certificates. A pod in any namespace can mount them in a projected volume.",
         "spec": "The certificates, and their signer.",
     },
     "ClusterTrustBundleSpec": {
         "": "The certificates, and their signer.",
-        "signerName": "Optional. With example.com/shop, the bundle's name begins with example.com:shop: and "
-        "its writer needs the right to attest for that signer.",
-        "trustBundle": "PEM blocks CERTIFICATE, each of an authority.",
+        "signerName": "Optional. If it is example.com/shop, the bundle's name must begin with `example.com:shop:`, "
+        "and writing the bundle requires the permission `attest` on that signer.",
+        "trustBundle": "The CA certificates, as PEM blocks of type CERTIFICATE.",
     },
 }
 
 
 class ClusterTrustBundleStrategy(Strategy[ClusterTrustBundle]):
-    """The rules of ClusterTrustBundles. If a bundle has a signer, its name must begin with the signer's."""
+    """The strategy for ClusterTrustBundles. A bundle's name must begin with its signerName, if it has one."""
 
     update_needs_version = True
     name_syntax = "path_segment"
@@ -35,7 +35,7 @@ class ClusterTrustBundleStrategy(Strategy[ClusterTrustBundle]):
         name = obj.metadata.name
         signer = obj.spec.signerName
         pem = obj.spec.trustBundle
-        prefix = signer and signer.replace("/", ":") + ":"
+        prefix = signer.replace("/", ":") + ":" if signer else ""
         if signer:
             errors.check("spec.signerName", signer, names.signer_name)
         if name.startswith(prefix):

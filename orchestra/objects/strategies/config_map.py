@@ -12,7 +12,7 @@ from orchestra.pb import core
 
 DOCS = {
     "ConfigMap": {
-        "": "Configuration for pods, as variables or files.",
+        "": "Configuration that pods read as environment variables or files.",
         "binaryData": "Binary values by key, in base64. A key cannot also be in data.",
         "data": "Text values by key. In a volume, each key is a file.",
         "immutable": "If true, neither the data nor this field can change.",

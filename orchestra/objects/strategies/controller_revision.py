@@ -8,8 +8,8 @@ from orchestra.pb import apps
 DOCS = {
     "ControllerRevision": {
         "": "One pod template in the history of a StatefulSet or a DaemonSet.",
-        "data": "The template, as a patch of its owner. It cannot change.",
-        "revision": "The place in the history. A rollback gives an old revision the highest number.",
+        "data": "The template, as a patch for the owning workload. It cannot change.",
+        "revision": "The position in the history. A rollback gives an old revision the highest number.",
     },
 }
 
@@ -24,6 +24,7 @@ class ControllerRevisionStrategy(Strategy[apps.ControllerRevision]):
         from orchestra.objects.workloads.controller_revisions import patch_in
 
         errors.at_least("revision", obj.revision, 0)
+        # `patch_in` parses the field `data`, and returns None unless it is a JSON object.
         if patch_in(obj) is None:
             errors.required("data", "a JSON object")
 

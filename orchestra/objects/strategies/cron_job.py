@@ -18,27 +18,28 @@ from orchestra.pb import batch, core, meta
 
 DOCS = {
     "CronJob": {
-        "": "Creates a Job at each time of a schedule.",
+        "": "Creates Jobs on a repeating schedule.",
         "spec": "The schedule and the template of the jobs.",
-        "status": "The running jobs and the last times.",
+        "status": "The running jobs, and when a job last started and succeeded.",
     },
     "CronJobSpec": {
         "": "The schedule and the template of the jobs.",
-        "concurrencyPolicy": "While a job runs: Allow another (default), Forbid it, or Replace the old one.",
+        "concurrencyPolicy": "What happens if the previous job is still running: Allow (the default) starts another, "
+        "Forbid does not, and Replace deletes the old job first.",
         "failedJobsHistoryLimit": "How many failed jobs are kept. Default 1.",
         "jobTemplate": "The template of new jobs.",
         "schedule": "Five cron fields (30 2 * * 1-5), a name (@daily), or an interval (@every 90s).",
-        "startingDeadlineSeconds": "How late a job may start. Unset: however late.",
-        "successfulJobsHistoryLimit": "How many complete jobs are kept. Default 3.",
-        "suspend": "Starts no further jobs. Running ones go on.",
-        "timeZone": "The zone of the schedule, such as Europe/Berlin. Default UTC.",
+        "startingDeadlineSeconds": "How long after its scheduled time a job may still start. Default: no limit.",
+        "successfulJobsHistoryLimit": "How many completed jobs are kept. Default 3.",
+        "suspend": "If true, no new jobs are started. Running jobs continue.",
+        "timeZone": "The time zone of the schedule, such as Europe/Berlin. Default UTC.",
     },
     "JobTemplateSpec": {"metadata": "Labels and annotations of the jobs.", "spec": "The spec of the jobs."},
     **JOB_SPEC_DOCS,
     "CronJobStatus": {
-        "": "The running jobs and the last times.",
+        "": "The running jobs, and when a job last started and succeeded.",
         "active": "The jobs that have not finished.",
-        "lastScheduleTime": "The latest time of the schedule for which a job was created.",
+        "lastScheduleTime": "The latest scheduled time for which a job was created.",
         "lastSuccessfulTime": "When a job last succeeded.",
     },
 }
@@ -85,6 +86,7 @@ class CronJobStrategy(Strategy[batch.CronJob]):
         from orchestra.objects.validation.metadata import validate_annotations, validate_labels
         from orchestra.objects.validation.pod.warnings import template_warnings
 
+        # These mistakes leave the CronJob valid, but would make each of its Jobs invalid.
         errors = FieldErrors()
         template = obj.spec.jobTemplate
         if is_indexed(template.spec):
@@ -135,7 +137,7 @@ class CronJobStrategy(Strategy[batch.CronJob]):
 
 
 def _validate_indexed_name(errors: FieldErrors, name: str, job: batch.JobSpec) -> None:
-    """Finds a name from which no valid name of an indexed Job follows."""
+    """Checks that the name suits Indexed Jobs, whose pods' hostnames add `-<index>` to the Job's name."""
     most = _NAME_LENGTH_MAX - len(f"-{job.completions - 1}")
     if len(name) > most:
         errors.invalid("metadata.name", name, f"must be no more than {most} characters")

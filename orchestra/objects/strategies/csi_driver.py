@@ -10,13 +10,14 @@ from orchestra.objects.validation.field_checks import check_supported, with_path
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import storage
 
+# The boolean fields of the spec. The first four are table columns, in this order.
 _FLAGS = ("attachRequired", "podInfoOnMount", "storageCapacity", "requiresRepublish", "seLinuxMount")
 _GROUP_POLICIES = ("File", "None", "ReadWriteOnceWithFSType")
 _TOKEN_SECONDS_MIN = 600
 
 
 class CsiDriverStrategy(Strategy[storage.CSIDriver]):
-    """A driver keeps the way in which its volumes reach a pod."""
+    """The strategy for CSIDrivers. attachRequired and volumeLifecycleModes are immutable."""
 
     update_needs_version = True
     unheeded = (
@@ -44,7 +45,7 @@ class CsiDriverStrategy(Strategy[storage.CSIDriver]):
             spec.volumeLifecycleModes.append("Persistent")
 
     def prepare_create(self, obj: storage.CSIDriver, now_ns: int) -> None:
-        # Kubernetes counts only the changes of a driver, from 0.
+        # In Kubernetes a new CSIDriver has generation 0 rather than 1, and only updates increment it.
         obj.metadata.ClearField("generation")
 
     def validate(self, errors: FieldErrors, obj: storage.CSIDriver) -> None:
@@ -68,7 +69,7 @@ class CsiDriverStrategy(Strategy[storage.CSIDriver]):
 
     def validate_update(self, errors: FieldErrors, new: storage.CSIDriver, old: storage.CSIDriver) -> None:
         if new.spec.attachRequired != old.spec.attachRequired:
-            # The path is misspelt as in Kubernetes, whose causes programs compare.
+            # Kubernetes misspells this path in the same way, and clients compare the paths in errors.
             errors.immutable("spec.attachedRequired", new.spec.attachRequired)
         if new.spec.volumeLifecycleModes != old.spec.volumeLifecycleModes:
             errors.immutable("spec.volumeLifecycleModes", list(new.spec.volumeLifecycleModes))

@@ -12,7 +12,7 @@ _NODE_ID_LENGTH_MAX = 256
 
 
 class CsiNodeStrategy(Strategy[storage.CSINode]):
-    """Drivers come and go, and one that stays cannot change."""
+    """The strategy for CSINodes. An update may add and remove drivers, but not modify an existing one."""
 
     update_needs_version = True
     has_generation = False

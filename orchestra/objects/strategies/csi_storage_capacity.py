@@ -13,7 +13,7 @@ from orchestra.pb import storage
 
 
 class CapacityStrategy(Strategy[storage.CSIStorageCapacity]):
-    """Only the amounts can change."""
+    """The strategy for CSIStorageCapacities. nodeTopology and storageClassName are immutable."""
 
     update_needs_version = True
     columns = ("NAME", "CREATED AT")
@@ -28,9 +28,8 @@ class CapacityStrategy(Strategy[storage.CSIStorageCapacity]):
     def validate_update(
         self, errors: FieldErrors, new: storage.CSIStorageCapacity, old: storage.CSIStorageCapacity
     ) -> None:
-        if new.nodeTopology != old.nodeTopology or new.HasField("nodeTopology") != old.HasField(
-            "nodeTopology"
-        ):
+        presence_changed = new.HasField("nodeTopology") != old.HasField("nodeTopology")
+        if presence_changed or new.nodeTopology != old.nodeTopology:
             errors.immutable("nodeTopology", new.nodeTopology)
         if new.storageClassName != old.storageClassName:
             errors.immutable("storageClassName", new.storageClassName)

@@ -27,23 +27,25 @@ _APPROVAL = "api-approved.kubernetes.io"
 _COLUMN_TYPES = ("boolean", "date", "integer", "number", "string")
 _COLUMN_FORMATS = ("byte", "date", "date-time", "double", "float", "int32", "int64", "password")
 _WARNING_LENGTH_MAX = 256
-# Kubernetes has these fields of a version once in the spec, if all versions have the same.
+# If all versions have the same value for one of these fields, Kubernetes' internal type moves it up into
+# `spec`, and errors are reported there. This maps the field's name in a version to its name in that internal
+# spec.
 _SHARED = {
     "schema": "validation",
     "subresources": "subresources",
     "additionalPrinterColumns": "additionalPrinterColumns",
     "selectableFields": "selectableFields",
 }
-# Each version has its own routes, discovery and OpenAPI.
+# The number of versions is limited because each has its own routes, discovery entry and OpenAPI document.
 VERSIONS_MAX = 100
 
 
 class DefinitionStrategy(Strategy[Definition]):
-    """The rules of definitions."""
+    """The strategy for CustomResourceDefinitions."""
 
     update_needs_version = True
     status_metadata = ()
-    # Schemas are kept as text, and cost little for each value.
+    # Allow more JSON values than in other kinds: schemas are stored as text, so each value costs little.
     values_max = VALUES_MAX
     columns = ("NAME", "CREATED AT")
     docs = DEFINITION_DOCS
@@ -70,9 +72,12 @@ class DefinitionStrategy(Strategy[Definition]):
 
     def prepare_delete(self, obj: Definition) -> None:
         metadata = obj.metadata
-        # As in Kubernetes. A new generation would end the watches that are about to see the objects go.
+        # Undo the increment that the generic deletion code has made, as Kubernetes does. A new generation
+        # would close the watches on the custom objects before they have reported the deletion of those
+        # objects.
         metadata.generation = max(metadata.generation - 1, 0)
         metadata.ClearField("deletionGracePeriodSeconds")
+        # This finalizer keeps the definition until all of its custom objects are deleted.
         if CLEANUP not in metadata.finalizers:
             metadata.finalizers.append(CLEANUP)
         set_condition(obj, DELETION_PENDING, ns_of(metadata.deletionTimestamp))
@@ -146,11 +151,12 @@ class DefinitionStrategy(Strategy[Definition]):
         return [each for each in found if each not in known]
 
     def kubernetes_path(self, obj: Definition) -> Callable[[str], str]:
+        """Returns a function that converts field paths to those of Kubernetes' internal type."""
         versions = obj.spec.versions
         shared = {
-            ours: f"spec.{theirs}"
-            for ours, theirs in _SHARED.items()
-            if all(getattr(each, ours) == getattr(versions[0], ours) for each in versions[1:])
+            field: f"spec.{internal_field}"
+            for field, internal_field in _SHARED.items()
+            if all(getattr(version, field) == getattr(versions[0], field) for version in versions[1:])
         }
 
         if not all(each.schema.HasField("openAPIV3Schema") for each in versions):
@@ -158,8 +164,8 @@ class DefinitionStrategy(Strategy[Definition]):
 
         def translate(path: str) -> str:
             path = re.sub(r"(\.additionalPrinterColumns\[\d+\]\.)jsonPath$", r"\1JSONPath", path)
-            found = re.match(r"spec\.versions\[\d+\]\.(\w+)(?=[.[])", path)
-            return shared[found[1]] + path[found.end() :] if found and found[1] in shared else path
+            match = re.match(r"spec\.versions\[\d+\]\.(\w+)(?=[.[])", path)
+            return shared[match[1]] + path[match.end() :] if match and match[1] in shared else path
 
         return translate
 
@@ -168,6 +174,7 @@ class DefinitionStrategy(Strategy[Definition]):
 
 
 def _note_storage_version(definition: Definition) -> None:
+    """Adds the current storage version to status.storedVersions."""
     stored = definition.status.storedVersions
     name = next((version.name for version in definition.spec.versions if version.storage), None)
     if name is not None and name not in stored:
@@ -185,7 +192,7 @@ def _stored_versions(errors: FieldErrors, definition: Definition) -> None:
 
 
 def _approval(errors: FieldErrors, definition: Definition) -> None:
-    """Kubernetes keeps its own domains for APIs that its project has reviewed."""
+    """Requires an approval annotation for groups under k8s.io and kubernetes.io, which are reserved."""
     if not f".{definition.spec.group}".endswith((".k8s.io", ".kubernetes.io")):
         return
     path = f"metadata.annotations[{_APPROVAL}]"
@@ -235,7 +242,8 @@ def _version(errors: FieldErrors, version: apiextensions.CustomResourceDefinitio
         _scale(errors, version.subresources.scale, f"{path}.subresources.scale")
     for at, column in with_paths(f"{path}.additionalPrinterColumns", version.additionalPrinterColumns):
         check_not_empty(errors, f"{at}.name", column.name)
-        types, formats = (f"must be one of {','.join(known)}" for known in (_COLUMN_TYPES, _COLUMN_FORMATS))
+        types = f"must be one of {','.join(_COLUMN_TYPES)}"
+        formats = f"must be one of {','.join(_COLUMN_FORMATS)}"
         if check_not_empty(errors, f"{at}.type", column.type, types) and column.type not in _COLUMN_TYPES:
             errors.invalid(f"{at}.type", column.type, types)
         if column.format and column.format not in _COLUMN_FORMATS:
@@ -278,10 +286,15 @@ def _conversion(errors: FieldErrors, conversion: apiextensions.CustomResourceCon
 
 
 def _ca_bundle(errors: FieldErrors, new: Definition, old: Definition) -> None:
-    """A chart may install a placeholder, which an operator replaces. A served kind cannot get a new one."""
+    """Checks that an update of an established definition does not break its webhook's caBundle.
+
+    An invalid bundle may replace another invalid one: a Helm chart may install a placeholder for an operator
+    to replace.
+    """
     from orchestra.base.go_x509.pem import bundle_problem
 
-    bundle, before = (one.spec.conversion.webhook.clientConfig.caBundle for one in (new, old))
+    bundle = new.spec.conversion.webhook.clientConfig.caBundle
+    before = old.spec.conversion.webhook.clientConfig.caBundle
     if not bundle or bundle == before or (before and bundle_problem(before)):
         return
     if problem := bundle_problem(bundle):

@@ -39,7 +39,7 @@ DOCS = {
         "are deleted.",
     },
     "RollingUpdateDaemonSet": {
-        "": "The limits of a rolling update. Exactly one of both is 0.",
+        "": "The limits of a rolling update. Exactly one of maxSurge and maxUnavailable must be 0.",
         "maxSurge": "How many nodes may start the new pod beside the old one: a number, or a percentage, "
         "rounded up. Default 0.",
         "maxUnavailable": "How many nodes may have no available pod: a number, or a percentage, rounded up. "
@@ -47,21 +47,21 @@ DOCS = {
     },
     "DaemonSetStatus": {
         "": "How many nodes have their pod.",
-        "collisionCount": "Not set: a new revision takes the first free name.",
+        "collisionCount": "Never set, because a new revision simply takes the first unused name.",
         "conditions": "ReplicaFailure, if pods cannot be created or deleted, or keep failing.",
-        "currentNumberScheduled": "Nodes that are to have a pod, and have one.",
-        "desiredNumberScheduled": "Nodes that are to have a pod.",
+        "currentNumberScheduled": "Nodes that should run a pod and have one.",
+        "desiredNumberScheduled": "Nodes that should run a pod.",
         "numberAvailable": "Nodes whose pod has been ready for minReadySeconds.",
-        "numberMisscheduled": "Nodes that have a pod, and would not get a new one.",
+        "numberMisscheduled": "Nodes that have a pod, although a new pod would not be placed there.",
         "numberReady": "Nodes whose pod is ready.",
         "numberUnavailable": "Nodes whose pod is missing or not available.",
         "observedGeneration": "The latest generation that the controller has processed.",
-        "updatedNumberScheduled": "Nodes whose pod is of the current template.",
+        "updatedNumberScheduled": "Nodes whose pod uses the current template.",
     },
 }
 # This label of a pod holds the generation that its DaemonSet had when the pod was created.
 GENERATION_LABEL = "pod-template-generation"
-# This annotation of a DaemonSet counts its templates.
+# This annotation of a DaemonSet starts at 1, and is incremented whenever the pod template changes.
 _TEMPLATE_GENERATION = "deprecated.daemonset.template.generation"
 _ROLLING = "spec.updateStrategy.rollingUpdate"
 
@@ -93,7 +93,8 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
 
         is_changed = not same_template(new.spec.template, old.spec.template)
         if is_changed or _TEMPLATE_GENERATION in old.metadata.annotations:
-            new.metadata.annotations[_TEMPLATE_GENERATION] = str(_template_generation(old) + is_changed)
+            generation = _template_generation(old) + (1 if is_changed else 0)
+            new.metadata.annotations[_TEMPLATE_GENERATION] = str(generation)
 
     def validate(self, errors: FieldErrors, obj: apps.DaemonSet) -> None:
         from orchestra.objects.validation.workload.replicated import validate_template_and_selector
@@ -171,6 +172,7 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
 
 
 def _template_generation(obj: apps.DaemonSet) -> int:
+    """Returns the annotation's value, or 1 if it is missing or not a positive number of at most 18 digits."""
     text = obj.metadata.annotations.get(_TEMPLATE_GENERATION, "")
     return max(1, int(text)) if text.isdecimal() and len(text) < 19 else 1
 
@@ -186,7 +188,7 @@ def surges(obj: apps.DaemonSet) -> bool:
 def _validate_selected_labels(errors: FieldErrors, obj: apps.DaemonSet) -> None:
     """Forbids a selector on the labels that the controller sets.
 
-    New pods might not match such a selector, and the controller would then create pods without end.
+    New pods might not match such a selector, and the controller would then keep creating pods forever.
     """
     from orchestra.objects.workloads.controller_revisions import REVISION_LABEL
 
@@ -201,6 +203,7 @@ def _validate_rolling(errors: FieldErrors, obj: apps.DaemonSet) -> None:
     from orchestra.objects.validation.workload.replicated import validate_int_or_percent
 
     rolling = obj.spec.updateStrategy.rollingUpdate
+    # The number or percentage in each of the two fields. None if the value is invalid.
     shares = []
     for name, value in (("maxUnavailable", rolling.maxUnavailable), ("maxSurge", rolling.maxSurge)):
         shares.append(validate_int_or_percent(errors, value, f"{_ROLLING}.{name}"))
@@ -212,6 +215,7 @@ def _validate_rolling(errors: FieldErrors, obj: apps.DaemonSet) -> None:
         shown = intstr.value_of(rolling.maxSurge)
         errors.invalid(f"{_ROLLING}.maxSurge", shown, "needs `maxUnavailable: 0`, whose default is 1")
     elif surges(obj) and obj.spec.template.metadata.annotations.get(AT_MOST_ONE) == "true":
+        # The annotation forbids two instances of a pod at once, which a surge would create.
         errors.forbidden(f"{_ROLLING}.maxSurge", f"must be 0 for pods with the annotation {AT_MOST_ONE}")
 
 

@@ -49,14 +49,14 @@ DOCS = {
     "DeploymentStatus": {
         "": "The progress of the deployment.",
         "availableReplicas": "Pods that have been ready for minReadySeconds.",
-        "collisionCount": "How often the name of a new replica set was taken.",
+        "collisionCount": "How often the generated name of a new replica set was already in use.",
         "conditions": "Available, Progressing, ReplicaFailure.",
         "observedGeneration": "The latest generation that the controller has processed.",
         "readyReplicas": "Ready pods.",
         "replicas": "Existing pods, of all templates.",
         "terminatingReplicas": "Terminating pods.",
         "unavailableReplicas": "Pods that are missing or not available.",
-        "updatedReplicas": "Pods of the current template.",
+        "updatedReplicas": "Pods that use the current template.",
     },
 }
 
@@ -86,7 +86,10 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
         set_pod_spec_defaults(spec.template.spec)
 
     def is_new_generation(self, new: apps.Deployment, old: apps.Deployment) -> bool:
-        """The controller copies annotations to the ReplicaSet. It writes that of the revision itself."""
+        """Whether annotations have changed, which the controller must then copy to the ReplicaSet.
+
+        The revision annotation is ignored, because the controller writes it itself.
+        """
         from orchestra.objects.workloads.revisions import REVISION
 
         return {**new.metadata.annotations, REVISION: ""} != {**old.metadata.annotations, REVISION: ""}
@@ -150,6 +153,7 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
             f"{spec.replicas} desired | {status.updatedReplicas} updated | {status.replicas} total | "
             f"{status.availableReplicas} available | {status.unavailableReplicas} unavailable",
         )
+        # A Deployment that uses Orchestra's scale-to-zero feature shows whether it is scaled down.
         if state := sleep_text(obj):
             out.field("State", state)
         out.field("StrategyType", spec.strategy.type)
@@ -199,12 +203,12 @@ def _validate_rollout(errors: FieldErrors, strategy: apps.DeploymentStrategy) ->
 def _describe_replica_sets(
     out: Description, obj: apps.Deployment, related: Sequence[apps.ReplicaSet]
 ) -> None:
-    """The replica set of the current template, and older ones that still have pods."""
+    """Writes the ReplicaSet of the current template, and the older ReplicaSets that still have pods."""
     from orchestra.objects.workloads.revisions import newest_of, owned_sets
 
     owned = owned_sets(obj, related)
     new = newest_of(obj, owned)
-    old = [each for each in owned if each is not new and each.spec.replicas + each.status.replicas]
+    old = [each for each in owned if each is not new and each.spec.replicas + each.status.replicas != 0]
     if old or new is not None:
         out.field("OldReplicaSets", _set_texts(old))
         out.field("NewReplicaSet", _set_texts([new] if new is not None else []))

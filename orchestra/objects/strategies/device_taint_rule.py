@@ -21,7 +21,7 @@ DOCS = {
 
 
 class DeviceTaintRuleStrategy(Strategy[resource.DeviceTaintRule]):
-    """Stamps taints: tolerationSeconds count from timeAdded."""
+    """The strategy for DeviceTaintRules. It sets the taint's timeAdded, where tolerationSeconds start."""
 
     docs = DOCS
 

@@ -39,6 +39,7 @@ _ENDPOINTS_MAX = 1_000
 PORTS_MAX = 20_000
 _ADDRESSES_MAX = 100
 _HINTS_MAX = 8
+# How many items a table cell shows before `+ N more...`.
 _SHOWN_MAX = 3
 _ADDRESS_CHECKS: Mapping[str, Check] = {
     "IPv4": ipv4_problem,
@@ -48,7 +49,7 @@ _ADDRESS_CHECKS: Mapping[str, Check] = {
 
 
 class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
-    """Has a generation, though its content is not in a spec."""
+    """The strategy for EndpointSlices. They have a generation, although they have no spec."""
 
     has_generation = True
     columns = ("NAME", "ADDRESSTYPE", "PORTS", "ENDPOINTS", "AGE")
@@ -102,6 +103,7 @@ class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
     def warnings(self, obj: discovery.EndpointSlice) -> Iterator[Violation]:
         if obj.addressType == "FQDN":
             yield Violation("spec.addressType", "FQDN endpoints are deprecated")
+        # The warnings about addresses apply to both creates and updates.
         yield from self.update_warnings(obj, obj)
 
     def update_warnings(
@@ -112,10 +114,7 @@ class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
                 yield from ip_warnings(address, f"endpoints[{index}].addresses[{number}]")
 
     def row(self, obj: discovery.EndpointSlice, now_ns: int) -> list[str]:
-        ports = [
-            str(port.port) if port.HasField("port") else port.name if port.HasField("name") else "*"
-            for port in obj.ports
-        ]
+        ports = [_port_cell(port) for port in obj.ports]
         addresses = [address for endpoint in obj.endpoints for address in endpoint.addresses]
         return [
             obj.metadata.name,
@@ -148,8 +147,17 @@ class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
             _describe_endpoint(out, endpoint)
 
 
+def _port_cell(port: discovery.EndpointPort) -> str:
+    if port.HasField("port"):
+        return str(port.port)
+    return port.name if port.HasField("name") else "*"
+
+
 def _is_usual(endpoint: discovery.Endpoint) -> bool:
-    """Whether an IPv4 endpoint is plainly valid. Each write of a slice checks up to a hundred."""
+    """Whether an IPv4 endpoint is of the common form that needs no full validation.
+
+    This is a fast path: the controller's slices have up to 100 endpoints, and each write checks all of them.
+    """
     addresses = endpoint.addresses
     return (
         len(addresses) == 1
@@ -192,7 +200,7 @@ def _validate_hints(errors: FieldErrors, hints: discovery.EndpointHints, path: s
 
 
 def first_few(values: Sequence[str]) -> str:
-    """The start of a list, and how many more it has."""
+    """Formats a list for a table cell: its first items, and the number of remaining ones."""
     shown = ",".join(values[:_SHOWN_MAX])
     return f"{shown} + {len(values) - _SHOWN_MAX} more..." if len(values) > _SHOWN_MAX else shown
 

@@ -1,7 +1,12 @@
-"""What the API does with the objects of a kind.
+"""`Strategy`, the base class for everything that the API does differently for each kind of object.
 
-Each kind's module derives a class from `Strategy` and overrides what is special about the kind. The methods
-correspond to Kubernetes' registry strategies, printers and describers.
+Each kind's module in this package derives a class from `Strategy` and overrides what is special about the
+kind. One class covers what Kubernetes spreads over a registry strategy, a table printer and a kubectl
+describer. `orchestra.objects.generic` calls the hooks during writes, and the command line calls those for
+`get` and `describe`.
+
+A *strict* write follows Kubernetes' rules exactly. Writes through the REST API are strict. Other gRPC writes
+keep the more tolerant behavior of Orchestra 0.4.0, so that existing programs continue to work.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -18,29 +23,34 @@ if TYPE_CHECKING:
     from orchestra.pb import core, meta
 
 
-# The metadata that writers set themselves.
+# The fields of `metadata` that clients set, apart from the object's name and namespace.
 WRITERS_METADATA = ("labels", "annotations", "finalizers", "ownerReferences")
 
 
 class Related(NamedTuple):
-    """A list request for the objects that a description also needs."""
+    """A list request for other objects that `describe` shows, such as the pods of a ReplicaSet."""
 
     kind: Kind
+    # "" for all namespaces, or for a cluster-scoped kind.
     namespace: str = ""
+    # A label selector and a field selector. "" matches all objects.
     labels: str = ""
     fields: str = ""
 
 
 class Subresource(Generic[ObjectT]):
-    """A part of the spec that is written on its own. Writers send the whole object; the rest is ignored."""
+    """A subresource other than `status` that updates a part of an object, such as a pod's `resize`.
 
-    # Whether a change of the spec through the subresource raises metadata.generation.
+    The client sends the whole object, and the server ignores all fields outside of that part.
+    """
+
+    # Whether a change of the spec through the subresource increments metadata.generation.
     changes_generation = True
-    # The metadata that a strict write of the subresource also changes.
+    # The fields of `metadata` that a strict write of the subresource also updates.
     metadata: tuple[str, ...] = ()
 
     def copy(self, target: ObjectT, source: ObjectT) -> None:
-        """Copies the part from the written object to a copy of the stored one."""
+        """Copies the subresource's fields from the client's object to a copy of the stored object."""
         raise NotImplementedError
 
     def validate(self, errors: "FieldErrors", new: ObjectT, old: ObjectT) -> None:
@@ -48,129 +58,140 @@ class Subresource(Generic[ObjectT]):
 
 
 class Strategy(Generic[ObjectT]):
-    """The rules, table, description and documentation of one kind.
+    """The defaults, validation, table columns, `describe` output and field documentation of one kind.
 
-    Methods that prepare or default an object change it in place.
+    The hooks `set_*` and `prepare_*` change their first argument in place. In an update, `new` is the object
+    to be stored and `old` is the stored one. `now_ns` is the current time in nanoseconds since the Unix
+    epoch. The hooks `validate*` add their violations to `errors`.
     """
 
-    # The syntax of metadata.name: a check in orchestra.objects.names.
+    # The function in `orchestra.objects.names` that checks metadata.name.
     name_syntax: Literal["dns_subdomain", "dns_label", "dns_1035_label", "path_segment"] = "dns_subdomain"
-    # Whether a create keeps the status that the object comes with. Otherwise the status starts empty.
+    # Whether a create keeps the status that the client has sent. Otherwise the status starts empty.
     keeps_status = False
-    # Whether changes of the content raise metadata.generation. None: if the kind has a spec.
+    # Whether the kind has a metadata.generation that counts its changes. None means: only if it has a spec.
     has_generation: bool | None = None
-    # Parts of the spec that are written on their own, by name.
+    # The subresources that update a part of the object, by name. `status` is not listed.
     subresources: ClassVar[Mapping[str, Subresource[Any]]] = {}
-    # Whether the store drops an object after a while.
+    # Whether the store deletes objects automatically after a time to live, as it does with Events.
     expires = False
 
-    # The following hold for strict writes. The metadata that a write of the status also changes:
+    # The next five attributes apply only to strict writes.
+    # The fields of `metadata` that a write of the `status` subresource also updates.
     status_metadata: tuple[str, ...] = WRITERS_METADATA
-    # The most values that an object or a patch may have. A step of a write takes some microseconds for each.
+    # The maximum number of JSON values in an object or a patch. It bounds the CPU time of a write, each stage
+    # of which takes a few microseconds per value.
     values_max = 25_000
-    # Whether an update of a missing object creates it, and whether an update must name a resourceVersion.
+    # Whether an update of a missing object creates it (Kubernetes' AllowCreateOnUpdate).
     update_creates = False
+    # Whether an update must have a resourceVersion (the opposite of Kubernetes' AllowUnconditionalUpdate).
     update_needs_version = False
-    # Whether a delete that names no propagation policy leaves the object's dependents.
+    # Whether a delete without a propagation policy orphans the object's dependents.
     orphans_by_default = False
 
-    # Where the object's name ends up, if a name that is no DNS label deserves a warning.
+    # If set, creating an object whose name is not a DNS label causes the warning "this is used in <this
+    # text>".
     name_is_used_in = ""
-    # For a kind that nothing acts on: the warning that each write of an object gets.
+    # For a kind that Orchestra stores but does not act on: the warning that each create and update returns.
     unheeded = ""
 
-    # Columns of `get`, and those that `-o wide` adds.
+    # The column headers of `get`, and the headers that `-o wide` adds.
     columns: tuple[str, ...] = ("NAME", "AGE")
     wide_columns: tuple[str, ...] = ()
-    # Whether a description ends with the object's events: always, only if there are any, or never.
+    # When the output of `describe` ends with a section for the object's Events.
     describes_events: Literal["always", "if any", "never"] = "always"
-    # What `explain` says of the kind's messages and their fields; of a message itself under "".
+    # The texts for `explain` and OpenAPI, by message name and field name. The field "" describes the message
+    # itself.
     docs: ClassVar[Mapping[str, Mapping[str, str]]] = {}
 
     def set_defaults(self, obj: ObjectT) -> None:
-        """Fills in fields that a manifest leaves out. Doing so twice changes nothing."""
+        """Fills in the fields that a manifest leaves out. It must be idempotent."""
 
     def prepare_create(self, obj: ObjectT, now_ns: int) -> None:
-        """Sets what only the server may set on a new object. Its status is empty."""
+        """Sets the server-owned fields of a new object, after its status has been cleared."""
 
     def prepare_update(self, new: ObjectT, old: ObjectT, now_ns: int) -> None:
-        """Carries over from `old` what an update may not change or need not repeat."""
+        """Copies from `old` the fields that an update may not change, or may omit."""
 
     def is_new_generation(self, new: ObjectT, old: ObjectT) -> bool:
-        """Whether an update that changes only metadata raises metadata.generation all the same."""
+        """Whether this update increments metadata.generation even if it changes only metadata."""
         return False
 
     def prepare_status_update(self, new: ObjectT, old: ObjectT) -> None:
-        """Corrects the parts of a written status that its writer does not decide."""
+        """Overrides the parts of a new status that the client is not allowed to decide."""
 
     def stamp_subresource_update(self, new: ObjectT, old: ObjectT, now_ns: int) -> None:
-        """Fills in the times that a write of the status or of another subresource has left out."""
+        """Fills in the timestamps that a write of `status` or of another subresource has left out."""
 
     def prepare_delete(self, obj: ObjectT) -> None:
-        """Marks an object whose deletion begins, beyond metadata.deletionTimestamp."""
+        """Makes kind-specific changes to an object that has just received its deletionTimestamp."""
 
     def grace_seconds(self, obj: ObjectT, options: "meta.DeleteOptions") -> int:
-        """How long a deleted object stays so that it can stop."""
+        """Returns the grace period of a delete: how long the object is kept so that it can shut down."""
         return 0
 
     def is_held(self, obj: ObjectT) -> bool:
-        """Whether something other than metadata.finalizers keeps a deleted object."""
+        """Whether something other than metadata.finalizers prevents the removal of a terminating object."""
         return False
 
     def validate_written(self, errors: "FieldErrors", obj: ObjectT, old: ObjectT | None) -> None:
-        """Checks for mistakes that `set_defaults` or a `prepare_` method is going to mend.
+        """Checks the object as the client sent it, for mistakes that defaulting would hide.
 
-        Kubernetes refuses them, and so does a strict write. old: the stored object, None at a create.
+        `set_defaults` or a `prepare_*` hook corrects these mistakes later. Kubernetes rejects them, and so
+        does a strict write; other writes get a warning. `old` is the stored object, or None in a create.
         """
 
     def validate(self, errors: "FieldErrors", obj: ObjectT) -> None:
         """Checks the fields of an object, at each create and update."""
 
     def validate_create(self, errors: "FieldErrors", obj: ObjectT) -> None:
-        """Checks what holds for new objects only."""
+        """Checks the rules that apply only to new objects."""
 
     def validate_update(self, errors: "FieldErrors", new: ObjectT, old: ObjectT) -> None:
-        """Checks that fields which cannot change have not changed."""
+        """Checks the rules that compare two versions, mostly that immutable fields are unchanged."""
 
     def validate_status_update(self, errors: "FieldErrors", new: ObjectT, old: ObjectT) -> None:
-        """Checks a written status."""
+        """Checks a write of the `status` subresource."""
 
     def warnings(self, obj: ObjectT) -> "Iterable[Violation]":
-        """Finds settings that are valid and do not work as their author may expect."""
+        """Returns warnings about settings that are valid, but may not work as the user expects."""
         return ()
 
     def update_warnings(self, new: ObjectT, old: ObjectT) -> "Iterable[Violation]":
-        """The warnings of an update. Those about a pod template are repeated only with a new generation."""
+        """Returns the warnings for an update. A workload repeats them only if its generation changes."""
         if self.pod_template(new) is not None and new.metadata.generation == old.metadata.generation:
             return ()
         return self.warnings(new)
 
     def status_warnings(self, obj: ObjectT) -> "Iterable[Violation]":
-        """The warnings of a write of the status."""
+        """Returns the warnings for a write of the `status` subresource."""
         return ()
 
     def kubernetes_path(self, obj: ObjectT) -> "Callable[[str], str]":
-        """Translates the paths of the object's violations, where Kubernetes' depend on the object."""
-        return str
+        """Returns a function that converts a violation's field path to the path that Kubernetes reports.
+
+        Only kinds for which that path depends on the whole object override this.
+        """
+        return str  # The identity function for strings.
 
     def pod_selector(self, obj: ObjectT) -> str | None:
-        """The label selector by which the object selects pods, None for kinds that select none."""
+        """Returns the label selector of the object's pods, or None if the kind selects no pods."""
         return None
 
     def pod_template(self, obj: ObjectT) -> "core.PodTemplateSpec | None":
-        """The template that the object's pods are made from, None for kinds that have none."""
+        """Returns the template of the object's pods, or None if the kind has no template."""
         return None
 
     def row(self, obj: ObjectT, now_ns: int) -> list[str]:
-        """The cells of an object, under `columns` and then `wide_columns`."""
+        """Returns the object's cells in the table of `get`: first for `columns`, then for `wide_columns`."""
         return [obj.metadata.name, age(obj.metadata, now_ns)]
 
     def related(self, obj: ObjectT) -> Related | list[Related] | None:
-        """The objects that `describe` needs beside this one."""
+        """Returns the list requests whose results `describe` receives as its argument `related`."""
         return None
 
     def describe(self, out: "Description", obj: ObjectT, related: Sequence[Any]) -> None:
-        """Writes the description of an object, without its events. By default it has every field."""
+        """Writes the output of `describe`, without the Events. The default lists every field."""
         from orchestra.objects.printers.fields import describe_object
 
         out.metadata(obj.metadata)
@@ -181,7 +202,7 @@ WorkloadT = TypeVar("WorkloadT", bound="WorkloadObject")
 
 
 class WorkloadStrategy(Strategy[WorkloadT]):
-    """Kinds that create pods from spec.template and select them by spec.selector."""
+    """The base for kinds that create pods from spec.template and select them by spec.selector."""
 
     def warnings(self, obj: WorkloadT) -> "Iterable[Violation]":
         from orchestra.objects.validation.pod.warnings import template_warnings
@@ -199,6 +220,6 @@ class WorkloadStrategy(Strategy[WorkloadT]):
 
 
 def strategy_of(kind: Kind[ObjectT]) -> Strategy[ObjectT]:
-    """The strategy of a kind, from the kind's module, which loads at the first call."""
-    found: Strategy[ObjectT] = kind.module.STRATEGY
-    return found
+    """Returns the strategy of a kind. The first call imports the kind's module."""
+    strategy: Strategy[ObjectT] = kind.module.STRATEGY
+    return strategy
