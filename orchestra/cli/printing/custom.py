@@ -33,7 +33,7 @@ class CustomPrinter(Strategy[ParsedObject]):
         self._shown = [at for at, each in enumerate(self._table.definitions) if wide or not each["priority"]]
         self.columns = tuple(str(self._table.definitions[at]["name"]).upper() for at in self._shown)
 
-    def row(self, obj: ParsedObject, now_ns: int) -> list[str]:
+    def table_row(self, obj: ParsedObject, now_ns: int) -> list[str]:
         kind = obj.custom_kind
         content = encoded_content(obj.content)
         stored = custom.CustomObject(

@@ -64,7 +64,7 @@ class TablePrinter:
 
     def _row(self, obj: ApiObject, now_ns: int) -> list[str]:
         options = self._options
-        cells = self._strategy.row(obj, now_ns)
+        cells = self._strategy.table_row(obj, now_ns)
         if options.with_kind and "NAME" in self._strategy.columns:
             at = self._strategy.columns.index("NAME")
             cells[at] = f"{qualified(self._kind)}/{cells[at]}"

@@ -15,7 +15,7 @@ from orchestra.cli.session import Session
 from orchestra.cli.verbs.member import fetch_members_with_health
 from orchestra.objects.kinds import NODE, SERVICE, SERVICE_CIDR
 from orchestra.objects.network.ranges import KUBERNETES, joined, ranges_of
-from orchestra.objects.printers.ages import duration
+from orchestra.objects.printers.ages import human_duration
 from orchestra.objects.strategies.node import node_status
 from orchestra.pb import api_v1_pb2 as api
 
@@ -108,7 +108,7 @@ async def _cluster_info(session: Session) -> int:
     for service in services.items:
         session.say(f"{service.metadata.name} is running in namespace {service.metadata.namespace}")
     ready = sum(node_status(node).startswith("Ready") for node in nodes.items)
-    uptime = duration(session.now_ns() // NS_PER_SECOND - status.started_seconds)
+    uptime = human_duration(session.now_ns() // NS_PER_SECOND - status.started_seconds)
     session.say(f"Nodes: {ready} of {len(nodes.items)} ready, {status.agents_connected} agents connected")
     session.say(
         f"Store: {status.objects} objects, revision {status.revision}; "

@@ -21,7 +21,7 @@ from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
 from orchestra.client.context_writing import config_text
 from orchestra.client.contexts import Config, Context
-from orchestra.objects.printers.ages import duration
+from orchestra.objects.printers.ages import human_duration
 from orchestra.pb.trust_v1_pb2 import Credential
 from orchestra.security.auth.tokens import is_join_string, parse_join_string, token_id
 
@@ -56,7 +56,7 @@ async def _create_token(session: Session) -> int:
     join_string = join_string._replace(masters=masters or join_string.masters)
     session.say(join_string.text())
     if session.out.isatty():
-        within = f" within {duration(ttl)}" if ttl else ""
+        within = f" within {human_duration(ttl)}" if ttl else ""
         session.warn(f"\nOn the new machine, run{within}: orchestra {options.role} --join STRING")
         if all(map(is_loopback, join_string.masters)):
             session.warn(
@@ -75,10 +75,10 @@ async def _list_credentials(session: Session, types: Sequence[int]) -> list[tupl
         if not each.expires_seconds:
             expires = "never"
         elif each.expires_seconds > now:
-            expires = f"in {duration(each.expires_seconds - now)}"
+            expires = f"in {human_duration(each.expires_seconds - now)}"
         else:
             expires = "expired"
-        rows.append((each, expires, duration(now - each.created_seconds)))
+        rows.append((each, expires, human_duration(now - each.created_seconds)))
     return rows
 
 

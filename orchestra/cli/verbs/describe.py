@@ -51,7 +51,7 @@ async def _fetch_events(session: Session, obj: ApiObject) -> list[core.Event] | 
 
 async def _fetch_related(session: Session, obj: ApiObject) -> Sequence[ApiObject]:
     """Lists the other objects that the description shows, such as the pods on a node."""
-    queries = printer_of(kind_of(obj)).related(obj)
+    queries = printer_of(kind_of(obj)).related_queries(obj)
     answers = await session.gather(
         session.client.list(each.kind, each.namespace, labels=each.labels, fields=each.fields)
         for each in (queries if isinstance(queries, list) else [queries])

@@ -23,7 +23,7 @@ from orchestra.objects.kinds import INGRESS, SECRET, ApiObject, kind_of
 from orchestra.objects.kinds.served import CustomKind
 from orchestra.objects.names import dns_subdomain
 from orchestra.objects.network import gateways, https
-from orchestra.objects.printers.ages import duration
+from orchestra.objects.printers.ages import human_duration
 from orchestra.objects.times import format_micros
 
 _HEADER = ("SECRET", "FOR", "HOSTS", "ISSUER", "EXPIRES", "NEXT ATTEMPT", "PROBLEM")
@@ -53,8 +53,10 @@ def _certificate_row(obj: ApiObject, status: https.Standing, now_seconds: int) -
     """Returns the cells of one certificate: the namespace, and then the columns of _HEADER."""
     # The times are seconds since the epoch, or 0 if there is none. `next` is that of the renewal or the
     # retry.
-    expires = f"in {duration(status.expires - now_seconds)}" if status.expires > now_seconds else "expired"
-    next_attempt = f"in {duration(status.next - now_seconds)}" if status.next > now_seconds else "now"
+    expires = (
+        f"in {human_duration(status.expires - now_seconds)}" if status.expires > now_seconds else "expired"
+    )
+    next_attempt = f"in {human_duration(status.next - now_seconds)}" if status.next > now_seconds else "now"
     is_being_issued = status.issuer and not status.problem and not status.next
     # An ACME issuer is a URL, of which the host is shown. A certificate that the user provides has no issuer.
     issuer = status.issuer.removeprefix("https://").partition("/")[0]

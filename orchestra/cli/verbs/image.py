@@ -23,7 +23,7 @@ from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.references import Reference, parse_reference
 from orchestra.objects.kinds import NODE, SECRET
 from orchestra.objects.pods.images import docker_configs_of, format_pull_progress
-from orchestra.objects.printers.ages import duration
+from orchestra.objects.printers.ages import human_duration
 
 if TYPE_CHECKING:
     from orchestra.pb.images_v1_pb2 import Image
@@ -115,7 +115,7 @@ async def _list_images(session: Session) -> int:
     items = []
     for node, image in sorted(found, key=lambda each: (each[0], each[1].id)):
         repository, _, digest = image.id.partition("@")
-        used = "in use" if image.in_use else f"{duration(image.unused_seconds)} ago"
+        used = "in use" if image.in_use else f"{human_duration(image.unused_seconds)} ago"
         for name in image.names or [f"{repository}:<none>"]:
             rows.append([node, name, _digest_text(session, digest), size_text(image.size_bytes), used])
         fields = {field.name: getattr(image, field.name) for field in image.DESCRIPTOR.fields}

@@ -31,7 +31,7 @@ from orchestra.objects.kinds import NODE, name_of
 from orchestra.objects.nodes import reboots as stages
 from orchestra.objects.nodes.reboot_conditions import needs_reboot, why_unable
 from orchestra.objects.nodes.reboots import Reboot, reboot_of, write_reboot
-from orchestra.objects.printers.ages import since_ns
+from orchestra.objects.printers.ages import time_since_ns
 from orchestra.pb import core
 
 _UPDATE_ATTEMPTS_MAX: Final = 10
@@ -189,7 +189,7 @@ def _status_row(node: core.Node, now_ns: int) -> list[str]:
         name_of(node),
         required,
         reboot.stage,
-        since_ns(reboot.since * NS_PER_SECOND, now_ns),
+        time_since_ns(reboot.since * NS_PER_SECOND, now_ns),
         reboot.message,
     ]
 

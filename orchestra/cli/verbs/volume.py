@@ -24,7 +24,7 @@ from orchestra.cli.session import Session
 from orchestra.cli.verbs.volume_tasks import ClaimedVolume, describe_progress
 from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME
-from orchestra.objects.printers.ages import since_ns
+from orchestra.objects.printers.ages import time_since_ns
 from orchestra.objects.printers.storage import storage_amount
 from orchestra.objects.volumes import copies as record
 from orchestra.objects.volumes.copies import Copies, Copy, Task, read_copies, title
@@ -113,7 +113,7 @@ async def _cancel(session: Session) -> int:
 
 
 def _age(copy: Copy) -> str:
-    return since_ns(copy.time * NS_PER_SECOND, time.time_ns())
+    return time_since_ns(copy.time * NS_PER_SECOND, time.time_ns())
 
 
 def _copy_row(copy: Copy) -> list[str]:

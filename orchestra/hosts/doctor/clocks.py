@@ -11,7 +11,7 @@ from typing import Final
 
 from orchestra.hosts.doctor.facts import ClockOffset, MachineFacts
 from orchestra.objects.findings.finding import Finding
-from orchestra.objects.printers.ages import duration
+from orchestra.objects.printers.ages import human_duration
 
 # How far a clock may be off. Masters' clocks timestamp objects and start CronJobs. Those of other machines
 # only timestamp logs.
@@ -25,7 +25,7 @@ _SET_NTP: Final = "timedatectl set-ntp true"
 def own_clock_findings(facts: MachineFacts, is_master: bool) -> Iterator[Finding]:
     """Yields the problems of a machine's clock that are visible without comparing it with another clock."""
     if facts.system_age_seconds < -_DAY_SECONDS:
-        behind = duration(-facts.system_age_seconds)
+        behind = human_duration(-facts.system_age_seconds)
         yield _finding(facts, f"the clock is {behind} behind the date of the machine's own files")
     elif is_master and {"NTP=no", "NTPSynchronized=no"} <= facts.time_settings:
         yield _finding(facts, "nothing keeps the clock right, and masters' clocks should agree")
@@ -59,7 +59,9 @@ def clock_skew_findings(
     seconds = max(ahead, behind)
     if seconds > (_MASTER_SKEW_SECONDS_MAX if is_master else _OTHER_SKEW_SECONDS_MAX):
         direction = "ahead of" if ahead > 0 else "behind"
-        yield _finding(facts, f"the clock is at least {duration(int(seconds))} {direction} {reference_name}")
+        yield _finding(
+            facts, f"the clock is at least {human_duration(int(seconds))} {direction} {reference_name}"
+        )
 
 
 def _finding(facts: MachineFacts, problem: str) -> Finding:

@@ -13,7 +13,7 @@ from orchestra.objects.codec import served_json
 from orchestra.objects.copying import copy_of
 from orchestra.objects.docs.columns import COLUMN_DOCS
 from orchestra.objects.ownership.packing import public
-from orchestra.objects.printers.ages import since_ns
+from orchestra.objects.printers.ages import time_since_ns
 from orchestra.objects.syntax import jsonpath
 from orchestra.objects.times import parse_rfc3339
 from orchestra.pb import apiextensions
@@ -97,7 +97,7 @@ def _age(text: str, now_ns: int) -> str:
         seconds, nanos = parse_rfc3339(text) if text not in ("", "null") else (0, 0)
     except ValueError:
         return "<invalid>"
-    return since_ns(seconds * NS_PER_SECOND + nanos, now_ns)
+    return time_since_ns(seconds * NS_PER_SECOND + nanos, now_ns)
 
 
 def text_of(value: Any) -> str:

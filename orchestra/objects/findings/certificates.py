@@ -6,7 +6,7 @@ The diagnosis of sites (control/insight/route_checks) reports them.
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.network.https import Standing
-from orchestra.objects.printers.ages import duration
+from orchestra.objects.printers.ages import human_duration
 
 _WARNING_SECONDS = 14 * 86400
 
@@ -21,7 +21,7 @@ def standing_finding(obj: ApiObject, standing: Standing, now: int) -> Finding | 
     left = standing.expires - now
     # A short-lived certificate is near its end only well after its renewal was due.
     if standing.expires and left < min(_WARNING_SECONDS, (standing.expires - standing.begins) // 5):
-        when = f"expires in {duration(left)}" if left > 0 else "has expired"
+        when = f"expires in {human_duration(left)}" if left > 0 else "has expired"
         why = f": {standing.problem}" if standing.problem else ""
         return Finding(f"{what} {when}{why}", remedy, False)
     return Finding(f"{what} has a problem: {standing.problem}", remedy, False) if standing.problem else None

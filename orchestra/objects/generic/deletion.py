@@ -58,7 +58,7 @@ def finalizers_done(obj: ApiObject) -> bool:
         or metadata.deletionGracePeriodSeconds
     ):
         return False
-    return not strategy_of(kind_of(obj)).is_held(obj)
+    return not strategy_of(kind_of(obj)).is_removal_blocked(obj)
 
 
 def check_preconditions(kind: Kind, found: meta.ObjectMeta, options: meta.DeleteOptions) -> None:

@@ -105,7 +105,7 @@ def prepare_create(obj: ObjectT, *, now_ns: int, uid: str, name_suffix: str) -> 
     metadata.creationTimestamp.CopyFrom(time_from_ns(now_ns))
     if _has_generation(kind):
         metadata.generation = 1
-    if kind.has_status and not strategy_of(kind).keeps_status:
+    if kind.has_status and not strategy_of(kind).keeps_status_on_create:
         status = cast("ObjectWithStatus", created).status
         status.Clear()
         status.SetInParent()
@@ -133,7 +133,7 @@ def prepare_update(new: ObjectT, old: ObjectT, *, subresource: str, now_ns: int)
         updated = _status_replaced(kind, new, old)
     else:
         updated = _part_replaced(kind, new, old, subresource)
-    strategy_of(kind).stamp_subresource_update(updated, old, now_ns)
+    strategy_of(kind).set_subresource_timestamps(updated, old, now_ns)
     return updated
 
 

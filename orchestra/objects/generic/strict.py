@@ -30,7 +30,7 @@ _PROTECTED: Final = (
 def check_version_given(obj: ApiObject) -> None:
     """Raises Invalid for an update without a resourceVersion, if the object's kind demands one."""
     kind = kind_of(obj)
-    if not obj.metadata.resourceVersion and strategy_of(kind).update_needs_version:
+    if not obj.metadata.resourceVersion and strategy_of(kind).update_requires_resource_version:
         violation = Violation("metadata.resourceVersion", "Invalid value: 0: must be specified for an update")
         raise invalid(kind.resource, obj.metadata.name, [violation])
 
@@ -114,7 +114,9 @@ def write_metadata(updated: ApiObject, wanted: meta.ObjectMeta, subresource: str
     strategy = strategy_of(kind_of(updated))
     metadata = updated.metadata
     fields = (
-        strategy.status_metadata if subresource == "status" else strategy.subresources[subresource].metadata
+        strategy.metadata_writable_via_status
+        if subresource == "status"
+        else strategy.subresources[subresource].writable_metadata
     )
     for name in fields:
         if name == "annotations":

@@ -88,7 +88,7 @@ def column_definitions(kind: Kind) -> list[dict[str, Any]]:
 
 def cells(kind: Kind, obj: ApiObject, now_ns: int) -> list[Any]:
     """The `cells` of an object's row, one for each column."""
-    row = strategy_of(kind).row(obj, now_ns)
+    row = strategy_of(kind).table_row(obj, now_ns)
     return [_typed(row[column.at], column.actual) for column in _columns(kind)]
 
 

@@ -27,7 +27,7 @@ WARNINGS_MAX = 200
 def validate_written(obj: ApiObject, old: ApiObject | None) -> list[Violation]:
     """The violations of an object as its writer has sent it, which its defaults and `old` would hide."""
     errors = FieldErrors()
-    strategy_of(kind_of(obj)).validate_written(errors.lenient, obj, old)
+    strategy_of(kind_of(obj)).validate_before_defaults(errors.lenient, obj, old)
     return errors.violations
 
 

@@ -6,7 +6,7 @@ level of indentation.
 
 from typing import Any
 
-from orchestra.objects.printers.description import Description, moment
+from orchestra.objects.printers.description import Description, timestamp_text
 from orchestra.pb import autoscaling_v2 as v2
 
 
@@ -15,7 +15,7 @@ def describe_autoscaler(out: Description, obj: v2.HorizontalPodAutoscaler) -> No
     spec = obj.spec
     status = obj.status
     out.metadata(obj.metadata)
-    out.field("CreationTimestamp", moment(obj.metadata.creationTimestamp))
+    out.field("CreationTimestamp", timestamp_text(obj.metadata.creationTimestamp))
     out.field("Reference", f"{spec.scaleTargetRef.kind}/{spec.scaleTargetRef.name}")
     out.field("Metrics", "( current / target )")
     for index, metric in enumerate(spec.metrics):
@@ -28,8 +28,8 @@ def describe_autoscaler(out: Description, obj: v2.HorizontalPodAutoscaler) -> No
     out.field("Max replicas", spec.maxReplicas)
     if spec.HasField("behavior"):
         out.line("Behavior:")
-        _rules(out, "Scale Up", spec.behavior.scaleUp)
-        _rules(out, "Scale Down", spec.behavior.scaleDown)
+        _describe_scaling_rules(out, "Scale Up", spec.behavior.scaleUp)
+        _describe_scaling_rules(out, "Scale Down", spec.behavior.scaleDown)
     pods = f"{status.currentReplicas} current / {status.desiredReplicas} desired"
     out.field(f"{spec.scaleTargetRef.kind} pods", pods)
     if status.conditions:
@@ -65,7 +65,7 @@ def _metric_texts(type_: str, source: Any, current: v2.MetricValueStatus) -> tup
     return f"{name}  (as a percentage of request)", f"{share} / {target.averageUtilization}%"
 
 
-def _rules(out: Description, title: str, rules: v2.HPAScalingRules) -> None:
+def _describe_scaling_rules(out: Description, title: str, rules: v2.HPAScalingRules) -> None:
     out.line(f"{title}:", 1)
     if rules.HasField("stabilizationWindowSeconds"):
         out.line(f"Stabilization Window: {rules.stabilizationWindowSeconds} seconds", 2)

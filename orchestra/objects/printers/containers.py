@@ -6,7 +6,7 @@ The `describe` methods of pods and workloads call it, and so does `orchestra rol
 
 from collections.abc import Mapping, Sequence
 
-from orchestra.objects.printers.description import Description, moment
+from orchestra.objects.printers.description import Description, timestamp_text
 from orchestra.objects.printers.volumes import describe_volumes
 from orchestra.objects.quantity import parse_quantity
 from orchestra.pb import core, meta
@@ -29,10 +29,10 @@ def describe_containers(
     indent = " " if level else ""
     for spec in specs:
         out.line(f"{indent}{spec.name}:", 1)
-        _container(out, spec, by_name.get(spec.name), pod)
+        _describe_container(out, spec, by_name.get(spec.name), pod)
 
 
-def _container(
+def _describe_container(
     out: Description, spec: core.Container, status: core.ContainerStatus | None, pod: core.Pod | None
 ) -> None:
     if status is not None:
@@ -40,7 +40,7 @@ def _container(
     out.field("Image", spec.image, 2)
     if status is not None:
         out.field("Image ID", status.imageID, 2)
-    _ports(out, spec, status)
+    _describe_ports(out, spec, status)
     for name, words in (("Command", spec.command), ("Args", spec.args)):
         if words:
             out.line(f"{name}:", 2)
@@ -50,9 +50,9 @@ def _container(
     if spec.workingDir:
         out.field("Working Dir", spec.workingDir, 2)
     if status is not None:
-        _state(out, "State", status.state)
+        _describe_state(out, "State", status.state)
         if status.lastState.HasField("terminated"):
-            _state(out, "Last State", status.lastState)
+            _describe_state(out, "Last State", status.lastState)
         out.field("Ready", "True" if status.ready else "False", 2)
         out.field("Restart Count", status.restartCount, 2)
     for name, amounts in (("Limits", spec.resources.limits), ("Requests", spec.resources.requests)):
@@ -66,11 +66,11 @@ def _container(
     ):
         if spec.HasField(field):  # type: ignore[arg-type]
             out.field(name, probe_text(getattr(spec, field)), 2)
-    _environment(out, spec, pod)
-    _mounts(out, spec)
+    _describe_environment(out, spec, pod)
+    _describe_mounts(out, spec)
 
 
-def _ports(out: Description, spec: core.Container, status: core.ContainerStatus | None) -> None:
+def _describe_ports(out: Description, spec: core.Container, status: core.ContainerStatus | None) -> None:
     container_ports = []
     host_ports = []
     # The status lists the host ports that the node has assigned, which matter if the spec has none.
@@ -84,10 +84,10 @@ def _ports(out: Description, spec: core.Container, status: core.ContainerStatus 
     out.field(f"Host Port{plural}", ", ".join(host_ports) or "<none>", 2)
 
 
-def _state(out: Description, name: str, state: core.ContainerState) -> None:
+def _describe_state(out: Description, name: str, state: core.ContainerState) -> None:
     if state.HasField("running"):
         out.field(name, "Running", 2)
-        out.field("Started", moment(state.running.startedAt), 3)
+        out.field("Started", timestamp_text(state.running.startedAt), 3)
     elif state.HasField("terminated"):
         ended = state.terminated
         out.field(name, "Terminated", 2)
@@ -98,8 +98,8 @@ def _state(out: Description, name: str, state: core.ContainerState) -> None:
         out.field("Exit Code", ended.exitCode, 3)
         if ended.signal:
             out.field("Signal", ended.signal, 3)
-        out.field("Started", moment(ended.startedAt), 3)
-        out.field("Finished", moment(ended.finishedAt), 3)
+        out.field("Started", timestamp_text(ended.startedAt), 3)
+        out.field("Finished", timestamp_text(ended.finishedAt), 3)
     else:
         out.field(name, "Waiting", 2)
         if state.waiting.reason:
@@ -119,9 +119,9 @@ def int_or_string_text(port: meta.IntOrString) -> str:
     return port.strVal if port.type else str(port.intVal)
 
 
-def probe_text(found: core.Probe) -> str:
+def probe_text(probe: core.Probe) -> str:
     """Formats a probe as `http-get http://:8080/ delay=0s timeout=1s …`."""
-    handler = found.handler
+    handler = probe.handler
     if handler.HasField("exec"):
         check = f"exec [{' '.join(handler.exec.command)}]"
     elif handler.HasField("httpGet"):
@@ -135,12 +135,12 @@ def probe_text(found: core.Probe) -> str:
     else:
         check = "unknown"
     return (
-        f"{check} delay={found.initialDelaySeconds}s timeout={found.timeoutSeconds}s "
-        f"period={found.periodSeconds}s #success={found.successThreshold} #failure={found.failureThreshold}"
+        f"{check} delay={probe.initialDelaySeconds}s timeout={probe.timeoutSeconds}s "
+        f"period={probe.periodSeconds}s #success={probe.successThreshold} #failure={probe.failureThreshold}"
     )
 
 
-def _pod_field(pod: core.Pod | None, path: str) -> str:
+def _field_ref_value(pod: core.Pod | None, path: str) -> str:
     """Returns the value of the pod's field at a fieldRef's path, or "" if there is no such string."""
     if pod is None:
         return ""
@@ -153,7 +153,7 @@ def _pod_field(pod: core.Pod | None, path: str) -> str:
     return value if isinstance(value, str) else ""
 
 
-def _resource(spec: core.Container, selector: core.ResourceFieldSelector) -> str:
+def _resource_ref_value(spec: core.Container, selector: core.ResourceFieldSelector) -> str:
     """Returns the value of a resourceFieldRef: the quantity divided by the divisor, rounded up."""
     section, _, resource = selector.resource.partition(".")
     quantities = spec.resources.limits if section == "limits" else spec.resources.requests
@@ -163,7 +163,7 @@ def _resource(spec: core.Container, selector: core.ResourceFieldSelector) -> str
     return str(-(-parse_quantity(quantities[resource].string).nanos // divisor))
 
 
-def _environment(out: Description, spec: core.Container, pod: core.Pod | None) -> None:
+def _describe_environment(out: Description, spec: core.Container, pod: core.Pod | None) -> None:
     if spec.envFrom:
         out.line("Environment Variables from:", 2)
         for source in spec.envFrom:
@@ -177,33 +177,33 @@ def _environment(out: Description, spec: core.Container, pod: core.Pod | None) -
         return
     out.line("Environment:", 2)
     for variable in spec.env:
-        source_of = variable.valueFrom
+        value_from = variable.valueFrom
         if not variable.HasField("valueFrom"):
             out.field(variable.name, variable.value, 3)
-        elif source_of.HasField("fieldRef"):
-            path = source_of.fieldRef.fieldPath
-            version = source_of.fieldRef.apiVersion or "v1"
-            out.line(f"{variable.name}:\t{_pod_field(pod, path)} ({version}:{path})", 3)
-        elif source_of.HasField("resourceFieldRef"):
-            selector = source_of.resourceFieldRef
-            out.line(f"{variable.name}:\t{_resource(spec, selector)} ({selector.resource})", 3)
-        elif source_of.HasField("fileKeyRef"):
-            file = source_of.fileKeyRef
+        elif value_from.HasField("fieldRef"):
+            path = value_from.fieldRef.fieldPath
+            version = value_from.fieldRef.apiVersion or "v1"
+            out.line(f"{variable.name}:\t{_field_ref_value(pod, path)} ({version}:{path})", 3)
+        elif value_from.HasField("resourceFieldRef"):
+            selector = value_from.resourceFieldRef
+            out.line(f"{variable.name}:\t{_resource_ref_value(spec, selector)} ({selector.resource})", 3)
+        elif value_from.HasField("fileKeyRef"):
+            file = value_from.fileKeyRef
             where = f"of file '{file.path}' in volume '{file.volumeName}'"
             optional = str(file.optional).lower()
             out.line(f"{variable.name}:\t<set to the key '{file.key}' {where}>\tOptional: {optional}", 3)
         else:
-            if source_of.HasField("secretKeyRef"):
-                key: core.SecretKeySelector | core.ConfigMapKeySelector = source_of.secretKeyRef
+            if value_from.HasField("secretKeyRef"):
+                key: core.SecretKeySelector | core.ConfigMapKeySelector = value_from.secretKeyRef
                 where = f"in secret '{key.localObjectReference.name}'"
             else:
-                key = source_of.configMapKeyRef
+                key = value_from.configMapKeyRef
                 where = f"of config map '{key.localObjectReference.name}'"
             optional = str(key.optional).lower()
             out.line(f"{variable.name}:\t<set to the key '{key.key}' {where}>\tOptional: {optional}", 3)
 
 
-def _mounts(out: Description, spec: core.Container) -> None:
+def _describe_mounts(out: Description, spec: core.Container) -> None:
     out.line("Mounts:" + ("" if spec.volumeMounts else "\t<none>"), 2)
     for mount in sorted(spec.volumeMounts, key=lambda mount: mount.mountPath):
         flags = "ro" if mount.readOnly else "rw"
@@ -229,19 +229,19 @@ def toleration_texts(tolerations: Sequence[core.Toleration]) -> list[str]:
     return lines
 
 
-def describe_template(out: Description, found: core.PodTemplateSpec) -> None:
+def describe_template(out: Description, template: core.PodTemplateSpec) -> None:
     """Describes a pod template."""
     out.line("Pod Template:")
-    out.labels("Labels", found.metadata.labels, 1)
-    if found.metadata.annotations:
-        out.annotations(found.metadata.annotations, 1)
-    if found.spec.serviceAccountName:
-        out.field("Service Account", found.spec.serviceAccountName, 1)
-    if found.spec.initContainers:
-        describe_containers(out, "Init Containers", found.spec.initContainers, None, 1)
-    describe_containers(out, "Containers", found.spec.containers, None, 1)
-    describe_volumes(out, found.spec.volumes, 1)
-    if found.spec.priorityClassName:
-        out.field("Priority Class Name", found.spec.priorityClassName, 1)
-    out.labels("Node-Selectors", found.spec.nodeSelector, 1)
-    out.values("Tolerations", toleration_texts(found.spec.tolerations), 1)
+    out.labels("Labels", template.metadata.labels, 1)
+    if template.metadata.annotations:
+        out.annotations(template.metadata.annotations, 1)
+    if template.spec.serviceAccountName:
+        out.field("Service Account", template.spec.serviceAccountName, 1)
+    if template.spec.initContainers:
+        describe_containers(out, "Init Containers", template.spec.initContainers, None, 1)
+    describe_containers(out, "Containers", template.spec.containers, None, 1)
+    describe_volumes(out, template.spec.volumes, 1)
+    if template.spec.priorityClassName:
+        out.field("Priority Class Name", template.spec.priorityClassName, 1)
+    out.labels("Node-Selectors", template.spec.nodeSelector, 1)
+    out.values("Tolerations", toleration_texts(template.spec.tolerations), 1)

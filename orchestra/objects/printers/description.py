@@ -7,7 +7,7 @@ aligns and prints the collected lines. The helpers for Events are also used by `
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 
-from orchestra.objects.printers.ages import since
+from orchestra.objects.printers.ages import time_since
 from orchestra.pb import core, meta
 
 _HIDDEN_ANNOTATIONS = ("kubectl.kubernetes.io/last-applied-configuration",)
@@ -64,7 +64,7 @@ class Description:
                 lines.append(f"{key}: {value}")
         self.values("Annotations", lines, level)
 
-    def name(self, metadata: meta.ObjectMeta) -> None:
+    def name_and_namespace(self, metadata: meta.ObjectMeta) -> None:
         """Adds the object's name, and its namespace if it has one."""
         self.field("Name", metadata.name)
         if metadata.namespace:
@@ -72,7 +72,7 @@ class Description:
 
     def metadata(self, metadata: meta.ObjectMeta) -> None:
         """Adds the object's name, namespace, labels and annotations."""
-        self.name(metadata)
+        self.name_and_namespace(metadata)
         self.labels("Labels", metadata.labels)
         self.annotations(metadata.annotations)
 
@@ -120,7 +120,7 @@ class Description:
             self.line(f"{event.type}\t{event.reason}\t{interval}\t{source}\t{message}", 1)
 
 
-def moment(time: meta.Time) -> str:
+def timestamp_text(time: meta.Time) -> str:
     """Formats a time as `describe` shows it: `Mon, 02 Jan 2006 15:04:05 +0000`."""
     seconds = min(max(time.seconds, 0), _SECONDS_MAX)
     return datetime.fromtimestamp(seconds, UTC).strftime("%a, %d %b %Y %H:%M:%S +0000")
@@ -128,11 +128,11 @@ def moment(time: meta.Time) -> str:
 
 def event_interval(event: core.Event, now_ns: int) -> str:
     """Returns an Event's age, such as `5s`, or `5s (x3 over 2m)` if it has occurred several times."""
-    first = since(event.eventTime if event.HasField("eventTime") else event.firstTimestamp, now_ns)
+    first = time_since(event.eventTime if event.HasField("eventTime") else event.firstTimestamp, now_ns)
     if event.HasField("series"):
-        return f"{since(event.series.lastObservedTime, now_ns)} (x{event.series.count} over {first})"
+        return f"{time_since(event.series.lastObservedTime, now_ns)} (x{event.series.count} over {first})"
     if event.count > 1:
-        return f"{since(event.lastTimestamp, now_ns)} (x{event.count} over {first})"
+        return f"{time_since(event.lastTimestamp, now_ns)} (x{event.count} over {first})"
     return first
 
 

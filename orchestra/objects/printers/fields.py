@@ -23,7 +23,7 @@ _ACRONYMS = ("API", "CEL", "GUID", "ID", "IP", "OSB", "UID", "URL")
 _OMITTED_METADATA = ("name", "namespace", "labels", "annotations", "managedFields")
 
 
-def words(name: str) -> str:
+def field_title(name: str) -> str:
     """Converts a field name to a title: holderIdentity to `Holder Identity`, apiVersion to `API Version`."""
     return " ".join(map(_capitalize, _WORDS.findall(name))) or name
 
@@ -58,7 +58,7 @@ def describe_fields(
     for name in sorted(values):
         field = schema.by_name.get(name) if schema is not None else None
         nested_schema = field.schema if field is not None and not field.mapping else None
-        label = words(name) if schema is not None else name
+        label = field_title(name) if schema is not None else name
         value = values[name]
         if isinstance(value, Mapping):
             out.line(f"{label}:", level)

@@ -46,11 +46,11 @@ def describe_spec(out: Description, spec: networking.NetworkPolicySpec) -> None:
                 out.line(f"{peers_field.title()}: <any> (traffic not restricted by {peer_role})", 2)
             for peer in peers:
                 out.line(f"{peers_field.title()}:", 2)
-                _peer(out, peer)
+                _describe_peer(out, peer)
     out.line(f"Policy Types: {', '.join(spec.policyTypes) or '<none>'}", 1)
 
 
-def _peer(out: Description, peer: networking.NetworkPolicyPeer) -> None:
+def _describe_peer(out: Description, peer: networking.NetworkPolicyPeer) -> None:
     if peer.HasField("namespaceSelector"):
         out.line(f"NamespaceSelector: {selector_text(peer.namespaceSelector)}", 3)
     if peer.HasField("podSelector"):

@@ -3,19 +3,24 @@
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from orchestra.objects.printers.ages import since
+from orchestra.objects.printers.ages import time_since
 from orchestra.objects.printers.description import Description
 from orchestra.pb import meta
 
 if TYPE_CHECKING:
     from orchestra.pb import storage
 
-_SHORT = {"ReadWriteOnce": "RWO", "ReadOnlyMany": "ROX", "ReadWriteMany": "RWX", "ReadWriteOncePod": "RWOP"}
+_ABBREVIATIONS = {
+    "ReadWriteOnce": "RWO",
+    "ReadOnlyMany": "ROX",
+    "ReadWriteMany": "RWX",
+    "ReadWriteOncePod": "RWOP",
+}
 
 
-def access_modes(modes: Sequence[str]) -> str:
+def access_modes_text(modes: Sequence[str]) -> str:
     """Formats access modes as `RWO,ROX`: each mode appears once, in a fixed order."""
-    return ",".join(short for mode, short in _SHORT.items() if mode in modes)
+    return ",".join(short for mode, short in _ABBREVIATIONS.items() if mode in modes)
 
 
 def storage_amount(amounts: Mapping[str, meta.Quantity]) -> str:
@@ -23,7 +28,7 @@ def storage_amount(amounts: Mapping[str, meta.Quantity]) -> str:
     return amounts["storage"].string if "storage" in amounts else "0"
 
 
-def phase(obj: "storage.PersistentVolume | storage.PersistentVolumeClaim") -> str:
+def phase_text(obj: "storage.PersistentVolume | storage.PersistentVolumeClaim") -> str:
     """Returns the phase of a volume or claim, or `Terminating` if it is being deleted."""
     return "Terminating" if obj.metadata.HasField("deletionTimestamp") else str(obj.status.phase)
 
@@ -31,5 +36,5 @@ def phase(obj: "storage.PersistentVolume | storage.PersistentVolumeClaim") -> st
 def describe_phase(out: Description, obj: "storage.PersistentVolume | storage.PersistentVolumeClaim") -> None:
     """Writes the phase and, for an object that is being deleted, how long it has been terminating."""
     is_deleted = obj.metadata.HasField("deletionTimestamp")
-    lasts = f" (lasts {since(obj.metadata.deletionTimestamp, out.now_ns)})" if is_deleted else ""
-    out.field("Status", phase(obj) + lasts)
+    lasts = f" (lasts {time_since(obj.metadata.deletionTimestamp, out.now_ns)})" if is_deleted else ""
+    out.field("Status", phase_text(obj) + lasts)

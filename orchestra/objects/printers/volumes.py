@@ -31,16 +31,16 @@ def describe_volumes(out: Description, volumes: Sequence[core.Volume], level: in
     out.line("Volumes:", level)
     for volume in volumes:
         out.line((" " if level else "") + f"{volume.name}:", 1)
-        kind = next((field.name for field, _ in volume.volumeSource.ListFields()), "")
-        if not kind:
+        source_type = next((field.name for field, _ in volume.volumeSource.ListFields()), "")
+        if not source_type:
             out.line("<unknown>", 1)
             continue
-        out.field("Type", _TYPES.get(kind, kind[:1].upper() + kind[1:]), 2)
-        _fields(out, kind, volume.volumeSource)
+        out.field("Type", _TYPES.get(source_type, source_type[:1].upper() + source_type[1:]), 2)
+        _describe_source(out, source_type, volume.volumeSource)
 
 
-def _fields(out: Description, kind: str, source: core.VolumeSource) -> None:
-    match kind:
+def _describe_source(out: Description, source_type: str, source: core.VolumeSource) -> None:
+    match source_type:
         case "emptyDir":
             out.field("Medium", source.emptyDir.medium, 2)
             out.field("SizeLimit", source.emptyDir.sizeLimit.string or "<unset>", 2)
@@ -60,16 +60,16 @@ def _fields(out: Description, kind: str, source: core.VolumeSource) -> None:
                 out.line(f"{source_path} -> {item.path}", 3)
         case "projected":
             for part in source.projected.sources:
-                _projected(out, part)
+                _describe_projection(out, part)
         case "persistentVolumeClaim":
             out.field("ClaimName", source.persistentVolumeClaim.claimName, 2)
             out.field("ReadOnly", _true_or_false(source.persistentVolumeClaim.readOnly), 2)
         case _:
-            for name, value in to_json(getattr(source, kind)).items():
+            for name, value in to_json(getattr(source, source_type)).items():
                 out.field(name[:1].upper() + name[1:], value, 2)
 
 
-def _projected(out: Description, part: core.VolumeProjection) -> None:
+def _describe_projection(out: Description, part: core.VolumeProjection) -> None:
     if part.HasField("configMap"):
         out.field("ConfigMapName", part.configMap.localObjectReference.name, 2)
         out.field("Optional", _true_or_false(part.configMap.optional), 2)

@@ -16,8 +16,8 @@ class CustomStrategy(Strategy[ApiObject]):
     """
 
     has_generation = True
-    update_needs_version = True
-    status_metadata = ()
+    update_requires_resource_version = True
+    metadata_writable_via_status = ()
     # Custom objects may contain more JSON values than most built-in kinds.
     values_max = VALUES_MAX
 

@@ -17,8 +17,8 @@ Service = apiregistration.APIService
 class ApiServiceStrategy(Strategy[Service]):
     """The rules of APIServices."""
 
-    update_needs_version = True
-    status_metadata = ()
+    update_requires_resource_version = True
+    metadata_writable_via_status = ()
     name_syntax = "path_segment"
     has_generation = False
     columns = ("NAME", "SERVICE", "AVAILABLE", "AGE")
@@ -72,7 +72,7 @@ class ApiServiceStrategy(Strategy[Service]):
         for path, condition in with_paths("status.conditions", new.status.conditions):
             check_supported(errors, f"{path}.status", condition.status, ("True", "False", "Unknown"))
 
-    def row(self, obj: Service, now_ns: int) -> list[str]:
+    def table_row(self, obj: Service, now_ns: int) -> list[str]:
         service = obj.spec.service
         available = "Unknown"
         condition = availability(obj)

@@ -6,9 +6,9 @@ from typing import Final
 from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.kinds import ApiObject
-from orchestra.objects.printers.ages import age, duration
-from orchestra.objects.printers.description import Description, moment
-from orchestra.objects.strategies.strategy import WRITERS_METADATA, Strategy, Subresource
+from orchestra.objects.printers.ages import age, human_duration
+from orchestra.objects.printers.description import Description, timestamp_text
+from orchestra.objects.strategies.strategy import CLIENT_METADATA_FIELDS, Strategy, Subresource
 from orchestra.objects.times import time_from_ns
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb.certificates import CertificateSigningRequest as Request
@@ -40,8 +40,8 @@ DOCS = {
         "": "The request.",
         "request": "A PEM block of type CERTIFICATE REQUEST, in base64.",
         "signerName": f"The signer that should issue the certificate. The masters sign for {CLIENT_SIGNER}.",
-        "expirationSeconds": "The requested lifetime of the certificate: at least 600 seconds. The masters grant "
-        "up to a year.",
+        "expirationSeconds": "The requested lifetime of the certificate: at least 600 seconds. The masters "
+        "grant up to a year.",
         "usages": 'The key usages of the certificate, such as "client auth".',
         "username": "The user who created the request. The server sets it.",
         "uid": "Always empty, because users in Orchestra have no UIDs.",
@@ -49,8 +49,8 @@ DOCS = {
     },
     "CertificateSigningRequestStatus": {
         "": "The approval or denial, and the issued certificate.",
-        "conditions": "An approver sets Approved or Denied, and the signer sets Failed. These three cannot be "
-        "removed.",
+        "conditions": "An approver sets Approved or Denied, and the signer sets Failed. These three cannot "
+        "be removed.",
         "certificate": "The issued certificate and its intermediate certificates, as PEM in base64.",
     },
 }
@@ -101,7 +101,7 @@ def _state(request: Request) -> str:
 
 
 def _duration(request: Request) -> str:
-    return duration(request.spec.expirationSeconds) if request.spec.expirationSeconds else "<none>"
+    return human_duration(request.spec.expirationSeconds) if request.spec.expirationSeconds else "<none>"
 
 
 def _visible(texts: Iterable[str]) -> list[str]:
@@ -112,7 +112,7 @@ def _visible(texts: Iterable[str]) -> list[str]:
 class Approval(Subresource[Request]):
     """The subresource `approval`, through which an approver writes the request's conditions."""
 
-    metadata = WRITERS_METADATA
+    writable_metadata = CLIENT_METADATA_FIELDS
 
     def copy(self, target: Request, source: Request) -> None:
         target.status.ClearField("conditions")
@@ -153,7 +153,7 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
             if each.type in decided:
                 each.CopyFrom(decided[each.type])
 
-    def stamp_subresource_update(self, new: Request, old: Request, now_ns: int) -> None:
+    def set_subresource_timestamps(self, new: Request, old: Request, now_ns: int) -> None:
         now = time_from_ns(now_ns)
         since = {(each.type, each.status): each.lastTransitionTime for each in old.status.conditions}
         for each in new.status.conditions:
@@ -210,7 +210,7 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
         if signer.startswith("kubernetes.io/") and signer != CLIENT_SIGNER:
             yield Violation("spec.signerName", f"the masters sign only for {CLIENT_SIGNER}")
 
-    def row(self, obj: Request, now_ns: int) -> list[str]:
+    def table_row(self, obj: Request, now_ns: int) -> list[str]:
         about = obj.spec.signerName, obj.spec.username, _duration(obj), _state(obj)
         return [obj.metadata.name, age(obj.metadata, now_ns), *about]
 
@@ -218,7 +218,7 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
         from orchestra.objects.certificate_requests import applicant_of
 
         out.metadata(obj.metadata)
-        out.field("CreationTimestamp", moment(obj.metadata.creationTimestamp))
+        out.field("CreationTimestamp", timestamp_text(obj.metadata.creationTimestamp))
         out.field("Requesting User", obj.spec.username)
         out.field("Signer", obj.spec.signerName)
         out.field("Requested Duration", _duration(obj))

@@ -7,8 +7,10 @@ from orchestra.pb import rbac
 
 DOCS = {
     "ClusterRole": {
-        "": "Permissions that a RoleBinding grants in its namespace, or a ClusterRoleBinding in the whole cluster.",
-        "aggregationRule": "If set, a controller replaces the rules with the combined rules of other ClusterRoles.",
+        "": "Permissions that a RoleBinding grants in its namespace, or a ClusterRoleBinding in the whole "
+        "cluster.",
+        "aggregationRule": "If set, a controller replaces the rules with the combined rules of other "
+        "ClusterRoles.",
         "rules": role.DOCS["Role"]["rules"],
     },
     "AggregationRule": {
@@ -21,7 +23,7 @@ DOCS = {
 class ClusterRoleStrategy(role.RoleStrategy[rbac.ClusterRole]):
     """Like the strategy for Roles, but also allows nonResourceURLs and an aggregationRule."""
 
-    update_creates = True
+    allows_create_on_update = True
     docs = DOCS
 
     def validate(self, errors: FieldErrors, obj: rbac.ClusterRole) -> None:

@@ -15,7 +15,7 @@ DOCS = {
 class ClusterRoleBindingStrategy(role_binding.RoleBindingStrategy):
     """The strategy for RoleBindings, with the documentation of the cluster-scoped kind."""
 
-    update_creates = True
+    allows_create_on_update = True
     docs = DOCS
 
 

@@ -13,8 +13,8 @@ DOCS = {
     },
     "ClusterTrustBundleSpec": {
         "": "The certificates, and their signer.",
-        "signerName": "Optional. If it is example.com/shop, the bundle's name must begin with `example.com:shop:`, "
-        "and writing the bundle requires the permission `attest` on that signer.",
+        "signerName": "Optional. If it is example.com/shop, the bundle's name must begin with "
+        "`example.com:shop:`, and writing the bundle requires the permission `attest` on that signer.",
         "trustBundle": "The CA certificates, as PEM blocks of type CERTIFICATE.",
     },
 }
@@ -23,7 +23,7 @@ DOCS = {
 class ClusterTrustBundleStrategy(Strategy[ClusterTrustBundle]):
     """The strategy for ClusterTrustBundles. A bundle's name must begin with its signerName, if it has one."""
 
-    update_needs_version = True
+    update_requires_resource_version = True
     name_syntax = "path_segment"
     has_generation = False
     columns = ("NAME", "SIGNERNAME")
@@ -51,7 +51,7 @@ class ClusterTrustBundleStrategy(Strategy[ClusterTrustBundle]):
         if new.spec.signerName != old.spec.signerName:
             errors.immutable("spec.signerName", new.spec.signerName)
 
-    def row(self, obj: ClusterTrustBundle, now_ns: int) -> list[str]:
+    def table_row(self, obj: ClusterTrustBundle, now_ns: int) -> list[str]:
         return [obj.metadata.name, obj.spec.signerName or "<none>"]
 
 

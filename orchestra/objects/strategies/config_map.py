@@ -43,7 +43,7 @@ class ConfigMapStrategy(Strategy[core.ConfigMap]):
         changed = {"data": new.data != old.data, "binaryData": new.binaryData != old.binaryData}
         check_immutable(errors, new, old, changed)
 
-    def row(self, obj: core.ConfigMap, now_ns: int) -> list[str]:
+    def table_row(self, obj: core.ConfigMap, now_ns: int) -> list[str]:
         return [obj.metadata.name, str(len(obj.data) + len(obj.binaryData)), age(obj.metadata, now_ns)]
 
     def describe(self, out: Description, obj: core.ConfigMap, related: Sequence[ApiObject]) -> None:

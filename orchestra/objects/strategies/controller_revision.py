@@ -36,7 +36,7 @@ class ControllerRevisionStrategy(Strategy[apps.ControllerRevision]):
         if patch_in(new) != patch_in(old):
             errors.immutable("data", patch_in(new))
 
-    def row(self, obj: apps.ControllerRevision, now_ns: int) -> list[str]:
+    def table_row(self, obj: apps.ControllerRevision, now_ns: int) -> list[str]:
         controller = "<none>"
         for owner in obj.metadata.ownerReferences:
             if owner.controller:

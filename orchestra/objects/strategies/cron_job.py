@@ -7,8 +7,8 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.defaults import default_number, default_text, set_pod_spec_defaults
 from orchestra.objects.docs.jobs import JOB_SPEC_DOCS
 from orchestra.objects.kinds import ApiObject
-from orchestra.objects.printers.ages import age, since
-from orchestra.objects.printers.description import Description, moment
+from orchestra.objects.printers.ages import age, time_since
+from orchestra.objects.printers.description import Description, timestamp_text
 from orchestra.objects.printers.labels import container_cells, selector_text
 from orchestra.objects.strategies.job import describe_job_spec, job_warnings
 from orchestra.objects.strategies.strategy import Strategy
@@ -24,12 +24,13 @@ DOCS = {
     },
     "CronJobSpec": {
         "": "The schedule and the template of the jobs.",
-        "concurrencyPolicy": "What happens if the previous job is still running: Allow (the default) starts another, "
-        "Forbid does not, and Replace deletes the old job first.",
+        "concurrencyPolicy": "What happens if the previous job is still running: Allow (the default) starts "
+        "another, Forbid does not, and Replace deletes the old job first.",
         "failedJobsHistoryLimit": "How many failed jobs are kept. Default 1.",
         "jobTemplate": "The template of new jobs.",
         "schedule": "Five cron fields (30 2 * * 1-5), a name (@daily), or an interval (@every 90s).",
-        "startingDeadlineSeconds": "How long after its scheduled time a job may still start. Default: no limit.",
+        "startingDeadlineSeconds": "How long after its scheduled time a job may still start. Default: no "
+        "limit.",
         "successfulJobsHistoryLimit": "How many completed jobs are kept. Default 3.",
         "suspend": "If true, no new jobs are started. Running jobs continue.",
         "timeZone": "The time zone of the schedule, such as Europe/Berlin. Default UTC.",
@@ -101,7 +102,7 @@ class CronJobStrategy(Strategy[batch.CronJob]):
     def pod_template(self, obj: batch.CronJob) -> core.PodTemplateSpec:
         return obj.spec.jobTemplate.spec.template
 
-    def row(self, obj: batch.CronJob, now_ns: int) -> list[str]:
+    def table_row(self, obj: batch.CronJob, now_ns: int) -> list[str]:
         status = obj.status
         return [
             obj.metadata.name,
@@ -109,7 +110,7 @@ class CronJobStrategy(Strategy[batch.CronJob]):
             obj.spec.timeZone or "<none>",
             str(obj.spec.suspend),
             str(len(status.active)),
-            since(status.lastScheduleTime, now_ns) if status.HasField("lastScheduleTime") else "<none>",
+            time_since(status.lastScheduleTime, now_ns) if status.HasField("lastScheduleTime") else "<none>",
             age(obj.metadata, now_ns),
             *container_cells(self.pod_template(obj).spec.containers),
             selector_text(obj.spec.jobTemplate.spec.selector),
@@ -131,7 +132,7 @@ class CronJobStrategy(Strategy[batch.CronJob]):
             out.field("Starting Deadline Seconds", spec.startingDeadlineSeconds)
         describe_job_spec(out, spec.jobTemplate.spec)
         describe_template(out, self.pod_template(obj))
-        out.field("Last Schedule Time", moment(last) if last.seconds else "<unset>")
+        out.field("Last Schedule Time", timestamp_text(last) if last.seconds else "<unset>")
         out.field("Next Schedule Time", _next_time(spec, out.now_ns))
         out.field("Active Jobs", ", ".join(job.name for job in obj.status.active) or "<none>")
 
@@ -175,7 +176,7 @@ def _next_time(spec: batch.CronJobSpec, now_ns: int) -> str:
         time = parse_schedule(spec.schedule, spec.timeZone).next_after(now_ns // NS_PER_SECOND)
     except ValueError as problem:
         return f"<{problem}>"
-    return "<never>" if time is None else moment(meta.Time(seconds=time))
+    return "<never>" if time is None else timestamp_text(meta.Time(seconds=time))
 
 
 STRATEGY = CronJobStrategy()

@@ -19,8 +19,8 @@ _TOKEN_SECONDS_MIN = 600
 class CsiDriverStrategy(Strategy[storage.CSIDriver]):
     """The strategy for CSIDrivers. attachRequired and volumeLifecycleModes are immutable."""
 
-    update_needs_version = True
-    unheeded = (
+    update_requires_resource_version = True
+    no_effect_warning = (
         "Orchestra stores CSIDrivers, and its nodes call none: a pod that mounts such a volume cannot start"
     )
     columns = (
@@ -74,7 +74,7 @@ class CsiDriverStrategy(Strategy[storage.CSIDriver]):
         if new.spec.volumeLifecycleModes != old.spec.volumeLifecycleModes:
             errors.immutable("spec.volumeLifecycleModes", list(new.spec.volumeLifecycleModes))
 
-    def row(self, obj: storage.CSIDriver, now_ns: int) -> list[str]:
+    def table_row(self, obj: storage.CSIDriver, now_ns: int) -> list[str]:
         spec = obj.spec
         *flags, republishes = (str(getattr(spec, flag)).lower() for flag in _FLAGS[:4])
         return [

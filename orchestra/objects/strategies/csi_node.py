@@ -14,9 +14,9 @@ _NODE_ID_LENGTH_MAX = 256
 class CsiNodeStrategy(Strategy[storage.CSINode]):
     """The strategy for CSINodes. An update may add and remove drivers, but not modify an existing one."""
 
-    update_needs_version = True
+    update_requires_resource_version = True
     has_generation = False
-    unheeded = "Orchestra stores CSINodes, and its nodes call no CSI driver"
+    no_effect_warning = "Orchestra stores CSINodes, and its nodes call no CSI driver"
     columns = ("NAME", "DRIVERS", "AGE")
     docs = CSI_DOCS
 
@@ -46,7 +46,7 @@ class CsiNodeStrategy(Strategy[storage.CSINode]):
             if not same(driver, before.get(driver.name, driver)):
                 errors.immutable("spec.drivers", driver)
 
-    def row(self, obj: storage.CSINode, now_ns: int) -> list[str]:
+    def table_row(self, obj: storage.CSINode, now_ns: int) -> list[str]:
         return [obj.metadata.name, str(len(obj.spec.drivers)), age(obj.metadata, now_ns)]
 
 

@@ -15,7 +15,7 @@ from orchestra.pb import storage
 class CapacityStrategy(Strategy[storage.CSIStorageCapacity]):
     """The strategy for CSIStorageCapacities. nodeTopology and storageClassName are immutable."""
 
-    update_needs_version = True
+    update_requires_resource_version = True
     columns = ("NAME", "CREATED AT")
     docs = CSI_DOCS
 
@@ -41,7 +41,7 @@ class CapacityStrategy(Strategy[storage.CSIStorageCapacity]):
         for key in sorted(DEPRECATED_NODE_LABELS.keys() & obj.nodeTopology.matchLabels):
             yield Violation(f"nodeTopology.matchLabels.{key}", DEPRECATED_NODE_LABELS[key])
 
-    def row(self, obj: storage.CSIStorageCapacity, now_ns: int) -> list[str]:
+    def table_row(self, obj: storage.CSIStorageCapacity, now_ns: int) -> list[str]:
         return [obj.metadata.name, format_time(obj.metadata.creationTimestamp)]
 
 

@@ -43,8 +43,8 @@ VERSIONS_MAX = 100
 class DefinitionStrategy(Strategy[Definition]):
     """The strategy for CustomResourceDefinitions."""
 
-    update_needs_version = True
-    status_metadata = ()
+    update_requires_resource_version = True
+    metadata_writable_via_status = ()
     # Allow more JSON values than in other kinds: schemas are stored as text, so each value costs little.
     values_max = VALUES_MAX
     columns = ("NAME", "CREATED AT")
@@ -150,7 +150,7 @@ class DefinitionStrategy(Strategy[Definition]):
         known = self.warnings(old) if found else ()
         return [each for each in found if each not in known]
 
-    def kubernetes_path(self, obj: Definition) -> Callable[[str], str]:
+    def kubernetes_path_translator(self, obj: Definition) -> Callable[[str], str]:
         """Returns a function that converts field paths to those of Kubernetes' internal type."""
         versions = obj.spec.versions
         shared = {
@@ -169,7 +169,7 @@ class DefinitionStrategy(Strategy[Definition]):
 
         return translate
 
-    def row(self, obj: Definition, now_ns: int) -> list[str]:
+    def table_row(self, obj: Definition, now_ns: int) -> list[str]:
         return [obj.metadata.name, format_time(obj.metadata.creationTimestamp)]
 
 

@@ -10,7 +10,7 @@ from orchestra.objects.kinds import POD
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.labels import container_cells, labels_text, selector_text
-from orchestra.objects.strategies.strategy import Related, WorkloadStrategy
+from orchestra.objects.strategies.strategy import RelatedQuery, WorkloadStrategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import apps
 
@@ -132,7 +132,7 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
                 "a new pod cannot start while the old one holds the hostPort: use maxUnavailable",
             )
 
-    def row(self, obj: apps.DaemonSet, now_ns: int) -> list[str]:
+    def table_row(self, obj: apps.DaemonSet, now_ns: int) -> list[str]:
         status = obj.status
         pod = obj.spec.template.spec
         return [
@@ -148,15 +148,15 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
             selector_text(obj.spec.selector),
         ]
 
-    def related(self, obj: apps.DaemonSet) -> Related:
-        return Related(POD, obj.metadata.namespace, labels=self.pod_selector(obj))
+    def related_queries(self, obj: apps.DaemonSet) -> RelatedQuery:
+        return RelatedQuery(POD, obj.metadata.namespace, labels=self.pod_selector(obj))
 
     def describe(self, out: Description, obj: apps.DaemonSet, related: "Sequence[core.Pod]") -> None:
         from orchestra.objects.printers.containers import describe_template
         from orchestra.objects.strategies.replica_set import describe_pods
 
         status = obj.status
-        out.name(obj.metadata)
+        out.name_and_namespace(obj.metadata)
         out.field("Selector", selector_text(obj.spec.selector))
         out.field("Node-Selector", labels_text(obj.spec.template.spec.nodeSelector))
         out.labels("Labels", obj.metadata.labels)

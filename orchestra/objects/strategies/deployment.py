@@ -6,9 +6,9 @@ from orchestra.objects import intstr
 from orchestra.objects.defaults import default_number, default_text, set_pod_spec_defaults
 from orchestra.objects.kinds import REPLICA_SET
 from orchestra.objects.printers.ages import age
-from orchestra.objects.printers.description import Description, moment
+from orchestra.objects.printers.description import Description, timestamp_text
 from orchestra.objects.printers.labels import container_cells, selector_text
-from orchestra.objects.strategies.strategy import Related, WorkloadStrategy
+from orchestra.objects.strategies.strategy import RelatedQuery, WorkloadStrategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.workloads.scale_to_zero import sleep_text
 from orchestra.pb import apps
@@ -68,7 +68,7 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
     """
 
     name_is_used_in = "Pod names and hostnames"
-    status_metadata = ("annotations", "finalizers", "ownerReferences")
+    metadata_writable_via_status = ("annotations", "finalizers", "ownerReferences")
     columns = ("NAME", "READY", "UP-TO-DATE", "AVAILABLE", "AGE")
     wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")
     docs = DOCS
@@ -124,7 +124,7 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
 
         validate_status_counts(errors, new.status, old.status)
 
-    def row(self, obj: apps.Deployment, now_ns: int) -> list[str]:
+    def table_row(self, obj: apps.Deployment, now_ns: int) -> list[str]:
         return [
             obj.metadata.name,
             f"{obj.status.readyReplicas}/{obj.spec.replicas}",
@@ -135,16 +135,16 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
             selector_text(obj.spec.selector),
         ]
 
-    def related(self, obj: apps.Deployment) -> Related:
-        return Related(REPLICA_SET, obj.metadata.namespace, labels=self.pod_selector(obj))
+    def related_queries(self, obj: apps.Deployment) -> RelatedQuery:
+        return RelatedQuery(REPLICA_SET, obj.metadata.namespace, labels=self.pod_selector(obj))
 
     def describe(self, out: Description, obj: apps.Deployment, related: Sequence[apps.ReplicaSet]) -> None:
         from orchestra.objects.printers.containers import describe_template, int_or_string_text
 
         spec = obj.spec
         status = obj.status
-        out.name(obj.metadata)
-        out.field("CreationTimestamp", moment(obj.metadata.creationTimestamp))
+        out.name_and_namespace(obj.metadata)
+        out.field("CreationTimestamp", timestamp_text(obj.metadata.creationTimestamp))
         out.labels("Labels", obj.metadata.labels)
         out.annotations(obj.metadata.annotations)
         out.field("Selector", selector_text(spec.selector))

@@ -64,7 +64,7 @@ class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
     def is_new_generation(self, new: discovery.EndpointSlice, old: discovery.EndpointSlice) -> bool:
         return new.metadata.labels != old.metadata.labels
 
-    def validate_written(
+    def validate_before_defaults(
         self, errors: FieldErrors, obj: discovery.EndpointSlice, old: discovery.EndpointSlice | None
     ) -> None:
         for index, port in enumerate(obj.ports):
@@ -113,7 +113,7 @@ class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
             for number, address in enumerate(endpoint.addresses):
                 yield from ip_warnings(address, f"endpoints[{index}].addresses[{number}]")
 
-    def row(self, obj: discovery.EndpointSlice, now_ns: int) -> list[str]:
+    def table_row(self, obj: discovery.EndpointSlice, now_ns: int) -> list[str]:
         ports = [_port_cell(port) for port in obj.ports]
         addresses = [address for endpoint in obj.endpoints for address in endpoint.addresses]
         return [

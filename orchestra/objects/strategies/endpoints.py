@@ -50,7 +50,7 @@ DOCS = {
 class EndpointsStrategy(Strategy[core.Endpoints]):
     """The rules of Endpoints."""
 
-    update_creates = True
+    allows_create_on_update = True
     columns = ("NAME", "ENDPOINTS", "AGE")
     docs = DOCS
 
@@ -76,7 +76,7 @@ class EndpointsStrategy(Strategy[core.Endpoints]):
                 for number, address in enumerate(getattr(subset, field)):
                     yield from ip_warnings(address.ip, f"subsets[{index}].{field}[{number}].ip")
 
-    def row(self, obj: core.Endpoints, now_ns: int) -> list[str]:
+    def table_row(self, obj: core.Endpoints, now_ns: int) -> list[str]:
         ready = [
             host_port(address.ip, port) if port else address.ip
             for subset in obj.subsets

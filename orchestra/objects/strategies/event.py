@@ -4,8 +4,8 @@ from collections.abc import Sequence
 
 from orchestra.objects import names
 from orchestra.objects.kinds import ApiObject
-from orchestra.objects.printers.ages import since
-from orchestra.objects.printers.description import Description, moment
+from orchestra.objects.printers.ages import time_since
+from orchestra.objects.printers.description import Description, timestamp_text
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
@@ -36,8 +36,8 @@ _CLUSTER_NAMESPACES = ("default", "kube-system")
 class EventStrategy(Strategy[core.Event]):
     """An event is in the namespace of the object that it is about."""
 
-    expires = True
-    update_creates = True
+    has_time_to_live = True
+    allows_create_on_update = True
     name_syntax = "path_segment"
     columns = ("LAST SEEN", "TYPE", "REASON", "OBJECT", "MESSAGE")
     wide_columns = ("SUBOBJECT", "SOURCE", "FIRST SEEN", "COUNT", "NAME")
@@ -57,12 +57,12 @@ class EventStrategy(Strategy[core.Event]):
         if is_new:
             _validate_newer_form(errors.lenient, obj)
 
-    def row(self, obj: core.Event, now_ns: int) -> list[str]:
-        first = since(obj.firstTimestamp if obj.HasField("firstTimestamp") else obj.eventTime, now_ns)
-        last = since(obj.lastTimestamp, now_ns) if obj.HasField("lastTimestamp") else first
+    def table_row(self, obj: core.Event, now_ns: int) -> list[str]:
+        first = time_since(obj.firstTimestamp if obj.HasField("firstTimestamp") else obj.eventTime, now_ns)
+        last = time_since(obj.lastTimestamp, now_ns) if obj.HasField("lastTimestamp") else first
         count = obj.count or 1
         if obj.HasField("series"):
-            last = since(obj.series.lastObservedTime, now_ns)
+            last = time_since(obj.series.lastObservedTime, now_ns)
             count = obj.series.count
         source = obj.source.component or obj.reportingComponent
         host = obj.source.host or obj.reportingInstance
@@ -86,8 +86,8 @@ class EventStrategy(Strategy[core.Event]):
         out.field("Reason", obj.reason)
         out.field("Involved Object", f"{about.kind} {about.namespace}/{about.name}".replace(" /", " "))
         out.field("Count", obj.count)
-        out.field("First Timestamp", moment(obj.firstTimestamp))
-        out.field("Last Timestamp", moment(obj.lastTimestamp))
+        out.field("First Timestamp", timestamp_text(obj.firstTimestamp))
+        out.field("Last Timestamp", timestamp_text(obj.lastTimestamp))
         out.field("Source", f"{obj.source.component} {obj.source.host}".strip())
         out.field("Message", obj.message.strip())
 

@@ -26,7 +26,7 @@ _SUBJECTS = {"Group": "group", "ServiceAccount": "serviceAccount", "User": "user
 class FlowSchemaStrategy(Strategy[flowcontrol.FlowSchema]):
     """The rules of FlowSchemas."""
 
-    status_metadata = ()
+    metadata_writable_via_status = ()
     columns = ("NAME", "PRIORITYLEVEL", "MATCHINGPRECEDENCE", "DISTINGUISHERMETHOD", "AGE", "MISSINGPL")
     docs = FLOW_CONTROL_DOCS
 
@@ -69,7 +69,7 @@ class FlowSchemaStrategy(Strategy[flowcontrol.FlowSchema]):
     ) -> None:
         validate_condition_types(errors, new.status.conditions)
 
-    def row(self, obj: flowcontrol.FlowSchema, now_ns: int) -> list[str]:
+    def table_row(self, obj: flowcontrol.FlowSchema, now_ns: int) -> list[str]:
         return [
             obj.metadata.name,
             obj.spec.priorityLevelConfiguration.name,

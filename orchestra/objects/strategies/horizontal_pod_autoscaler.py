@@ -67,7 +67,7 @@ class AutoscalerStrategy(Strategy[v2.HorizontalPodAutoscaler]):
         errors.at_least("status.currentReplicas", new.status.currentReplicas, 0)
         errors.at_least("status.desiredReplicas", new.status.desiredReplicas, 0)
 
-    def row(self, obj: v2.HorizontalPodAutoscaler, now_ns: int) -> list[str]:
+    def table_row(self, obj: v2.HorizontalPodAutoscaler, now_ns: int) -> list[str]:
         spec = obj.spec
         seen = obj.status.currentMetrics
         targets = ", ".join(

@@ -12,7 +12,7 @@ from orchestra.objects.network.proxy_targets import SERVICE_NAME
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.service import endpoints_text
-from orchestra.objects.strategies.strategy import Related, Strategy
+from orchestra.objects.strategies.strategy import RelatedQuery, Strategy
 from orchestra.objects.validation.addresses import ip_problem, ip_warnings
 from orchestra.objects.validation.field_checks import check_not_empty, check_supported, with_paths
 from orchestra.objects.validation.ports import validate_port_number
@@ -97,7 +97,7 @@ class IngressStrategy(Strategy[networking.Ingress]):
         for index, ingress in enumerate(obj.status.loadBalancer.ingress):
             yield from ip_warnings(ingress.ip, f"status.loadBalancer.ingress[{index}]")
 
-    def row(self, obj: networking.Ingress, now_ns: int) -> list[str]:
+    def table_row(self, obj: networking.Ingress, now_ns: int) -> list[str]:
         return [
             obj.metadata.name,
             obj.spec.ingressClassName or "<none>",
@@ -107,16 +107,16 @@ class IngressStrategy(Strategy[networking.Ingress]):
             age(obj.metadata, now_ns),
         ]
 
-    def related(self, obj: networking.Ingress) -> list[Related]:
+    def related_queries(self, obj: networking.Ingress) -> list[RelatedQuery]:
         namespace = obj.metadata.namespace
         paths = (path for rule in obj.spec.rules for path in rule.ingressRuleValue.http.paths)
         backends = (obj.spec.defaultBackend, *(path.backend for path in paths))
         services = sorted({backend.service.name for backend in backends} - {""})
         if len(services) > _SERVICES_ASKED:
-            return [Related(SERVICE, namespace), Related(ENDPOINT_SLICE, namespace)]
+            return [RelatedQuery(SERVICE, namespace), RelatedQuery(ENDPOINT_SLICE, namespace)]
         return [
-            *(Related(SERVICE, namespace, fields=f"metadata.name={name}") for name in services),
-            *(Related(ENDPOINT_SLICE, namespace, labels=f"{SERVICE_NAME}={name}") for name in services),
+            *(RelatedQuery(SERVICE, namespace, fields=f"metadata.name={name}") for name in services),
+            *(RelatedQuery(ENDPOINT_SLICE, namespace, labels=f"{SERVICE_NAME}={name}") for name in services),
         ]
 
     def describe(self, out: Description, obj: networking.Ingress, related: Sequence[ApiObject]) -> None:

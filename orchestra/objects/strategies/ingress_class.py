@@ -48,7 +48,7 @@ class IngressClassStrategy(Strategy[networking.IngressClass]):
         if new.spec.controller != old.spec.controller:
             errors.immutable("spec.controller", new.spec.controller)
 
-    def row(self, obj: networking.IngressClass, now_ns: int) -> list[str]:
+    def table_row(self, obj: networking.IngressClass, now_ns: int) -> list[str]:
         given = obj.spec.parameters
         kind = f"{given.kind}.{given.apiGroup}" if given.apiGroup else given.kind
         parameters = f"{kind}/{given.name}" if obj.spec.HasField("parameters") else "<none>"

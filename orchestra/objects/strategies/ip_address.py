@@ -42,7 +42,7 @@ class IPAddressStrategy(Strategy[networking.IPAddress]):
         if new.spec.parentRef != old.spec.parentRef:
             errors.immutable("spec.parentRef", new.spec.parentRef)
 
-    def row(self, obj: networking.IPAddress, now_ns: int) -> list[str]:
+    def table_row(self, obj: networking.IPAddress, now_ns: int) -> list[str]:
         return [obj.metadata.name, parent_text(obj)]
 
 

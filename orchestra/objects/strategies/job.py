@@ -11,8 +11,8 @@ from orchestra.objects import names
 from orchestra.objects.defaults import default_number, default_text, set_pod_spec_defaults
 from orchestra.objects.docs.jobs import JOB_SPEC_DOCS
 from orchestra.objects.kinds import ApiObject
-from orchestra.objects.printers.ages import age, duration
-from orchestra.objects.printers.description import Description, moment
+from orchestra.objects.printers.ages import age, human_duration
+from orchestra.objects.printers.description import Description, timestamp_text
 from orchestra.objects.printers.labels import container_cells, selector_text
 from orchestra.objects.strategies.strategy import WorkloadStrategy
 from orchestra.objects.validation.violations import FieldErrors
@@ -79,7 +79,7 @@ class JobStrategy(WorkloadStrategy[batch.Job]):
     def prepare_update(self, new: batch.Job, old: batch.Job, now_ns: int) -> None:
         _generate_labels(new)
 
-    def validate_written(self, errors: FieldErrors, obj: batch.Job, old: batch.Job | None) -> None:
+    def validate_before_defaults(self, errors: FieldErrors, obj: batch.Job, old: batch.Job | None) -> None:
         for field in ("completionMode", "podReplacementPolicy"):
             errors.not_empty_if_set("spec", obj.spec, field)
 
@@ -109,7 +109,7 @@ class JobStrategy(WorkloadStrategy[batch.Job]):
         yield from super().warnings(obj)
         yield from job_warnings(obj.spec, "spec")
 
-    def row(self, obj: batch.Job, now_ns: int) -> list[str]:
+    def table_row(self, obj: batch.Job, now_ns: int) -> list[str]:
         spec = obj.spec
         queue = f"1 of {spec.parallelism}" if spec.parallelism > 1 else "1"
         return [
@@ -126,7 +126,7 @@ class JobStrategy(WorkloadStrategy[batch.Job]):
         from orchestra.objects.printers.containers import describe_template
 
         status = obj.status
-        out.name(obj.metadata)
+        out.name_and_namespace(obj.metadata)
         out.field("Selector", selector_text(obj.spec.selector))
         out.labels("Labels", obj.metadata.labels)
         out.annotations(obj.metadata.annotations)
@@ -134,9 +134,9 @@ class JobStrategy(WorkloadStrategy[batch.Job]):
         describe_job_spec(out, obj.spec)
         out.field("Suspend", str(obj.spec.suspend).lower())
         if status.HasField("startTime"):
-            out.field("Start Time", moment(status.startTime))
+            out.field("Start Time", timestamp_text(status.startTime))
         if status.HasField("completionTime"):
-            out.field("Completed At", moment(status.completionTime))
+            out.field("Completed At", timestamp_text(status.completionTime))
             out.field("Duration", _duration(obj, out.now_ns))
         ended = f"{status.succeeded} Succeeded / {status.failed} Failed"
         out.field("Pods Statuses", f"{status.active} Active ({status.ready} Ready) / {ended}")
@@ -198,7 +198,7 @@ def _duration(job: batch.Job, now_ns: int) -> str:
         return ""
     end = jobs.end_of(job)
     until = end.lastTransitionTime.seconds if end else now_ns // NS_PER_SECOND
-    return duration(until - job.status.startTime.seconds)
+    return human_duration(until - job.status.startTime.seconds)
 
 
 def describe_job_spec(out: Description, spec: batch.JobSpec) -> None:

@@ -27,8 +27,8 @@ DOCS = {
 class LeaseStrategy(Strategy[coordination.Lease]):
     """The server stores leases. Only the clients that compete for them act on their times."""
 
-    update_creates = True
-    update_needs_version = True
+    allows_create_on_update = True
+    update_requires_resource_version = True
     has_generation = False
     columns = ("NAME", "HOLDER", "AGE")
     docs = DOCS
@@ -45,7 +45,7 @@ class LeaseStrategy(Strategy[coordination.Lease]):
         if spec.preferredHolder and not spec.strategy:
             errors.forbidden("spec.preferredHolder", "may only be specified if `strategy` is defined")
 
-    def row(self, obj: coordination.Lease, now_ns: int) -> list[str]:
+    def table_row(self, obj: coordination.Lease, now_ns: int) -> list[str]:
         return [obj.metadata.name, obj.spec.holderIdentity, age(obj.metadata, now_ns)]
 
 

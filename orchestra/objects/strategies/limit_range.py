@@ -42,7 +42,7 @@ _TITLES = {
 class LimitRangeStrategy(Strategy[core.LimitRange]):
     """Rules of LimitRanges."""
 
-    update_creates = True
+    allows_create_on_update = True
     has_generation = False
     columns = ("NAME", "CREATED AT")
     describes_events = "if any"
@@ -73,11 +73,11 @@ class LimitRangeStrategy(Strategy[core.LimitRange]):
             if all(each.lenient for each in errors.violations):
                 _order(errors, path, item)
 
-    def row(self, obj: core.LimitRange, now_ns: int) -> list[str]:
+    def table_row(self, obj: core.LimitRange, now_ns: int) -> list[str]:
         return [obj.metadata.name, format_time(obj.metadata.creationTimestamp)]
 
     def describe(self, out: Description, obj: core.LimitRange, related: Sequence[ApiObject]) -> None:
-        out.name(obj.metadata)
+        out.name_and_namespace(obj.metadata)
         rows = []
         for item in obj.spec.limits:
             fields = [getattr(item, field) for field in _TITLES]

@@ -8,8 +8,8 @@ from orchestra.objects.defaults import default_text
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods.admission.pod_security import LABEL_PREFIX, LEVELS, MODES
 from orchestra.objects.printers.ages import age
-from orchestra.objects.printers.description import Description, moment
-from orchestra.objects.strategies.strategy import WRITERS_METADATA, Strategy, Subresource
+from orchestra.objects.printers.description import Description, timestamp_text
+from orchestra.objects.strategies.strategy import CLIENT_METADATA_FIELDS, Strategy, Subresource
 from orchestra.objects.validation.metadata import validate_finalizers
 from orchestra.objects.validation.violations import INVALID, FieldErrors
 from orchestra.pb import core
@@ -34,7 +34,7 @@ _PHASES = ("Active", "Terminating")
 class Finalize(Subresource[core.Namespace]):
     """`finalize` writes spec.finalizers."""
 
-    metadata = WRITERS_METADATA
+    writable_metadata = CLIENT_METADATA_FIELDS
     changes_generation = False
 
     def copy(self, target: core.Namespace, source: core.Namespace) -> None:
@@ -76,7 +76,7 @@ class NamespaceStrategy(Strategy[core.Namespace]):
     def prepare_delete(self, obj: core.Namespace) -> None:
         obj.status.phase = "Terminating"
 
-    def is_held(self, obj: core.Namespace) -> bool:
+    def is_removal_blocked(self, obj: core.Namespace) -> bool:
         return bool(obj.spec.finalizers)
 
     def validate(self, errors: FieldErrors, obj: core.Namespace) -> None:
@@ -104,7 +104,7 @@ class NamespaceStrategy(Strategy[core.Namespace]):
         elif not is_deleted and phase == "Terminating":
             errors.invalid("status.phase", phase, "may only be 'Active' if `deletionTimestamp` is empty")
 
-    def row(self, obj: core.Namespace, now_ns: int) -> list[str]:
+    def table_row(self, obj: core.Namespace, now_ns: int) -> list[str]:
         return [obj.metadata.name, obj.status.phase, age(obj.metadata, now_ns)]
 
     def describe(self, out: Description, obj: core.Namespace, related: Sequence[ApiObject]) -> None:
@@ -115,7 +115,13 @@ class NamespaceStrategy(Strategy[core.Namespace]):
             out.table(
                 ("Type", "Status", "LastTransitionTime", "Reason", "Message"),
                 (
-                    (each.type, each.status, moment(each.lastTransitionTime), each.reason, each.message)
+                    (
+                        each.type,
+                        each.status,
+                        timestamp_text(each.lastTransitionTime),
+                        each.reason,
+                        each.message,
+                    )
                     for each in obj.status.conditions
                 ),
             )

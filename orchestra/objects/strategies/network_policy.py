@@ -9,7 +9,7 @@ from orchestra.objects import intstr, names
 from orchestra.objects.docs.traffic import TRAFFIC_DOCS
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age
-from orchestra.objects.printers.description import Description, moment
+from orchestra.objects.printers.description import Description, timestamp_text
 from orchestra.objects.printers.labels import selector_text
 from orchestra.objects.printers.network_policies import describe_spec
 from orchestra.objects.strategies.strategy import Strategy
@@ -79,13 +79,13 @@ class NetworkPolicyStrategy(Strategy[networking.NetworkPolicy]):
                         yield Violation(where, "a block of IPv4 addresses in IPv6 form matches no connection")
 
     def describe(self, out: Description, obj: networking.NetworkPolicy, related: Sequence[ApiObject]) -> None:
-        out.name(obj.metadata)
-        out.field("Created on", moment(obj.metadata.creationTimestamp))
+        out.name_and_namespace(obj.metadata)
+        out.field("Created on", timestamp_text(obj.metadata.creationTimestamp))
         out.labels("Labels", obj.metadata.labels)
         out.annotations(obj.metadata.annotations)
         describe_spec(out, obj.spec)
 
-    def row(self, obj: networking.NetworkPolicy, now_ns: int) -> list[str]:
+    def table_row(self, obj: networking.NetworkPolicy, now_ns: int) -> list[str]:
         return [obj.metadata.name, selector_text(obj.spec.podSelector), age(obj.metadata, now_ns)]
 
 

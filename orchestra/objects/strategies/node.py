@@ -7,10 +7,10 @@ from orchestra.objects import names
 from orchestra.objects.kinds import POD
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.resources import is_extended
-from orchestra.objects.printers.ages import age, since
-from orchestra.objects.printers.description import Description, moment
+from orchestra.objects.printers.ages import age, time_since
+from orchestra.objects.printers.description import Description, timestamp_text
 from orchestra.objects.quantity import NANO, ZERO, Quantity, parse_quantity
-from orchestra.objects.strategies.strategy import Related, Strategy
+from orchestra.objects.strategies.strategy import RelatedQuery, Strategy
 from orchestra.objects.validation.addresses import cidr_problem, cidr_warnings, family_of
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core, meta
@@ -51,7 +51,7 @@ _RESOURCES = ("cpu", "memory", "ephemeral-storage")
 class NodeStrategy(Strategy[core.Node]):
     """An agent creates its node with the node's status."""
 
-    keeps_status = True
+    keeps_status_on_create = True
     has_generation = False
     columns = ("NAME", "STATUS", "ROLES", "AGE", "VERSION")
     wide_columns = ("INTERNAL-IP", "EXTERNAL-IP", "OS-IMAGE", "KERNEL-VERSION", "CONTAINER-RUNTIME")
@@ -133,7 +133,7 @@ class NodeStrategy(Strategy[core.Node]):
         for index, block in enumerate(obj.spec.podCIDRs):
             yield from cidr_warnings(block, f"spec.podCIDRs[{index}]")
 
-    def row(self, obj: core.Node, now_ns: int) -> list[str]:
+    def table_row(self, obj: core.Node, now_ns: int) -> list[str]:
         info = obj.status.nodeInfo
         return [
             obj.metadata.name,
@@ -148,17 +148,17 @@ class NodeStrategy(Strategy[core.Node]):
             info.containerRuntimeVersion or "<unknown>",
         ]
 
-    def related(self, obj: core.Node) -> Related:
-        return Related(POD, fields=f"spec.nodeName={obj.metadata.name}")
+    def related_queries(self, obj: core.Node) -> RelatedQuery:
+        return RelatedQuery(POD, fields=f"spec.nodeName={obj.metadata.name}")
 
     def describe(self, out: Description, obj: core.Node, related: Sequence[core.Pod]) -> None:
         from orchestra.objects.printers.containers import describe_resources
 
-        out.name(obj.metadata)
+        out.name_and_namespace(obj.metadata)
         out.field("Roles", _roles(obj))
         out.labels("Labels", obj.metadata.labels)
         out.annotations(obj.metadata.annotations)
-        out.field("CreationTimestamp", moment(obj.metadata.creationTimestamp))
+        out.field("CreationTimestamp", timestamp_text(obj.metadata.creationTimestamp))
         taints = sorted(map(_taint_text, obj.spec.taints), key=lambda text: text.rsplit(":", 1)[::-1])
         out.values("Taints", taints)
         out.field("Unschedulable", str(obj.spec.unschedulable).lower())
@@ -225,8 +225,8 @@ def _describe_conditions(out: Description, node: core.Node) -> None:
             (
                 f"{each.type} ",
                 f"{each.status} ",
-                f"{moment(each.lastHeartbeatTime)} ",
-                f"{moment(each.lastTransitionTime)} ",
+                f"{timestamp_text(each.lastHeartbeatTime)} ",
+                f"{timestamp_text(each.lastTransitionTime)} ",
                 f"{each.reason} ",
                 each.message,
             )
@@ -261,7 +261,7 @@ def _describe_pods(out: Description, node: core.Node, pods: Sequence[core.Pod]) 
             for name in ("cpu", "memory")
             for which in ("requests", "limits")
         ]
-        created = since(pod.metadata.creationTimestamp, out.now_ns)
+        created = time_since(pod.metadata.creationTimestamp, out.now_ns)
         rows.append((pod.metadata.namespace, pod.metadata.name, "", *shares, created))
     out.table(
         ("Namespace", "Name", "", "CPU Requests", "CPU Limits", "Memory Requests", "Memory Limits", "Age"),

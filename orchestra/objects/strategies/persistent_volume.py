@@ -9,7 +9,7 @@ from orchestra.objects.defaults import default_text, set_source_defaults
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
-from orchestra.objects.printers.storage import access_modes, describe_phase, phase, storage_amount
+from orchestra.objects.printers.storage import access_modes_text, describe_phase, phase_text, storage_amount
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.times import time_from_ns
 from orchestra.objects.validation.violations import FieldErrors
@@ -81,7 +81,7 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
         if new.status.phase == old.status.phase and not new.status.HasField("lastPhaseTransitionTime"):
             copy_field("lastPhaseTransitionTime", new.status, old.status)
 
-    def validate_written(
+    def validate_before_defaults(
         self, errors: FieldErrors, obj: storage.PersistentVolume, old: storage.PersistentVolume | None
     ) -> None:
         errors.not_empty_if_set("spec", obj.spec, "volumeMode")
@@ -177,14 +177,14 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
             yield Violation(path, f"The Recycle reclaim policy is deprecated. {advice}")
             yield Violation(path, "Recycle keeps the data, as Retain does")
 
-    def row(self, obj: storage.PersistentVolume, now_ns: int) -> list[str]:
+    def table_row(self, obj: storage.PersistentVolume, now_ns: int) -> list[str]:
         spec = obj.spec
         return [
             obj.metadata.name,
             storage_amount(spec.capacity),
-            access_modes(spec.accessModes),
+            access_modes_text(spec.accessModes),
             spec.persistentVolumeReclaimPolicy,
-            phase(obj),
+            phase_text(obj),
             _claim_text(spec),
             class_of(obj),
             spec.volumeAttributesClassName if spec.HasField("volumeAttributesClassName") else _UNSET,
@@ -203,7 +203,7 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
         describe_phase(out, obj)
         out.field("Claim", _claim_text(spec))
         out.field("Reclaim Policy", spec.persistentVolumeReclaimPolicy)
-        out.field("Access Modes", access_modes(spec.accessModes))
+        out.field("Access Modes", access_modes_text(spec.accessModes))
         out.field("VolumeMode", spec.volumeMode)
         out.field("Capacity", storage_amount(spec.capacity))
         _describe_node_affinity(out, spec)

@@ -8,8 +8,8 @@ from orchestra.objects.defaults import default_text
 from orchestra.objects.kinds import POD
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
-from orchestra.objects.printers.storage import access_modes, describe_phase, phase, storage_amount
-from orchestra.objects.strategies.strategy import Related, Strategy
+from orchestra.objects.printers.storage import access_modes_text, describe_phase, phase_text, storage_amount
+from orchestra.objects.strategies.strategy import RelatedQuery, Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.volumes import CLASS_ANNOTATION, claim_names, class_of, storage_bytes
 from orchestra.pb import core, storage
@@ -64,7 +64,7 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
             if old.spec.HasField(field) and not new.spec.HasField(field):
                 setattr(new.spec, field, getattr(old.spec, field))
 
-    def validate_written(
+    def validate_before_defaults(
         self,
         errors: FieldErrors,
         obj: storage.PersistentVolumeClaim,
@@ -124,22 +124,22 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
         yield from class_annotation_warnings(obj.metadata)
         yield from fractional_byte_warnings(obj.spec.resources, "spec.resources")
 
-    def row(self, obj: storage.PersistentVolumeClaim, now_ns: int) -> list[str]:
+    def table_row(self, obj: storage.PersistentVolumeClaim, now_ns: int) -> list[str]:
         spec = obj.spec
         return [
             obj.metadata.name,
-            phase(obj),
+            phase_text(obj),
             spec.volumeName,
             storage_amount(obj.status.capacity) if spec.volumeName else "",
-            access_modes(obj.status.accessModes) if spec.volumeName else "",
+            access_modes_text(obj.status.accessModes) if spec.volumeName else "",
             class_of(obj),
             spec.volumeAttributesClassName if spec.HasField("volumeAttributesClassName") else _UNSET,
             age(obj.metadata, now_ns),
             spec.volumeMode or _UNSET,
         ]
 
-    def related(self, obj: storage.PersistentVolumeClaim) -> Related:
-        return Related(POD, obj.metadata.namespace)
+    def related_queries(self, obj: storage.PersistentVolumeClaim) -> RelatedQuery:
+        return RelatedQuery(POD, obj.metadata.namespace)
 
     def describe(
         self, out: Description, obj: storage.PersistentVolumeClaim, related: Sequence[core.Pod]
@@ -147,7 +147,7 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
         from orchestra.objects.printers.fields import describe_message
 
         spec = obj.spec
-        out.name(obj.metadata)
+        out.name_and_namespace(obj.metadata)
         out.field("StorageClass", class_of(obj))
         describe_phase(out, obj)
         out.field("Volume", spec.volumeName)
@@ -155,7 +155,7 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
         out.annotations(obj.metadata.annotations)
         out.field("Finalizers", f"[{' '.join(obj.metadata.finalizers)}]")
         out.field("Capacity", storage_amount(obj.status.capacity) if spec.volumeName else "")
-        out.field("Access Modes", access_modes(obj.status.accessModes) if spec.volumeName else "")
+        out.field("Access Modes", access_modes_text(obj.status.accessModes) if spec.volumeName else "")
         out.field("VolumeMode", spec.volumeMode)
         if spec.dataSource.name:
             out.line("DataSource:")

@@ -7,7 +7,7 @@ from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods.fencing import default_grace_seconds
 from orchestra.objects.pods.isolation import CONFINED, is_confined
 from orchestra.objects.pods.phases import FINISHED
-from orchestra.objects.printers.ages import age, since, since_ns, time_ns
+from orchestra.objects.printers.ages import age, time_ns, time_since, time_since_ns
 from orchestra.objects.strategies.strategy import Strategy, Subresource
 from orchestra.pb import core, meta
 
@@ -73,7 +73,7 @@ class PodStrategy(Strategy[core.Pod]):
     """Pod specs are also part of templates: their defaults, rules and docs are in modules of their own."""
 
     name_is_used_in = "the Pod's hostname"
-    status_metadata = ("labels", "annotations", "finalizers")
+    metadata_writable_via_status = ("labels", "annotations", "finalizers")
     subresources = SUBRESOURCES
     columns = ("NAME", "READY", "STATUS", "RESTARTS", "AGE")
     wide_columns = ("IP", "NODE", "NOMINATED NODE", "READINESS GATES")
@@ -144,7 +144,7 @@ class PodStrategy(Strategy[core.Pod]):
         )
         return 1 if grace < 0 else min(int(grace), GRACE_SECONDS_MAX)
 
-    def validate_written(self, errors: "FieldErrors", obj: core.Pod, old: core.Pod | None) -> None:
+    def validate_before_defaults(self, errors: "FieldErrors", obj: core.Pod, old: core.Pod | None) -> None:
         for index, volume in enumerate(obj.spec.volumes):
             if volume.volumeSource.HasField("ephemeral"):
                 path = f"spec.volumes[{index}].ephemeral.volumeClaimTemplate.spec"
@@ -197,12 +197,12 @@ class PodStrategy(Strategy[core.Pod]):
             for index, address in enumerate(getattr(obj.status, field)):
                 yield from ip_warnings(address.ip, f"status.{field}[{index}].ip")
 
-    def row(self, obj: core.Pod, now_ns: int) -> list[str]:
+    def table_row(self, obj: core.Pod, now_ns: int) -> list[str]:
         status, ready, restarts, last = summary_of(obj)
         total = len(obj.spec.containers) + sum(map(_is_sidecar, obj.spec.initContainers))
         restarted = str(restarts)
         if restarts and last:
-            restarted = f"{restarts} ({since_ns(last, now_ns)} ago)"
+            restarted = f"{restarts} ({time_since_ns(last, now_ns)} ago)"
         gates = "<none>"
         if obj.spec.readinessGates:
             met = {each.type for each in obj.status.conditions if each.status == "True"}
@@ -224,12 +224,12 @@ class PodStrategy(Strategy[core.Pod]):
     def describe(self, out: "Description", obj: core.Pod, related: Sequence[ApiObject]) -> None:
         from orchestra.objects.pods.qos import qos_class
         from orchestra.objects.printers.containers import describe_containers, toleration_texts
-        from orchestra.objects.printers.description import moment
+        from orchestra.objects.printers.description import timestamp_text
         from orchestra.objects.printers.volumes import describe_volumes
 
         spec = obj.spec
         status = obj.status
-        out.name(obj.metadata)
+        out.name_and_namespace(obj.metadata)
         if spec.HasField("priority"):
             out.field("Priority", spec.priority)
         for name, value in (
@@ -241,7 +241,7 @@ class PodStrategy(Strategy[core.Pod]):
                 out.field(name, value)
         out.field("Node", f"{spec.nodeName}/{status.hostIP}" if spec.nodeName else "<none>")
         if status.HasField("startTime"):
-            out.field("Start Time", moment(status.startTime))
+            out.field("Start Time", timestamp_text(status.startTime))
         out.labels("Labels", obj.metadata.labels)
         out.annotations(obj.metadata.annotations)
         _describe_status(out, obj)
@@ -280,7 +280,7 @@ def _keep_resize_policy(new: core.Container, old: core.Container) -> None:
 def _describe_status(out: "Description", pod: core.Pod) -> None:
     status = pod.status
     if pod.metadata.HasField("deletionTimestamp") and status.phase not in FINISHED:
-        out.field("Status", f"Terminating (lasts {since(pod.metadata.deletionTimestamp, out.now_ns)})")
+        out.field("Status", f"Terminating (lasts {time_since(pod.metadata.deletionTimestamp, out.now_ns)})")
         out.field("Termination Grace Period", f"{pod.metadata.deletionGracePeriodSeconds}s")
     else:
         out.field("Status", status.phase)

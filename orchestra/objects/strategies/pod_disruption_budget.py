@@ -52,7 +52,7 @@ _COUNTS = {
 class PodDisruptionBudgetStrategy(Strategy[policy.PodDisruptionBudget]):
     """Rules of PodDisruptionBudgets."""
 
-    update_needs_version = True
+    update_requires_resource_version = True
     name_syntax = "path_segment"
     columns = ("NAME", "MIN AVAILABLE", "MAX UNAVAILABLE", "ALLOWED DISRUPTIONS", "AGE")
     docs = DOCS
@@ -83,7 +83,7 @@ class PodDisruptionBudgetStrategy(Strategy[policy.PodDisruptionBudget]):
         if new.status.conditions != old.status.conditions:
             validate_conditions(errors.lenient, new.status.conditions, "status.conditions")
 
-    def row(self, obj: policy.PodDisruptionBudget, now_ns: int) -> list[str]:
+    def table_row(self, obj: policy.PodDisruptionBudget, now_ns: int) -> list[str]:
         bounds = _bounds(obj)
         cells = (str(intstr.value_of(bounds[field])) if field in bounds else "N/A" for field in _BOUNDS)
         return [obj.metadata.name, *cells, str(obj.status.disruptionsAllowed), age(obj.metadata, now_ns)]
@@ -91,7 +91,7 @@ class PodDisruptionBudgetStrategy(Strategy[policy.PodDisruptionBudget]):
     def describe(
         self, out: Description, obj: policy.PodDisruptionBudget, related: Sequence[ApiObject]
     ) -> None:
-        out.name(obj.metadata)
+        out.name_and_namespace(obj.metadata)
         for field, value in _bounds(obj).items():
             out.field(_BOUNDS[field], str(intstr.value_of(value)))
         out.field(

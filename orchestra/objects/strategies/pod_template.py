@@ -40,7 +40,7 @@ class PodTemplateStrategy(Strategy[core.PodTemplate]):
     def pod_template(self, obj: core.PodTemplate) -> core.PodTemplateSpec:
         return obj.template
 
-    def row(self, obj: core.PodTemplate, now_ns: int) -> list[str]:
+    def table_row(self, obj: core.PodTemplate, now_ns: int) -> list[str]:
         template = obj.template
         return [
             obj.metadata.name,

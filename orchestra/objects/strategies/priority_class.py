@@ -29,7 +29,7 @@ class PriorityClassStrategy(Strategy[scheduling.PriorityClass]):
     def set_defaults(self, obj: scheduling.PriorityClass) -> None:
         default_text(obj, "preemptionPolicy", "PreemptLowerPriority")
 
-    def validate_written(
+    def validate_before_defaults(
         self, errors: FieldErrors, obj: scheduling.PriorityClass, old: scheduling.PriorityClass | None
     ) -> None:
         if obj.HasField("preemptionPolicy") and not obj.preemptionPolicy:
@@ -58,7 +58,7 @@ class PriorityClassStrategy(Strategy[scheduling.PriorityClass]):
         if new.preemptionPolicy != old.preemptionPolicy:
             errors.immutable("preemptionPolicy", new.preemptionPolicy)
 
-    def row(self, obj: scheduling.PriorityClass, now_ns: int) -> list[str]:
+    def table_row(self, obj: scheduling.PriorityClass, now_ns: int) -> list[str]:
         default = str(obj.globalDefault).lower()
         return [obj.metadata.name, str(obj.value), default, age(obj.metadata, now_ns), obj.preemptionPolicy]
 

@@ -27,7 +27,7 @@ _HASH_BITS = 60
 class PriorityLevelStrategy(Strategy[Level]):
     """The rules of priority levels."""
 
-    status_metadata = ()
+    metadata_writable_via_status = ()
     columns = ("NAME", "TYPE", "NOMINALCONCURRENCYSHARES", "QUEUES", "HANDSIZE", "QUEUELENGTHLIMIT", "AGE")
     docs = FLOW_CONTROL_DOCS
 
@@ -69,7 +69,7 @@ class PriorityLevelStrategy(Strategy[Level]):
     def validate_status_update(self, errors: FieldErrors, new: Level, old: Level) -> None:
         validate_condition_types(errors, new.status.conditions)
 
-    def row(self, obj: Level, now_ns: int) -> list[str]:
+    def table_row(self, obj: Level, now_ns: int) -> list[str]:
         limited = obj.spec.limited
         response = limited.limitResponse
         return [

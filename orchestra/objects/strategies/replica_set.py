@@ -8,7 +8,7 @@ from orchestra.objects.kinds import POD
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.labels import container_cells, selector_text
-from orchestra.objects.strategies.strategy import Related, WorkloadStrategy
+from orchestra.objects.strategies.strategy import RelatedQuery, WorkloadStrategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.workloads.scale_to_zero import sleep_text
 from orchestra.pb import apps, core
@@ -58,7 +58,7 @@ class ReplicasStrategy(WorkloadStrategy[ReplicasT]):
 
         validate_status_counts(errors, new.status, old.status)
 
-    def row(self, obj: ReplicasT, now_ns: int) -> list[str]:
+    def table_row(self, obj: ReplicasT, now_ns: int) -> list[str]:
         return [
             obj.metadata.name,
             str(obj.spec.replicas),
@@ -73,13 +73,13 @@ class ReplicasStrategy(WorkloadStrategy[ReplicasT]):
         # The strategy of ReplicationControllers, whose selector is a map, overrides this.
         return selector_text(cast("meta.LabelSelector", obj.spec.selector))
 
-    def related(self, obj: ReplicasT) -> Related:
-        return Related(POD, obj.metadata.namespace, labels=self.pod_selector(obj))
+    def related_queries(self, obj: ReplicasT) -> RelatedQuery:
+        return RelatedQuery(POD, obj.metadata.namespace, labels=self.pod_selector(obj))
 
     def describe(self, out: Description, obj: ReplicasT, related: Sequence[core.Pod]) -> None:
         from orchestra.objects.printers.containers import describe_template
 
-        out.name(obj.metadata)
+        out.name_and_namespace(obj.metadata)
         out.field("Selector", self._selector_text(obj))
         out.labels("Labels", obj.metadata.labels)
         out.annotations(obj.metadata.annotations)

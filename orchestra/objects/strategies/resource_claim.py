@@ -28,7 +28,7 @@ class ResourceClaimStrategy(Strategy[resource.ResourceClaim]):
     Source: Kubernetes' ValidateResourceClaim and ValidateResourceClaimStatusUpdate.
     """
 
-    status_metadata = ()
+    metadata_writable_via_status = ()
     has_generation = False
     columns = ("NAME", "STATE", "AGE")
     docs = DOCS
@@ -74,7 +74,7 @@ class ResourceClaimStrategy(Strategy[resource.ResourceClaim]):
                     f"status.devices[{index}]", device.device, "must be an allocated device in the claim"
                 )
 
-    def row(self, obj: resource.ResourceClaim, now_ns: int) -> list[str]:
+    def table_row(self, obj: resource.ResourceClaim, now_ns: int) -> list[str]:
         is_deleted = obj.metadata.HasField("deletionTimestamp")
         states = ["deleted"] if is_deleted else []
         if obj.status.HasField("allocation"):

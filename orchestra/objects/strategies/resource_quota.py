@@ -94,14 +94,14 @@ class ResourceQuotaStrategy(Strategy[core.ResourceQuota]):
             if "/" in name and kind_using(name) is None and not may_be_custom:
                 yield Violation(f"spec.hard[{name}]", f"bounds nothing: resources are named like {_EXAMPLES}")
 
-    def row(self, obj: core.ResourceQuota, now_ns: int) -> list[str]:
+    def table_row(self, obj: core.ResourceQuota, now_ns: int) -> list[str]:
         cells = [f"{name}: {used}/{hard}" for name, used, hard in _rows(obj)]
         requests = ", ".join(cell for cell in cells if not cell.startswith("limits."))
         limits = ", ".join(cell for cell in cells if cell.startswith("limits."))
         return [obj.metadata.name, requests, limits, age(obj.metadata, now_ns)]
 
     def describe(self, out: Description, obj: core.ResourceQuota, related: Sequence[ApiObject]) -> None:
-        out.name(obj.metadata)
+        out.name_and_namespace(obj.metadata)
         if scopes := [" ".join((r.scopeName, r.operator, *r.values)) for r in requirements_of(obj)]:
             out.field("Scopes", ", ".join(each.removesuffix(" Exists") for each in scopes))
         out.line("Resources:")

@@ -80,7 +80,7 @@ class ResourceSliceStrategy(Strategy[resource.ResourceSlice]):
         if new.spec.nodeName != old.spec.nodeName:
             errors.immutable("spec.nodeName", new.spec.nodeName)
 
-    def row(self, obj: resource.ResourceSlice, now_ns: int) -> list[str]:
+    def table_row(self, obj: resource.ResourceSlice, now_ns: int) -> list[str]:
         spec = obj.spec
         return [obj.metadata.name, spec.nodeName, spec.driver, spec.pool.name, age(obj.metadata, now_ns)]
 

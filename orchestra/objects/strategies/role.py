@@ -49,7 +49,7 @@ RoleT = TypeVar("RoleT", bound=rbac.Role | rbac.ClusterRole)
 class RoleStrategy(Strategy[RoleT]):
     """Also the base of ClusterRole's."""
 
-    update_creates = True
+    allows_create_on_update = True
     name_syntax = "path_segment"
     columns = ("NAME", "CREATED AT")
     describes_events = "never"
@@ -73,7 +73,7 @@ class RoleStrategy(Strategy[RoleT]):
             if not urls and not rule.resources:
                 errors.required(f"{path}.resources", "resource rules must supply at least one resource")
 
-    def row(self, obj: RoleT, now_ns: int) -> list[str]:
+    def table_row(self, obj: RoleT, now_ns: int) -> list[str]:
         return [obj.metadata.name, format_time(obj.metadata.creationTimestamp)]
 
     def describe(self, out: Description, obj: RoleT, related: Sequence[ApiObject]) -> None:

@@ -40,7 +40,7 @@ DOCS = {
 class RoleBindingStrategy(Strategy["RoleBindingLike"]):
     """Also the base of ClusterRoleBinding's."""
 
-    update_creates = True
+    allows_create_on_update = True
     name_syntax = "path_segment"
     columns = ("NAME", "ROLE", "AGE")
     wide_columns = ("USERS", "GROUPS", "SERVICEACCOUNTS")
@@ -78,7 +78,7 @@ class RoleBindingStrategy(Strategy["RoleBindingLike"]):
         if new.roleRef != old.roleRef:
             errors.invalid("roleRef", new.roleRef, "cannot change roleRef")
 
-    def row(self, obj: "RoleBindingLike", now_ns: int) -> list[str]:
+    def table_row(self, obj: "RoleBindingLike", now_ns: int) -> list[str]:
         subjects = [
             ", ".join(_name(each) for each in obj.subjects if each.kind == kind) for kind in _SUBJECTS
         ]

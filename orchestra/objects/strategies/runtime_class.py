@@ -33,8 +33,8 @@ DOCS = {
 class RuntimeClassStrategy(Strategy[node.RuntimeClass]):
     """A class keeps its handler."""
 
-    update_creates = True
-    update_needs_version = True
+    allows_create_on_update = True
+    update_requires_resource_version = True
     columns = ("NAME", "HANDLER", "AGE")
     docs = DOCS
 
@@ -66,7 +66,7 @@ class RuntimeClassStrategy(Strategy[node.RuntimeClass]):
         if warning := handler_warning(obj.handler):
             yield Violation("handler", warning)
 
-    def row(self, obj: node.RuntimeClass, now_ns: int) -> list[str]:
+    def table_row(self, obj: node.RuntimeClass, now_ns: int) -> list[str]:
         return [obj.metadata.name, obj.handler, age(obj.metadata, now_ns)]
 
 

@@ -78,7 +78,7 @@ class SecretStrategy(Strategy[core.Secret]):
             is_certificate = "certificate input" in problem or problem.startswith("x509")
             yield WarningWithoutPath("data[tls.crt]" if is_certificate else "data[tls.key]", problem)
 
-    def row(self, obj: core.Secret, now_ns: int) -> list[str]:
+    def table_row(self, obj: core.Secret, now_ns: int) -> list[str]:
         return [obj.metadata.name, obj.type, str(len(obj.data)), age(obj.metadata, now_ns)]
 
     def describe(self, out: Description, obj: core.Secret, related: Sequence[ApiObject]) -> None:

@@ -12,7 +12,7 @@ from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.labels import labels_text
 from orchestra.objects.strategies.endpoint_slice import first_few
-from orchestra.objects.strategies.strategy import Related, Strategy
+from orchestra.objects.strategies.strategy import RelatedQuery, Strategy
 from orchestra.objects.validation.addresses import ip_warnings
 from orchestra.objects.validation.service_addresses import (
     keep_addresses,
@@ -77,7 +77,7 @@ _AFFINITY_SECONDS_DEFAULT = 10_800
 class ServiceStrategy(Strategy[core.Service]):
     """The store's writer allocates addresses and node ports. An update that leaves them out keeps them."""
 
-    update_creates = True
+    allows_create_on_update = True
     name_syntax = "dns_1035_label"
     has_generation = False
     columns = ("NAME", "TYPE", "CLUSTER-IP", "EXTERNAL-IP", "PORT(S)", "AGE")
@@ -121,7 +121,9 @@ class ServiceStrategy(Strategy[core.Service]):
             if ingress.ip and new.spec.type == "LoadBalancer":
                 default_text(ingress, "ipMode", "VIP")
 
-    def validate_written(self, errors: FieldErrors, obj: core.Service, old: core.Service | None) -> None:
+    def validate_before_defaults(
+        self, errors: FieldErrors, obj: core.Service, old: core.Service | None
+    ) -> None:
         errors.not_empty_if_set("spec", obj.spec, "internalTrafficPolicy")
         for field in ("ipFamilies", "ipFamilyPolicy") if obj.spec.type == "ExternalName" else ():
             value = getattr(obj.spec, field)
@@ -159,7 +161,7 @@ class ServiceStrategy(Strategy[core.Service]):
         for index, ingress in enumerate(obj.status.loadBalancer.ingress):
             yield from ip_warnings(ingress.ip, f"status.loadBalancer.ingress[{index}]")
 
-    def row(self, obj: core.Service, now_ns: int) -> list[str]:
+    def table_row(self, obj: core.Service, now_ns: int) -> list[str]:
         return [
             obj.metadata.name,
             obj.spec.type or "ClusterIP",
@@ -170,9 +172,9 @@ class ServiceStrategy(Strategy[core.Service]):
             labels_text(obj.spec.selector),
         ]
 
-    def related(self, obj: core.Service) -> Related:
+    def related_queries(self, obj: core.Service) -> RelatedQuery:
         labels = f"kubernetes.io/service-name={obj.metadata.name}"
-        return Related(ENDPOINT_SLICE, obj.metadata.namespace, labels=labels)
+        return RelatedQuery(ENDPOINT_SLICE, obj.metadata.namespace, labels=labels)
 
     def describe(
         self, out: Description, obj: core.Service, related: Sequence[discovery.EndpointSlice]

@@ -32,8 +32,8 @@ class ServiceAccountStrategy(Strategy[core.ServiceAccount]):
         if _ENFORCE_MOUNTABLE not in old.metadata.annotations:
             yield from self.warnings(new)
 
-    def row(self, obj: core.ServiceAccount, now_ns: int) -> list[str]:
-        return [*super().row(obj, now_ns), str(len(obj.secrets))]
+    def table_row(self, obj: core.ServiceAccount, now_ns: int) -> list[str]:
+        return [*super().table_row(obj, now_ns), str(len(obj.secrets))]
 
 
 STRATEGY = ServiceAccountStrategy()

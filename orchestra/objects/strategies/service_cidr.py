@@ -30,7 +30,7 @@ _ANNOTATIONS: dict[str, Callable[[str], object]] = {
 class ServiceCIDRStrategy(Strategy[networking.ServiceCIDR]):
     """The rules of ServiceCIDRs. Only the default one may change its ranges, since it cannot be deleted."""
 
-    status_metadata = ()
+    metadata_writable_via_status = ()
     has_generation = False
     columns = ("NAME", "CIDRS", "AGE")
     docs = DOCS
@@ -76,7 +76,7 @@ class ServiceCIDRStrategy(Strategy[networking.ServiceCIDR]):
         if new.metadata.name != ranges.KUBERNETES and new.spec.cidrs[: len(before)] != before:
             errors.immutable("spec.cidrs", list(new.spec.cidrs))
 
-    def row(self, obj: networking.ServiceCIDR, now_ns: int) -> list[str]:
+    def table_row(self, obj: networking.ServiceCIDR, now_ns: int) -> list[str]:
         return [obj.metadata.name, ",".join(obj.spec.cidrs), age(obj.metadata, now_ns)]
 
 

@@ -8,11 +8,11 @@ from orchestra.objects import intstr
 from orchestra.objects.defaults import default_number, default_text, set_pod_spec_defaults
 from orchestra.objects.kinds import POD
 from orchestra.objects.printers.ages import age
-from orchestra.objects.printers.description import Description, moment
+from orchestra.objects.printers.description import Description, timestamp_text
 from orchestra.objects.printers.labels import container_cells, selector_text
 from orchestra.objects.printers.storage import storage_amount
 from orchestra.objects.strategies.replica_set import describe_pods
-from orchestra.objects.strategies.strategy import Related, WorkloadStrategy
+from orchestra.objects.strategies.strategy import RelatedQuery, WorkloadStrategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.workloads.scale_to_zero import sleep_text
 from orchestra.pb import apps, storage
@@ -113,7 +113,7 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
         if update.type == "OnDelete" and update.rollingUpdate == old.spec.updateStrategy.rollingUpdate:
             update.ClearField("rollingUpdate")
 
-    def validate_written(
+    def validate_before_defaults(
         self, errors: FieldErrors, obj: apps.StatefulSet, old: apps.StatefulSet | None
     ) -> None:
         for index, claim in enumerate(obj.spec.volumeClaimTemplates):
@@ -172,7 +172,7 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
             message = "a negative value retains all historical revisions; a value >= 0 is recommended"
             yield Violation("spec.revisionHistoryLimit", message)
 
-    def row(self, obj: apps.StatefulSet, now_ns: int) -> list[str]:
+    def table_row(self, obj: apps.StatefulSet, now_ns: int) -> list[str]:
         return [
             obj.metadata.name,
             f"{obj.status.readyReplicas}/{obj.spec.replicas}",
@@ -180,16 +180,16 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
             *container_cells(obj.spec.template.spec.containers),
         ]
 
-    def related(self, obj: apps.StatefulSet) -> Related:
-        return Related(POD, obj.metadata.namespace, labels=self.pod_selector(obj))
+    def related_queries(self, obj: apps.StatefulSet) -> RelatedQuery:
+        return RelatedQuery(POD, obj.metadata.namespace, labels=self.pod_selector(obj))
 
     def describe(self, out: Description, obj: apps.StatefulSet, related: "Sequence[core.Pod]") -> None:
         from orchestra.objects.printers.containers import describe_template
 
         spec = obj.spec
         update = obj.spec.updateStrategy
-        out.name(obj.metadata)
-        out.field("CreationTimestamp", moment(obj.metadata.creationTimestamp))
+        out.name_and_namespace(obj.metadata)
+        out.field("CreationTimestamp", timestamp_text(obj.metadata.creationTimestamp))
         out.field("Selector", selector_text(spec.selector))
         out.labels("Labels", obj.metadata.labels)
         out.annotations(obj.metadata.annotations)

@@ -47,7 +47,7 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
         default_text(obj, "reclaimPolicy", "Delete")
         default_text(obj, "volumeBindingMode", "Immediate")
 
-    def validate_written(
+    def validate_before_defaults(
         self, errors: FieldErrors, obj: storage.StorageClass, old: storage.StorageClass | None
     ) -> None:
         errors.not_empty_if_set("", obj, "volumeBindingMode")
@@ -83,7 +83,7 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
                     path = f"allowedTopologies[{index}].matchLabelExpressions[{number}].key"
                     yield Violation(path, DEPRECATED_NODE_LABELS[expression.key])
 
-    def row(self, obj: storage.StorageClass, now_ns: int) -> list[str]:
+    def table_row(self, obj: storage.StorageClass, now_ns: int) -> list[str]:
         return [
             obj.metadata.name + (" (default)" if is_default(obj) else ""),
             obj.provisioner,
@@ -94,7 +94,7 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
         ]
 
     def describe(self, out: Description, obj: storage.StorageClass, related: Sequence[ApiObject]) -> None:
-        out.name(obj.metadata)
+        out.name_and_namespace(obj.metadata)
         out.field("IsDefaultClass", "Yes" if is_default(obj) else "No")
         out.annotations(obj.metadata.annotations)
         out.field("Provisioner", obj.provisioner)

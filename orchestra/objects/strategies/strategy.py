@@ -24,10 +24,10 @@ if TYPE_CHECKING:
 
 
 # The fields of `metadata` that clients set, apart from the object's name and namespace.
-WRITERS_METADATA = ("labels", "annotations", "finalizers", "ownerReferences")
+CLIENT_METADATA_FIELDS = ("labels", "annotations", "finalizers", "ownerReferences")
 
 
-class Related(NamedTuple):
+class RelatedQuery(NamedTuple):
     """A list request for other objects that `describe` shows, such as the pods of a ReplicaSet."""
 
     kind: Kind
@@ -47,7 +47,7 @@ class Subresource(Generic[ObjectT]):
     # Whether a change of the spec through the subresource increments metadata.generation.
     changes_generation = True
     # The fields of `metadata` that a strict write of the subresource also updates.
-    metadata: tuple[str, ...] = ()
+    writable_metadata: tuple[str, ...] = ()
 
     def copy(self, target: ObjectT, source: ObjectT) -> None:
         """Copies the subresource's fields from the client's object to a copy of the stored object."""
@@ -68,24 +68,24 @@ class Strategy(Generic[ObjectT]):
     # The function in `orchestra.objects.names` that checks metadata.name.
     name_syntax: Literal["dns_subdomain", "dns_label", "dns_1035_label", "path_segment"] = "dns_subdomain"
     # Whether a create keeps the status that the client has sent. Otherwise the status starts empty.
-    keeps_status = False
+    keeps_status_on_create = False
     # Whether the kind has a metadata.generation that counts its changes. None means: only if it has a spec.
     has_generation: bool | None = None
     # The subresources that update a part of the object, by name. `status` is not listed.
     subresources: ClassVar[Mapping[str, Subresource[Any]]] = {}
     # Whether the store deletes objects automatically after a time to live, as it does with Events.
-    expires = False
+    has_time_to_live = False
 
     # The next five attributes apply only to strict writes.
     # The fields of `metadata` that a write of the `status` subresource also updates.
-    status_metadata: tuple[str, ...] = WRITERS_METADATA
+    metadata_writable_via_status: tuple[str, ...] = CLIENT_METADATA_FIELDS
     # The maximum number of JSON values in an object or a patch. It bounds the CPU time of a write, each stage
     # of which takes a few microseconds per value.
     values_max = 25_000
     # Whether an update of a missing object creates it (Kubernetes' AllowCreateOnUpdate).
-    update_creates = False
+    allows_create_on_update = False
     # Whether an update must have a resourceVersion (the opposite of Kubernetes' AllowUnconditionalUpdate).
-    update_needs_version = False
+    update_requires_resource_version = False
     # Whether a delete without a propagation policy orphans the object's dependents.
     orphans_by_default = False
 
@@ -93,7 +93,7 @@ class Strategy(Generic[ObjectT]):
     # text>".
     name_is_used_in = ""
     # For a kind that Orchestra stores but does not act on: the warning that each create and update returns.
-    unheeded = ""
+    no_effect_warning = ""
 
     # The column headers of `get`, and the headers that `-o wide` adds.
     columns: tuple[str, ...] = ("NAME", "AGE")
@@ -120,7 +120,7 @@ class Strategy(Generic[ObjectT]):
     def prepare_status_update(self, new: ObjectT, old: ObjectT) -> None:
         """Overrides the parts of a new status that the client is not allowed to decide."""
 
-    def stamp_subresource_update(self, new: ObjectT, old: ObjectT, now_ns: int) -> None:
+    def set_subresource_timestamps(self, new: ObjectT, old: ObjectT, now_ns: int) -> None:
         """Fills in the timestamps that a write of `status` or of another subresource has left out."""
 
     def prepare_delete(self, obj: ObjectT) -> None:
@@ -130,11 +130,11 @@ class Strategy(Generic[ObjectT]):
         """Returns the grace period of a delete: how long the object is kept so that it can shut down."""
         return 0
 
-    def is_held(self, obj: ObjectT) -> bool:
+    def is_removal_blocked(self, obj: ObjectT) -> bool:
         """Whether something other than metadata.finalizers prevents the removal of a terminating object."""
         return False
 
-    def validate_written(self, errors: "FieldErrors", obj: ObjectT, old: ObjectT | None) -> None:
+    def validate_before_defaults(self, errors: "FieldErrors", obj: ObjectT, old: ObjectT | None) -> None:
         """Checks the object as the client sent it, for mistakes that defaulting would hide.
 
         `set_defaults` or a `prepare_*` hook corrects these mistakes later. Kubernetes rejects them, and so
@@ -167,7 +167,7 @@ class Strategy(Generic[ObjectT]):
         """Returns the warnings for a write of the `status` subresource."""
         return ()
 
-    def kubernetes_path(self, obj: ObjectT) -> "Callable[[str], str]":
+    def kubernetes_path_translator(self, obj: ObjectT) -> "Callable[[str], str]":
         """Returns a function that converts a violation's field path to the path that Kubernetes reports.
 
         Only kinds for which that path depends on the whole object override this.
@@ -182,12 +182,12 @@ class Strategy(Generic[ObjectT]):
         """Returns the template of the object's pods, or None if the kind has no template."""
         return None
 
-    def row(self, obj: ObjectT, now_ns: int) -> list[str]:
+    def table_row(self, obj: ObjectT, now_ns: int) -> list[str]:
         """Returns the object's cells in the table of `get`: first for `columns`, then for `wide_columns`."""
         return [obj.metadata.name, age(obj.metadata, now_ns)]
 
-    def related(self, obj: ObjectT) -> Related | list[Related] | None:
-        """Returns the list requests whose results `describe` receives as its argument `related`."""
+    def related_queries(self, obj: ObjectT) -> RelatedQuery | list[RelatedQuery] | None:
+        """Returns the list requests whose results `describe` receives as its argument `related_queries`."""
         return None
 
     def describe(self, out: "Description", obj: ObjectT, related: Sequence[Any]) -> None:

@@ -49,8 +49,8 @@ _CEL_WORDS = [
 class PolicyStrategy(Strategy[Policy]):
     """The rules of policies."""
 
-    update_needs_version = True
-    status_metadata = ()
+    update_requires_resource_version = True
+    metadata_writable_via_status = ()
     columns = ("NAME", "VALIDATIONS", "PARAMKIND", "AGE")
     docs = ADMISSION_DOCS
 
@@ -91,7 +91,7 @@ class PolicyStrategy(Strategy[Policy]):
             check_not_empty(errors, f"{path}.warning", warning.warning)
             check_not_empty(errors, f"{path}.fieldRef", warning.fieldRef.strip())
 
-    def row(self, obj: Policy, now_ns: int) -> list[str]:
+    def table_row(self, obj: Policy, now_ns: int) -> list[str]:
         kind = obj.spec.paramKind
         parameters = f"{kind.apiVersion}/{kind.kind}" if obj.spec.HasField("paramKind") else "<unset>"
         return [obj.metadata.name, str(len(obj.spec.validations)), parameters, age(obj.metadata, now_ns)]

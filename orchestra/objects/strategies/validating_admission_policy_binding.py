@@ -21,7 +21,7 @@ Binding = admission.ValidatingAdmissionPolicyBinding
 class PolicyBindingStrategy(Strategy[Binding]):
     """The rules of policies' bindings."""
 
-    update_needs_version = True
+    update_requires_resource_version = True
     columns = ("NAME", "POLICYNAME", "PARAMREF", "AGE")
     docs = ADMISSION_DOCS
 
@@ -44,7 +44,7 @@ class PolicyBindingStrategy(Strategy[Binding]):
         if {"Deny", "Warn"} <= actions:
             errors.invalid(path, list(spec.validationActions), "must not contain both Deny and Warn")
 
-    def row(self, obj: Binding, now_ns: int) -> list[str]:
+    def table_row(self, obj: Binding, now_ns: int) -> list[str]:
         reference = obj.spec.paramRef
         parameters = selector_text(reference.selector) if reference.HasField("selector") else "<unset>"
         if reference.name:

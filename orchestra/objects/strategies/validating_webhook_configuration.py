@@ -22,7 +22,7 @@ _ConfigurationT = TypeVar("_ConfigurationT", bound="WebhookConfigurationLike")
 class WebhooksStrategy(Strategy[_ConfigurationT]):
     """The rules that validating and mutating webhooks share."""
 
-    update_needs_version = True
+    update_requires_resource_version = True
     has_generation = True
     columns = ("NAME", "WEBHOOKS", "AGE")
     docs = ADMISSION_DOCS
@@ -43,7 +43,7 @@ class WebhooksStrategy(Strategy[_ConfigurationT]):
                 errors.unique(f"{path}.name", hook.name, seen)
         webhooks.validate_expressions(errors, obj)
 
-    def row(self, obj: _ConfigurationT, now_ns: int) -> list[str]:
+    def table_row(self, obj: _ConfigurationT, now_ns: int) -> list[str]:
         return [obj.metadata.name, str(len(obj.webhooks)), age(obj.metadata, now_ns)]
 
 

@@ -17,10 +17,10 @@ _MESSAGE_BYTES_MAX = 1024
 class AttachmentStrategy(Strategy[storage.VolumeAttachment]):
     """The spec cannot change."""
 
-    update_needs_version = True
-    status_metadata = ()
+    update_requires_resource_version = True
+    metadata_writable_via_status = ()
     has_generation = False
-    unheeded = "Orchestra stores VolumeAttachments, and attaches no volume by them"
+    no_effect_warning = "Orchestra stores VolumeAttachments, and attaches no volume by them"
     columns = ("NAME", "ATTACHER", "PV", "NODE", "ATTACHED", "AGE")
     docs = CSI_DOCS
 
@@ -60,7 +60,7 @@ class AttachmentStrategy(Strategy[storage.VolumeAttachment]):
                 errors.too_long(f"status.{field}.message", _MESSAGE_BYTES_MAX)
             errors.at_least(f"status.{field}.errorCode", error.errorCode, 0)
 
-    def row(self, obj: storage.VolumeAttachment, now_ns: int) -> list[str]:
+    def table_row(self, obj: storage.VolumeAttachment, now_ns: int) -> list[str]:
         spec = obj.spec
         about = spec.attacher, spec.source.persistentVolumeName, spec.nodeName
         return [obj.metadata.name, *about, str(obj.status.attached).lower(), age(obj.metadata, now_ns)]

@@ -36,7 +36,7 @@ class VolumeAttributesClassStrategy(Strategy[storage.VolumeAttributesClass]):
             if getattr(new, field) != getattr(old, field):
                 errors.forbidden(field, f"updates to {field} are forbidden.")
 
-    def row(self, obj: storage.VolumeAttributesClass, now_ns: int) -> list[str]:
+    def table_row(self, obj: storage.VolumeAttributesClass, now_ns: int) -> list[str]:
         return [obj.metadata.name, obj.driverName, age(obj.metadata, now_ns)]
 
 

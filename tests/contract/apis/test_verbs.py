@@ -84,7 +84,7 @@ async def test_update_is_optimistic(door: Door, store: MemoryStore, kind: Kind) 
         "please apply your changes to the latest version and try again"
     )
     second.metadata.ClearField("resourceVersion")
-    if is_rest(door) and strategy_of(kind).update_needs_version:
+    if is_rest(door) and strategy_of(kind).update_requires_resource_version:
         with pytest.raises(Invalid, match="must be specified for an update"):
             await door.update(second)
         second.metadata.resourceVersion = updated.metadata.resourceVersion
@@ -96,7 +96,7 @@ async def test_update_is_optimistic(door: Door, store: MemoryStore, kind: Kind) 
     assert store.revision == revision, "what changes nothing is not written"
     assert (await door.get(kind, place(kind), "web")) == again
     missing = sample(kind, "nobody")
-    if is_rest(door) and strategy_of(kind).update_creates:
+    if is_rest(door) and strategy_of(kind).allows_create_on_update:
         assert await door.update(missing) == await door.get(kind, place(kind), "nobody")
         return
     with pytest.raises(NotFound, match=f'{kind.resource} "nobody" not found'):
@@ -116,7 +116,7 @@ async def test_status_is_updated_separately(door: Door, kind: Kind) -> None:
     updated = await door.update(wanted, subresource="status")
     assert to_json(updated.status) == to_json(wanted.status)
     # Kubernetes lets the writer of a status change some metadata too.
-    also = strategy_of(kind).status_metadata if is_rest(door) else ()
+    also = strategy_of(kind).metadata_writable_via_status if is_rest(door) else ()
     assert ("by" in updated.metadata.annotations) == ("annotations" in also)
     assert ("ignored" in updated.metadata.labels) == ("labels" in also)
     assert updated.metadata.generation == created.metadata.generation

@@ -51,7 +51,7 @@ def without_ages(text: str) -> list[list[str]]:
 async def test_both_doors_store_warn_and_print_alike(tmp_path):
     async with secure_master(tmp_path / "master") as master:
         kubectl = await Kubectl.of_new_user(master.owner, master.address, tmp_path / "admin")
-        unheeded = (strategy_of(BY_NAME[kind]).unheeded for kind in manifests())
+        unheeded = (strategy_of(BY_NAME[kind]).no_effect_warning for kind in manifests())
         warnings = [f"Warning: {text}" for text in unheeded if text]
         assert warnings
         code, _, err = await master.run(f"apply -f {PATH} --dry-run=server")

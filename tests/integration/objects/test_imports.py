@@ -24,7 +24,7 @@ def test_names_load_no_messages() -> None:
 def test_tables_load_no_rules_of_pods() -> None:
     code = (
         "from orchestra.objects.kinds import KINDS\nfrom orchestra.objects.strategies.strategy import strategy_of\n"
-        "for kind in KINDS: strategy_of(kind).row(kind.new(), 0)"
+        "for kind in KINDS: strategy_of(kind).table_row(kind.new(), 0)"
     )
     loaded = loaded_by(code)
     assert not loaded & {"orchestra.objects.codec", "orchestra.objects.validation.pod.containers"}

@@ -1,6 +1,6 @@
 import pytest
 
-from orchestra.objects.printers.ages import duration, since
+from orchestra.objects.printers.ages import human_duration, time_since
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import meta
 
@@ -33,9 +33,9 @@ MINUTE, HOUR, DAY = 60, 3600, 86400
     ],
 )
 def test_durations(seconds: int, text: str) -> None:
-    assert duration(seconds) == text
+    assert human_duration(seconds) == text
 
 
 def test_age_of_unset_time_is_unknown() -> None:
-    assert since(meta.Time(), 5) == "<unknown>"
-    assert since(time_from_ns(10**18), 10**18 + 7 * 10**9) == "7s"
+    assert time_since(meta.Time(), 5) == "<unknown>"
+    assert time_since(time_from_ns(10**18), 10**18 + 7 * 10**9) == "7s"

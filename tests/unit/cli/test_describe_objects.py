@@ -8,7 +8,7 @@ from orchestra.cli.printing.descriptions import describe
 from orchestra.cli.printing.tables import TableOptions, TablePrinter
 from orchestra.cli.verbs.diff import comparable_yaml, file_name
 from orchestra.objects.kinds import kind_of
-from orchestra.objects.printers.fields import words
+from orchestra.objects.printers.fields import field_title
 from tests.unit.cli.written import NOW_NS, ago, golden, obj
 
 SECRET = obj("""
@@ -251,4 +251,4 @@ def test_kind_without_own_description_shows_all_fields() -> None:
     ],
 )
 def test_field_names_are_split_into_words(name: str, said: str) -> None:
-    assert words(name) == said
+    assert field_title(name) == said

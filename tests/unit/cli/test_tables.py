@@ -121,7 +121,7 @@ def test_pod_status_and_restarts(
     status: str, spec: str, metadata: str, ready: str, said: str, restarts: str
 ) -> None:
     made = pod(status, spec=spec or "{containers: [{name: a}]}", metadata=metadata)
-    assert strategy_of(POD).row(made, NOW_NS)[1:4] == [ready, said, restarts]
+    assert strategy_of(POD).table_row(made, NOW_NS)[1:4] == [ready, said, restarts]
 
 
 def test_pods_wide() -> None:

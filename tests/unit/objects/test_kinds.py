@@ -73,7 +73,7 @@ def test_scalable_kind_has_the_fields_that_scale_and_up_read(kind: Kind) -> None
 @EVERY_KIND
 def test_row_fits_the_columns(kind: Kind) -> None:
     columns = (*strategy_of(kind).columns, *strategy_of(kind).wide_columns)
-    assert len(strategy_of(kind).row(kind.new(), NOW_NS)) == len(columns)
+    assert len(strategy_of(kind).table_row(kind.new(), NOW_NS)) == len(columns)
     assert "NAME" in columns
 
 

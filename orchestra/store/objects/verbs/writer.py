@@ -233,7 +233,7 @@ class Writer:
                 ), False
             except NotFound as error:
                 is_this_object = (error.kind, error.name) == (kind.resource, name)
-                if subresource or not is_this_object or not strategy_of(kind).update_creates:
+                if subresource or not is_this_object or not strategy_of(kind).allows_create_on_update:
                     raise
             strict.check_uid(kind, namespace, name, obj.metadata.uid, "")
             new = copy_of(obj)

@@ -514,7 +514,7 @@ def _validate(request: WriteRequest) -> None:
             # already.
             prefix = "" if request.kind.is_built_in else "metadata"
             worded = (as_in_kubernetes(each) if each.path.startswith(prefix) else each for each in refusing)
-            path_of = strategy_of(request.kind).kubernetes_path(request.obj)
+            path_of = strategy_of(request.kind).kubernetes_path_translator(request.obj)
             refusing = list(dict.fromkeys(each._replace(path=path_of(each.path)) for each in worded))
         raise invalid(kind, request.name, refusing)
     # Non-strict writes do not get the strategy's warnings, because Orchestra's command line computes those
@@ -523,6 +523,6 @@ def _validate(request: WriteRequest) -> None:
         write_options.warn(str(each))
     if not request.subresource and request.operation is not DELETE:
         # Some kinds are stored but have no effect in Orchestra. Each write of such an object gets a warning.
-        no_effect_warning = strategy_of(request.kind).unheeded
+        no_effect_warning = strategy_of(request.kind).no_effect_warning
         if no_effect_warning:
             write_options.warn(no_effect_warning)

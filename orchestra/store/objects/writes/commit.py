@@ -269,7 +269,7 @@ class Committer:
 
         Events get a lease, so that they expire.
         """
-        lease = await self._event_lease.current(len(values)) if strategy_of(kind).expires else 0
+        lease = await self._event_lease.current(len(values)) if strategy_of(kind).has_time_to_live else 0
         puts = [Put(key, data, lease=lease) for key, data in values.items()]
         try:
             return await self._store.commit(compare, [*puts, *extra_ops], read_on_failure)
