@@ -12,8 +12,9 @@
 
     asyncio.run(main())
 
-For processes in pods there are `client.logs`, `client.exec`, `client.attach` and `client.port_forward`.
-`proxy_request` sends an HTTP request to a pod or a Service.
+The addresses are those of the cluster's masters (API servers). To reach the processes in pods, use
+`client.logs`, `client.exec`, `client.attach` and `client.port_forward`. `proxy_request` sends an HTTP request
+to a pod or a Service.
 
 Objects are the generated messages of `orchestra.pb`, such as `core.Pod` and `apps.Deployment`. A kind is a
 string ("pods", "deploy", "ReplicaSet") or an `orchestra.objects.kinds.Kind`. Calls that fail raise an
@@ -22,7 +23,8 @@ string ("pods", "deploy", "ReplicaSet") or an `orchestra.objects.kinds.Kind`. Ca
 Custom objects are plain JSON values, and their kind is named with its group:
 `await client.get("widgets.example.com", "default", "a")` returns a dict, and `client.create` takes one.
 
-The command line and the agents use this client too, so other programs can do all that they can.
+The command line is built on this client, so other programs can do everything that it does. Start reading at
+`client.py`.
 """
 
 from typing import TYPE_CHECKING, Any
@@ -48,6 +50,7 @@ __all__ = (
     "proxy_request",
 )
 
+# The submodule that defines each public name.
 _MODULES = {
     "Client": "client",
     "CommandResult": "exchange",
@@ -63,7 +66,7 @@ _MODULES = {
 
 
 def __getattr__(name: str) -> Any:
-    """Imports a public name when it is first used: asyncio is slow to import."""
+    """Imports a public name at its first use, so that importing a submodule need not load asyncio."""
     if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     from importlib import import_module

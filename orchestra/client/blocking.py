@@ -1,4 +1,9 @@
-"""BlockingReader: Client's `get`, `list`, `kinds` and a simple `exec` without asyncio, for short commands."""
+"""A blocking subset of `Client`: `get`, `list`, `kinds` and a simple `exec`, without asyncio.
+
+Importing asyncio is slow, so the command line first tries short commands such as `orchestra get pods` with a
+`BlockingReader`. It handles only the simple case, and the command falls back to `Client` for everything else.
+A master is an API server of the cluster.
+"""
 
 import time
 from collections.abc import Callable, Sequence
@@ -22,37 +27,41 @@ _Response = TypeVar("_Response", bound=Message)
 
 
 class Page(NamedTuple, Generic[ObjectT_co]):
-    """What the verbs use of an ObjectList."""
+    """A list result, with those fields of `ObjectList` that the command line uses."""
 
     items: Sequence[ObjectT_co]
     revision: int
 
 
 class BlockingReader:
-    """Reads from the first master that accepts a connection. Its coroutines never wait for an event loop.
+    """Reads from the first master in `target` (comma-separated addresses) that accepts a connection.
+
+    The methods are coroutines so that code written for Client can call them, but they block and never
+    suspend.
 
     Every method raises BlockingCallError where Client would try another master, read a second page, pass on a
-    warning or raise an ApiError: the caller repeats the read with a Client.
+    warning or raise an ApiError. The caller then repeats the read with a Client.
     """
 
     def __init__(self, target: str, credentials: Credentials = NO_CREDENTIALS) -> None:
         self._credentials = credentials
         self._target = target
         self._channel: BlockingChannel | None = None
+        # How far the master's clock is ahead of this machine's.
         self._ahead_ns = 0
 
     def now_ns(self) -> int:
-        """The wall time by the master's clock. Units: nanoseconds since the Unix epoch."""
+        """Returns the wall time by the master's clock, in nanoseconds since the Unix epoch."""
         return time.time_ns() + self._ahead_ns
 
     async def get(self, kind: Kind[ObjectOrAnyT] | str, namespace: str, name: str) -> ObjectOrAnyT:
-        """One object."""
+        """Returns one object."""
         request = api.EncodedGetRequest(namespace=namespace, name=name, **_naming(kind))
         obj: ObjectOrAnyT = _decode(kind, self._call("Get", request, api.EncodedObject()))
         return obj
 
     async def kinds(self, *, only_custom: bool = False) -> "Sequence[ServedKind]":
-        """Every served version of every kind."""
+        """Returns every served version of every kind."""
         from orchestra.pb.api_v1_custom_pb2 import KindsRequest, KindsResponse
 
         return self._call("Kinds", KindsRequest(only_custom=only_custom), KindsResponse()).kinds
@@ -60,7 +69,7 @@ class BlockingReader:
     async def list(
         self, kind: Kind[ObjectOrAnyT] | str, namespace: str = "", *, labels: str = "", fields: str = ""
     ) -> Page[ObjectOrAnyT]:
-        """The objects of a kind, if they fit into one page."""
+        """Returns the objects of a kind, if they fit into one page."""
         request = api.EncodedListRequest(
             **_naming(kind),
             namespace=namespace,
@@ -80,7 +89,9 @@ class BlockingReader:
         write: Callable[[bytes], None],
         write_error: Callable[[bytes], None],
     ) -> int:
-        """Runs a command without input in a container, passes on its output, and returns its exit code.
+        """Runs a command in a container, without stdin, and returns its exit code.
+
+        `write` gets the command's stdout, and `write_error` its stderr.
 
         Raises: BlockingCallError only if the command has certainly not started, and otherwise ApiError.
         """
@@ -126,7 +137,10 @@ class BlockingReader:
         return self._channel
 
     def _metadata(self) -> tuple[tuple[str, str], ...]:
-        return (*self._credentials.metadata(), *((HAS_OTHER_MASTERS,) if "," in self._target else ()))
+        if "," in self._target:
+            # This tells a master that cannot serve the call to fail fast, since the client has alternatives.
+            return (*self._credentials.metadata(), HAS_OTHER_MASTERS)
+        return self._credentials.metadata()
 
     def _call(self, method: str, request: Message, response: _Response) -> _Response:
         data, metadata = self._connected().unary(
@@ -135,9 +149,9 @@ class BlockingReader:
         try:
             response.ParseFromString(data)
         except DecodeError as error:
-            raise BlockingCallError("the answer is no message") from error
+            raise BlockingCallError("the response is not a valid protobuf message") from error
         if WARNING in dict(metadata):
-            raise BlockingCallError("the master warns")
+            raise BlockingCallError("the response has a warning")
         self._ahead_ns = clock_ahead_ns(str(dict(metadata).get(MASTER_TIME, "")))
         return response
 
@@ -152,19 +166,21 @@ class BlockingReader:
 
 
 def _naming(kind: Kind | str) -> dict[str, Any]:
+    """Returns the request field that identifies the kind, as keyword arguments."""
     if isinstance(kind, str):
         return {"resource": kind}
-    return (
-        {"kind": kind.number}
-        if kind.is_built_in
-        else {"resource": f"{kind.plural}.{kind.version}.{kind.group}"}
-    )
+    if kind.is_built_in:
+        return {"kind": kind.number}
+    return {"resource": f"{kind.plural}.{kind.version}.{kind.group}"}
 
 
 def _decode(kind: Kind | str, encoded: api.EncodedObject) -> Any:
-    """Decodes one object without the messages of other kinds."""
+    """Decodes one object, without importing the generated messages of other kinds."""
+    # The server sends a message with one field, whose number identifies the kind. EncodedObject declares no
+    # fields, so protobuf keeps it as an unknown field.
     field = UnknownFieldSet(encoded)[0]
-    if (built_in := BY_NUMBER.get(field.field_number)) is not None:
+    built_in = BY_NUMBER.get(field.field_number)
+    if built_in is not None:
         return built_in.message.FromString(field.data)
     from orchestra.client.custom_forms import from_message
     from orchestra.pb.api_v1_custom_pb2 import CustomObject

@@ -1,4 +1,9 @@
-"""Client: objects, logs and the cluster's status; its base classes add members, streams and usage."""
+"""`Client`, the public asyncio client of Orchestra's gRPC API.
+
+This module has the methods that get, list, watch, patch, delete and scale objects, and that read logs. The
+base classes in `calls/` add the others. A master is an API server of the cluster; `connection.py` chooses one
+and retries failed calls.
+"""
 
 import json
 from collections.abc import Callable, Mapping, Sequence
@@ -43,11 +48,12 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
     It switches to another address when a master cannot be reached. Returned objects belong to the caller, who
     may change them. Every method raises ApiError; `timeout` is the call's deadline in seconds.
 
-    deadline_seconds: for calls without a timeout; by default 10, and 40 for a write, which may wait for a
-    webhook. retry_seconds: how long a call retries while no master can be reached, before it raises
-    Unavailable. field_manager: recorded with this client's writes.
-    target, credentials: by default from the environment, the configuration file or the pod. on_warning: gets
-    the master's warnings in place of the log.
+    target, credentials: by default from the environment, the configuration file or the pod's ServiceAccount.
+    deadline_seconds: the deadline of calls without a `timeout`. By default it is 10, and 40 for a write,
+    which may wait for a webhook.
+    retry_seconds: how long a call retries while no master can be reached, before it raises Unavailable.
+    field_manager: the name that `metadata.managedFields` records for this client's writes.
+    on_warning: is called with each warning of the server. By default warnings are logged.
 
     Results have the kind's message type: `await client.get(POD, "default", "web")` is a `core.Pod`. A kind
     may also be given by its name, and a type checker then treats the result as `Any`.
@@ -80,7 +86,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
 
     @property
     def target(self) -> str:
-        """The addresses, as given."""
+        """The masters' addresses, separated by commas."""
         return self._connection.target
 
     async def __aenter__(self) -> Self:
@@ -111,7 +117,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         subresource: str = "",
         timeout: float | None = None,
     ) -> ObjectOrAnyT:
-        """One object; namespace is "" for cluster-scoped kinds.
+        """Returns one object; namespace is "" for cluster-scoped kinds.
 
         Raises: NotFound, also for the subresource.
         """
@@ -132,11 +138,11 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         continue_: str = "",
         timeout: float | None = None,
     ) -> ObjectList[ObjectOrAnyT]:
-        """The objects of a kind at one revision; namespace "" means all namespaces.
+        """Returns the objects of a kind at one revision (resourceVersion). Namespace "" means all namespaces.
 
         labels, fields: selectors, as in `app=web` and `status.phase=Running`.
-        limit: returns at most so many, and a token for `continue_` that reads the next page; 0 reads all
-        pages.
+        limit: returns one page of at most this many objects, with a token that `continue_` takes to read the
+        next page. 0 reads all pages.
         Raises: Expired for a token that is too old.
         """
         request = api.ListRequest(
@@ -192,10 +198,10 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
     ) -> Watch[ObjectOrAnyT]:
         """Yields every change: `async for event in client.watch("pods", "default")`.
 
-        revision: starts after this revision, usually a list's; None first yields ADDED for all existing
-        objects.
-        bookmarks: also yields BOOKMARK events, without an object, whose revision the watch has reached. The
-        first one marks the end of the existing objects.
+        revision: starts after this revision, usually a list's. With None, the watch first yields ADDED for
+        all existing objects.
+        bookmarks: also yields BOOKMARK events, which have no object and report the revision that the watch
+        has reached. The first bookmark marks the end of the existing objects.
         """
         request = api.WatchRequest(
             **naming(kind),
@@ -257,7 +263,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
     ) -> tuple[ObjectOrAnyT, bool]:
         """Deletes an object. Returns it, and whether it is gone already.
 
-        Finalizers and the grace period may delay its end.
+        Finalizers and the grace period may delay its removal.
         uid: deletes only the object with this uid. Raises: NotFound, PreconditionFailed.
         """
         options = _delete_options(propagation, grace_seconds, dry_run)
@@ -297,7 +303,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
     async def get_scale(
         self, kind: Kind | str, namespace: str, name: str, *, timeout: float | None = None
     ) -> autoscaling.Scale:
-        """The wanted and the current number of replicas. Raises: NotFound, NotSupported."""
+        """Returns the desired and the current number of replicas. Raises: NotFound, NotSupported."""
         request = api.GetRequest(namespace=namespace, name=name, **naming(kind))
         return await self._call(
             lambda endpoint: endpoint.objects.GetScale, request, write=False, timeout=timeout
@@ -314,7 +320,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
     ) -> autoscaling.Scale:
         """Sets spec.replicas of the object that scale.metadata names.
 
-        current_replicas: the number that spec.replicas must have now.
+        current_replicas: a precondition, the value that spec.replicas must have now.
         Raises: NotFound, Conflict, PreconditionFailed.
         """
         request = api.UpdateScaleRequest(
@@ -342,7 +348,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         timestamps: bool = False,
         limit_bytes: int | None = None,
     ) -> LogStream:
-        """A container's log: `async for data in client.logs("default", "web-1", follow=True)`.
+        """Streams a container's log: `async for data in client.logs("default", "web-1", follow=True)`.
 
         container: may be left out if the pod has only one. previous: the log of the run before the last
         restart.
@@ -359,12 +365,16 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         )
         return LogStream(self._connection, api.LogRequest(namespace=namespace, pod=pod, options=options))
 
-    # The next three import their messages at first use, which keeps other commands' start short.
+    # The next three methods import their messages at first use, so that commands that do not call them start
+    # faster.
 
     async def explain(
         self, ref: "insight_pb.Ref", *, timeout: float | None = None
     ) -> "insight_pb.Explanation":
-        """The chain of causes from an object down to a container, a node or a claim.
+        """Explains why an object is unhealthy, as `orchestra why` does.
+
+        The result is a chain of causes, from the object down to a container, a node or a
+        PersistentVolumeClaim.
 
         Raises: NotFound; NotSupported if the masters are older than 0.5.0.
         """
@@ -373,7 +383,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         return await insight.explain(self._connection, ref, timeout)
 
     async def explain_url(self, url: str, *, timeout: float | None = None) -> "insight_pb.Explanation":
-        """The chain of causes from the rules that get the requests for a URL or a host name.
+        """Like `explain`, but begins at the Ingress or Gateway API rules that match a URL or a host name.
 
         Raises: NotFound if no Ingress or route has the host; NotSupported for masters up to 0.5.0.
         """
@@ -384,7 +394,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
     async def summary(
         self, namespace: str = "", *, problems: int = 0, timeout: float | None = None
     ) -> "insight_pb.Summary":
-        """The counts and the problems that the dashboard shows; namespace "" means all namespaces.
+        """Returns the counts and the problems that the dashboard shows; namespace "" means all namespaces.
 
         problems: how many to return, up to 200. Raises: NotSupported if the masters are older than 0.5.0.
         """
@@ -393,7 +403,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         return await insight.summary(self._connection, namespace, problems, timeout)
 
     async def version(self, *, timeout: float | None = None) -> api.VersionResponse:
-        """The version of the master that answers."""
+        """Returns the version of the master that answers."""
         return await self._connection.unary(
             lambda endpoint: endpoint.cluster.Version, api.VersionRequest(), write=False, timeout=timeout
         )

@@ -1,4 +1,8 @@
-"""Connects the client to one of several masters, and to another one when it is lost."""
+"""Chooses one of a cluster's masters (API servers) for the client, fails over to another, and retries calls.
+
+A `Client` has one `Connection`. That has an `Endpoint`, which is the gRPC channel to the master in use. Each
+call has an `Attempts`, which decides whether and when it is retried.
+"""
 
 import asyncio
 import time
@@ -35,31 +39,38 @@ Req = TypeVar("Req")
 Res = TypeVar("Res")
 
 RETRY_SECONDS_DEFAULT = 1.0
-# A write may wait for a webhook, whose time-out is at most 30 s.
+# The default deadline of a write. It may wait for a webhook, whose timeout is at most 30 s.
 WRITE_SECONDS_DEFAULT = 40.0
-# How long to retry while masters answer but none leads: an election may be under way.
+# How long to retry while masters answer but none is the Raft leader: an election may be under way.
 ELECTION_SECONDS = 5.0
 BACKOFF_MS_MIN = 50
 BACKOFF_MS_MAX = 400
+# How long `Connection.close` waits for the channels to close.
 CLOSE_SECONDS = 2.0
-# With several masters: when a call takes this long, its master is asked for a sign of life, and has that long
-# to give it. Otherwise new calls go to another one, long before the keep-alive ends those that were sent.
+# With several masters, a call that takes this long triggers a liveness probe of its master.
 DOUBT_SECONDS = 0.4
+# If the probe gets no answer in this time, new calls go to another master. That is long before the keepalive
+# fails the calls in flight.
 SIGN_SECONDS = 0.8
 
 
 class Endpoint:
-    """One master's channel and stubs. After retire() it can be closed when its last call has ended."""
+    """One master's channel and stubs. It counts its calls, so that it can be closed after the last one.
+
+    several: whether the client has the addresses of other masters too.
+    """
 
     def __init__(self, address: str, credentials: Credentials, *, several: bool = False) -> None:
         self.address = address
         self.channel = open_channel(
             address, keepalive=FAILOVER_KEEPALIVE if several else None, tls=credentials.tls(address)
         )
+        # Returns the gRPC metadata for each call. None if there is nothing to send.
         self.metadata: Callable[[], Metadata] | None = credentials.metadata if any(credentials) else None
         if several:
             self.metadata = lambda: (*credentials.metadata(), HAS_OTHER_MASTERS)
-        self._asking: asyncio.Future[Code] | None = None
+        # The status code of the liveness probe that is in flight, if any.
+        self._probe: asyncio.Future[Code] | None = None
         services = api.DESCRIPTOR.services_by_name
         self.objects: ObjectsAsyncStub = stub(self.channel, services["Objects"], self.metadata)
         self.logs: LogsAsyncStub = stub(self.channel, services["Logs"], self.metadata)
@@ -70,8 +81,9 @@ class Endpoint:
         self.metrics: MetricsAsyncStub = stub(
             self.channel, metrics.DESCRIPTOR.services_by_name["Metrics"], self.metadata
         )
-        self._calls = 0
-        self._idle: Callable[[Endpoint], None] | None = None
+        self._calls_in_flight = 0
+        # The callback of `retire`, until it has been called.
+        self._on_idle: Callable[[Endpoint], None] | None = None
 
     @classmethod
     async def connect(cls, address: str, credentials: Credentials) -> "Endpoint":
@@ -86,54 +98,57 @@ class Endpoint:
 
     async def close(self) -> None:
         """Closes the channel."""
-        if self._asking is not None:
-            self._asking.cancel()
+        if self._probe is not None:
+            self._probe.cancel()
         await self.channel.close()
 
     def doubt(self, silent: "Callable[[Endpoint], None]") -> None:
-        """Asks the master for a sign of life, and calls `silent` if none comes in time."""
-        if self._asking is None:
-            asking: Any = self.cluster.Version(api.VersionRequest(), timeout=SIGN_SECONDS)
-            self._asking = asyncio.ensure_future(asking.code())
-            self._asking.add_done_callback(partial(self._answered, silent))
+        """Sends a cheap call to the master, and calls `silent` with this endpoint if that call times out."""
+        if self._probe is None:
+            call: Any = self.cluster.Version(api.VersionRequest(), timeout=SIGN_SECONDS)
+            self._probe = asyncio.ensure_future(call.code())
+            self._probe.add_done_callback(partial(self._on_probe_done, silent))
 
-    def _answered(self, silent: "Callable[[Endpoint], None]", asking: "asyncio.Future[Code]") -> None:
-        self._asking = None
-        if not asking.cancelled() and asking.result() is Code.DEADLINE_EXCEEDED:
-            silent(self)
+    def _on_probe_done(self, on_timeout: "Callable[[Endpoint], None]", probe: "asyncio.Future[Code]") -> None:
+        self._probe = None
+        if not probe.cancelled() and probe.result() is Code.DEADLINE_EXCEEDED:
+            on_timeout(self)
 
     def began(self) -> None:
-        """A call begins on the channel; end it with ended()."""
-        self._calls += 1
+        """Counts a new call on the channel. The caller must call `call_ended` later."""
+        self._calls_in_flight += 1
 
     def ended(self, _: object = None) -> None:
-        """A call has ended."""
-        self._calls -= 1
+        """Counts the end of a call. The ignored argument lets it serve as a call's done callback."""
+        self._calls_in_flight -= 1
         self._call_if_idle()
 
     def retire(self, idle: "Callable[[Endpoint], None]") -> None:
-        """No more calls will begin; calls `idle` when the last one has ended."""
-        self._idle = idle
+        """Notes that no more calls will begin, and calls `idle` when the last call has ended."""
+        self._on_idle = idle
         self._call_if_idle()
 
     def forget(self) -> None:
         """Cancels the callback of retire()."""
-        self._idle = None
+        self._on_idle = None
 
     def _call_if_idle(self) -> None:
-        if self._calls == 0 and self._idle is not None:
-            idle, self._idle = self._idle, None
-            idle(self)
+        if self._calls_in_flight == 0 and self._on_idle is not None:
+            on_idle = self._on_idle
+            self._on_idle = None
+            on_idle(self)
 
 
 class Connection:
-    """Calls one of several masters.
+    """Sends calls to one of the masters in `target`, a comma-separated list of addresses.
 
-    It dials all addresses in parallel and uses the first master that answers, until that is lost.
-    A call is retried at the next address if it never left this process or if the master says that it did
-    nothing; a read also if the connection broke. A write that a master may have received is never sent twice.
-    Once all addresses were tried, retries back off with jitter. They end with the call's deadline or after
-    `retry_seconds`; with several masters, after ELECTION_SECONDS as long as any of them answers.
+    It dials all addresses in parallel and uses the first master that answers, until that master fails.
+    A call is retried at the next address if it never left this process, or if the master reports that it had
+    no effect (`ApiError.not_done`). A read is also retried if the connection broke. A write that a master may
+    have executed is never sent twice.
+
+    Once all addresses were tried, retries back off with jitter. They end at the call's deadline or after
+    `retry_seconds`. With several masters of which any answers, they go on for at least ELECTION_SECONDS.
     """
 
     def __init__(
@@ -147,8 +162,9 @@ class Connection:
     ) -> None:
         self._credentials = credentials
         self._warn = warn or (lambda text: log.warning("the master warns", warning=text))
-        # Why a master that runs cannot be used.
-        self._mistrust = ""
+        # An error message about a master that is running but unusable, such as one with an untrusted
+        # certificate; or "".
+        self._connect_problem = ""
         self._addresses = [check_address(part.strip()) for part in target.split(",") if part.strip()]
         if not self._addresses:
             raise UsageError("no master's address is given: use HOST:PORT")
@@ -156,10 +172,11 @@ class Connection:
         self._deadline_seconds = deadline_seconds
         self._retry_seconds = retry_seconds
         # Index of the address in use, or to try first.
-        self._at = 0
+        self._address_index = 0
         self._endpoint: Endpoint | None = None
+        # The task that dials all addresses, while it runs.
         self._choosing: asyncio.Task[None] | None = None
-        # No longer in use, but with calls that have not ended.
+        # Endpoints that get no new calls, but still have calls in flight.
         self._retired: set[Endpoint] = set()
         self._closing: set[asyncio.Task[None]] = set()
         self._closed = False
@@ -167,7 +184,7 @@ class Connection:
         self._ahead_ns = 0
 
     def now_ns(self) -> int:
-        """The wall time of the master that answered last; this machine's before the first answer."""
+        """Returns the wall time of the master that answered last, or this machine's before any answer."""
         return time.time_ns() + self._ahead_ns
 
     def _read_trailers(self, trailers: Metadata) -> None:
@@ -183,7 +200,7 @@ class Connection:
         return self._closed
 
     async def endpoint(self, attempts: "Attempts") -> Endpoint:
-        """The master in use, or else the one that answers first.
+        """Returns the endpoint in use. If there is none, connects to the master that answers first.
 
         Raises: Unavailable when none answers before the attempts are over; UsageError after close().
         """
@@ -200,7 +217,8 @@ class Connection:
                     choosing.result()
             if self._endpoint is None and not self._closed and not await attempts.again(tried_all=True):
                 raise Unavailable(
-                    self._mistrust or f"cannot reach any master at {self.target}: do they run?", not_done=True
+                    self._connect_problem or f"cannot reach any master at {self.target}: do they run?",
+                    not_done=True,
                 )
         if self._closed or self._endpoint is None:
             raise UsageError("the client is closed")
@@ -211,33 +229,36 @@ class Connection:
             return await Endpoint.connect(address, self._credentials)
         except ConnectionRefusedError as error:
             if advice := causes.advice(str(error).partition(f"{address}: ")[2]):
-                self._mistrust = f"cannot connect to the master at {address}: {advice}"
+                self._connect_problem = f"cannot connect to the master at {address}: {advice}"
             raise
 
     async def _choose(self) -> None:
-        self._mistrust = ""
-        addresses = [*self._addresses[self._at :], *self._addresses[: self._at]]
+        """Dials all addresses, and sets `_endpoint` if a master answers."""
+        self._connect_problem = ""
+        addresses = [*self._addresses[self._address_index :], *self._addresses[: self._address_index]]
         try:
-            at, chosen = await first_to_succeed(
+            index, chosen = await first_to_succeed(
                 [partial(self._connect, address) for address in addresses],
                 (ConnectionRefusedError,),
                 Endpoint.close,
             )
-            self._endpoint, self._at = chosen, self._addresses.index(addresses[at])
+            self._endpoint = chosen
+            self._address_index = self._addresses.index(addresses[index])
         except ConnectionRefusedError as error:
             log.debug("no master answers", masters=self.target, why=error)
         finally:
             self._choosing = None
 
     def leave(self, endpoint: Endpoint) -> None:
-        """Moves on to the next address, with a new channel: gRPC's own back-off does not delay that.
+        """Stops using an endpoint for new calls, which go to the next address. Calls in flight continue.
 
-        Other calls on the old channel continue.
+        Even with a single address the next call gets a new channel, so that gRPC's reconnect back-off does
+        not delay it.
         """
         if endpoint is not self._endpoint:
             return
         self._endpoint = None
-        self._at = (self._at + 1) % len(self._addresses)
+        self._address_index = (self._address_index + 1) % len(self._addresses)
         self._retired.add(endpoint)
         endpoint.retire(self._close_retired)
 
@@ -249,7 +270,10 @@ class Connection:
         task.add_done_callback(self._closing.discard)
 
     def attempts(self, seconds: float | None = None, limited: bool = True) -> "Attempts":
-        """Counts the attempts of one call. limited=False: without the limit of retry_seconds, for watches."""
+        """Returns the retry state for a new call, whose deadline is in `seconds`.
+
+        limited: whether `retry_seconds` applies. Established watches pass False, to retry indefinitely.
+        """
         return Attempts(len(self._addresses), seconds, self._retry_seconds if limited else None)
 
     async def unary(
@@ -260,18 +284,22 @@ class Connection:
         write: bool,
         timeout: float | None = None,
     ) -> Res:
-        """Calls a unary method. write: the call changes something. Raises: ApiError."""
+        """Calls a unary method, with retries. Raises: ApiError.
+
+        choose: returns the method of an endpoint's stub.
+        write: whether the call changes something, and so must not be repeated if it may have been executed.
+        """
         seconds = self._deadline_seconds if timeout is None else timeout
         if seconds is None:
             seconds = WRITE_SECONDS_DEFAULT if write else UNARY_SECONDS_DEFAULT
         attempts = self.attempts(seconds)
-        answered_error: ApiError | None = None
+        best_error: ApiError | None = None
         while True:
             endpoint = await self.endpoint(attempts)
             endpoint.began()
-            doubt = None
+            probe_timer = None
             if len(self._addresses) > 1:
-                doubt = asyncio.get_running_loop().call_later(DOUBT_SECONDS, endpoint.doubt, self.leave)
+                probe_timer = asyncio.get_running_loop().call_later(DOUBT_SECONDS, endpoint.doubt, self.leave)
             try:
                 call: Any = choose(endpoint)(request, timeout=attempts.seconds_left())
                 answer: Res = await call
@@ -279,34 +307,39 @@ class Connection:
                 return answer
             except CallError as error:
                 api_error = self.api_error(error)
-                unsent = not error.sent
-                if not (unsent or api_error.not_done or (not write and isinstance(api_error, Unavailable))):
+                was_sent = error.sent
+                is_interrupted_read = not write and isinstance(api_error, Unavailable)
+                if was_sent and not api_error.not_done and not is_interrupted_read:
                     self._read_trailers(error.trailing_metadata)
                     raise api_error from None
             finally:
-                if doubt is not None:
-                    doubt.cancel()
+                if probe_timer is not None:
+                    probe_timer.cancel()
                 endpoint.ended()
             if isinstance(api_error, TooManyRequests):
                 if await attempts.after_limit(api_error.retry_after_ms or 0):
                     continue
                 raise api_error
-            # An error that a master sent is more useful than one that says that another could not be reached.
-            answered_error = api_error if answered_error is None or not unsent else answered_error
+            # An error that a master has sent is more useful than a failure to reach another master.
+            if best_error is None or was_sent:
+                best_error = api_error
             self.leave(endpoint)
-            if not await attempts.again(answered=not unsent):
-                raise answered_error from None
+            if not await attempts.again(answered=was_sent):
+                raise best_error from None
 
     def api_error(self, error: CallError) -> ApiError:
-        """Translates a failed call."""
+        """Converts the error of a gRPC call to the ApiError that callers get."""
         return from_call_error(error, self.target)
 
     async def close(self) -> None:
         """Ends all calls."""
         self._closed = True
-        endpoint, self._endpoint = self._endpoint, None
-        for each in (*self._retired, *((endpoint,) if endpoint is not None else ())):
-            self._close_retired(each)
+        endpoints = list(self._retired)
+        if self._endpoint is not None:
+            endpoints.append(self._endpoint)
+        self._endpoint = None
+        for endpoint in endpoints:
+            self._close_retired(endpoint)
         if self._choosing is not None:
             self._choosing.cancel()
             self._closing.add(self._choosing)
@@ -315,30 +348,35 @@ class Connection:
 
 
 class Attempts:
-    """Decides when a call is tried again: at each address once without waiting, then with back-off.
+    """Decides when a call is retried: at each address once without waiting, then with back-off.
 
-    Until every address was tried, only the deadline ends it.
+    addresses: the number of masters. seconds: the call's deadline from now, or None.
+    retry_seconds: the time after which retries stop, or None. It applies only once every address was tried.
     """
 
     def __init__(self, addresses: int, seconds: float | None, retry_seconds: float | None) -> None:
         self._loop = asyncio.get_running_loop()
         now = self._loop.time()
+        # These three are times of the event loop's clock. None means no limit.
         self._deadline = None if seconds is None else now + seconds
-        self._give_up = None if retry_seconds is None else now + retry_seconds
-        self._give_up_answered = self._give_up
+        self._give_up_at = None if retry_seconds is None else now + retry_seconds
+        # It replaces `_give_up_at` once a master has answered, because the masters may then be electing a
+        # leader.
+        self._give_up_at_if_answered = self._give_up_at
         if retry_seconds is not None and addresses > 1:
-            self._give_up_answered = now + max(retry_seconds, ELECTION_SECONDS)
-        self._answered = False
-        self._addresses = addresses
-        self._tried = 0
+            self._give_up_at_if_answered = now + max(retry_seconds, ELECTION_SECONDS)
+        self._was_answered = False
+        self._address_count = addresses
+        # The number of failed tries, each of one address.
+        self._tries = 0
         self._backoff: Backoff | None = None
 
     def seconds_left(self) -> float | None:
-        """Until the deadline; None without one."""
+        """Returns the time until the deadline, or None if there is no deadline."""
         return None if self._deadline is None else max(0.001, self._deadline - self._loop.time())
 
     async def after_limit(self, wait_ms: int) -> bool:
-        """Waits after a master's rate limit; False if the deadline is too near."""
+        """Waits after a TooManyRequests error. Returns False at once if the deadline is too near."""
         self._backoff = self._backoff or Backoff(BACKOFF_MS_MIN, BACKOFF_MS_MAX)
         wait = (wait_ms + self._backoff.next_ms()) / 1000
         if self._deadline is not None and self._loop.time() + 2 * wait >= self._deadline:
@@ -347,20 +385,21 @@ class Attempts:
         return True
 
     async def again(self, *, answered: bool = False, tried_all: bool = False) -> bool:
-        """After a failed attempt: waits for the next one and returns True; False if there is no time for it.
+        """Records a failed attempt, and waits until the next is due. Returns False if time has run out.
 
         answered: a master was reached. tried_all: the attempt tried all addresses.
         """
-        self._tried += self._addresses if tried_all else 1
-        self._answered = self._answered or answered
+        self._tries += self._address_count if tried_all else 1
+        self._was_answered = self._was_answered or answered
         if self._backoff is None:
             self._backoff = Backoff(BACKOFF_MS_MIN, BACKOFF_MS_MAX)
-        wait = 0.0 if self._tried % self._addresses and not tried_all else self._backoff.next_ms() / 1000
-        at = self._loop.time() + wait
-        give_up = self._give_up_answered if self._answered else self._give_up
-        if self._tried < self._addresses:
-            give_up = None
-        if any(bound is not None and at >= bound for bound in (self._deadline, give_up)):
+        is_round_complete = tried_all or self._tries % self._address_count == 0
+        wait = self._backoff.next_ms() / 1000 if is_round_complete else 0.0
+        retry_at = self._loop.time() + wait
+        give_up_at = self._give_up_at_if_answered if self._was_answered else self._give_up_at
+        if self._tries < self._address_count:
+            give_up_at = None
+        if any(limit is not None and retry_at >= limit for limit in (self._deadline, give_up_at)):
             return False
         await asyncio.sleep(wait)
         return True

@@ -1,4 +1,8 @@
-"""Writes the configuration file that `contexts` reads. Few commands need this, so it stands apart."""
+"""Writes the client's configuration file, Orchestra's counterpart of a kubeconfig.
+
+`contexts.py` reads that file. Writing is a separate module because every command reads the file, but few
+write it.
+"""
 
 import binascii
 import os
@@ -14,7 +18,11 @@ if TYPE_CHECKING:
 
 
 def config_content(config: Config, *, hides_secrets: bool = False) -> dict[str, Any]:
-    """Returns the configuration in the form that its file has."""
+    """Returns the configuration as the data of its YAML file.
+
+    hides_secrets: for display. It replaces tokens, keys and certificates with placeholders, and keeps empty
+    values.
+    """
     contexts = {}
     for name, context in config.contexts.items():
         entry = {"server": context.server, "namespace": context.namespace}
@@ -52,13 +60,17 @@ def save_config(config: Config) -> None:
 
 
 def write_file(path: "Path", data: bytes, *, is_secret: bool) -> None:
-    """Replaces a user's file, atomically where possible. A new or secret one is private. Raises: OSError."""
+    """Replaces a user's file, atomically where possible. Raises: OSError.
+
+    A new file is readable only by its owner. With `is_secret`, an existing file is made so too.
+    """
     if is_secret and path.exists() and path.stat().st_mode & 0o077:
         path.chmod(0o600)
     try:
         _replace(path, data)
     except OSError as error:
-        # The folder may be read-only, or the file a mount: then only its content can be replaced.
+        # The folder may be read-only, or the file may be a mount point. Then the file can only be overwritten
+        # in place.
         if error.errno not in (EACCES, EPERM, EROFS, EBUSY) or not path.exists():
             raise
         path.write_bytes(data)
@@ -78,7 +90,8 @@ def _replace(path: "Path", data: bytes) -> None:
             os.chmod(name, stat.S_IMODE(before.st_mode))
             made = os.stat(name)
             if (before.st_uid, before.st_gid) != (made.st_uid, made.st_gid):
-                # With sudo the owner stays the same. Without permission the caller writes to the file.
+                # Keep the file's owner, as under sudo. If that is not permitted, `write_file` overwrites the
+                # file in place.
                 os.chown(name, before.st_uid, before.st_gid)
         os.replace(name, path)
     except BaseException:

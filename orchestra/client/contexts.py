@@ -1,4 +1,7 @@
-"""Reads the configuration file, which has a context for each cluster and user.
+"""Reads the client's configuration file, Orchestra's counterpart of a kubeconfig.
+
+Each context in the file has the addresses of a cluster's API servers, a default namespace, and a user's
+credentials.
 
 The file is $ORCHESTRA_CONFIG or ~/.orchestra/config.yaml:
 
@@ -16,13 +19,17 @@ from typing import Any, NamedTuple
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.portability import open_to_read
 
-# The keys of a context's PEM, in base64, in the order of its fields.
+# The file's keys for `Context.authorities`, `certificate` and `key`, in that order. Their values are PEM in
+# base64.
 PEM_KEYS = ("certificate-authority-data", "client-certificate-data", "client-key-data")
 _CONFIG_BYTES_MAX = 1 << 20
-# A line of `KEY:` or `KEY: VALUE` with words that are strings in YAML if they are none of _NO_STRINGS. Each
-# begins with a letter, or has a g-z where no number has one, or begins with an IPv4 address and a port.
+# A scalar that YAML certainly reads as a string, unless it is one of _YAML_KEYWORDS. It begins with a letter;
+# or it begins with a digit and has a letter that occurs in no number; or it begins with an IPv4 address and a
+# port.
 _WORD = r"(?:[A-Za-z]|[0-9][\w.]*?[g-np-su-wyz]|[0-9]+(?:\.[0-9]+){3}:[0-9])(?:[\w+/=.,@:-]*[\w+/=])?"
+# `KEY:` or `KEY: VALUE`, indented by up to two levels. The groups are the indentation, the key and the value.
 _PLAIN_LINE = rf"(?a)((?:  ){{0,2}})({_WORD}):(?: ({_WORD}))?"
+# YAML limits the length of such a key to 1,024 characters.
 _KEY_MAX = 1000
 _NO_STRINGS = ("null", "true", "false", "yes", "no", "on", "off", "y", "n")
 
@@ -30,11 +37,14 @@ _NO_STRINGS = ("null", "true", "false", "yes", "no", "on", "off", "y", "n")
 class Context(NamedTuple):
     """A context of the file. Empty strings mean the defaults."""
 
+    # One or several HOST:PORT, separated by commas.
     server: str = ""
     namespace: str = ""
+    # The trusted CA certificates, the client certificate and its private key, all as PEM.
     authorities: bytes = b""
     certificate: bytes = b""
     key: bytes = b""
+    # A bearer token.
     token: str = ""
 
 
@@ -42,19 +52,20 @@ class Config(NamedTuple):
     """The content of the configuration file."""
 
     path: str
+    # The name of the current context.
     current: str = ""
     contexts: Mapping[str, Context] = {}
 
 
 def config_path(environment: Mapping[str, str]) -> str:
-    """The path of the configuration file, which need not exist."""
+    """Returns the path of the configuration file, which need not exist."""
     return os.path.expanduser(environment.get("ORCHESTRA_CONFIG") or "~/.orchestra/config.yaml")
 
 
 def load_config(environment: Mapping[str, str] = os.environ) -> Config:
     """Reads the configuration file; without one the configuration is empty.
 
-    Raises: OrchestraError for a file that cannot be read or has another form.
+    Raises: OrchestraError for a file that cannot be read or is malformed.
     """
     path = config_path(environment)
     try:
@@ -81,9 +92,10 @@ def load_config(environment: Mapping[str, str] = os.environ) -> Config:
 
 
 def read_plain(data: bytes) -> dict[str, Any] | None:
-    """Reads nested mappings of plain words, which is how the file is written. Returns None for other YAML.
+    """Parses the subset of YAML in which we write the file: nested mappings of unquoted strings.
 
-    Importing the reader of all YAML would take a quarter of a short command's time.
+    Returns None for any other YAML. This is a fast path: importing the full YAML parser would take a quarter
+    of a short command's time.
     """
     # The mappings that are open, by their depth.
     mappings: list[dict[str, Any]] = [{}]
@@ -93,8 +105,9 @@ def read_plain(data: bytes) -> dict[str, Any] | None:
         depth = len(found[1]) // 2
         key = found[2]
         value = found[3]
-        leaves_empty = depth < len(mappings) - 1 and not mappings[-1]
-        if depth >= len(mappings) or leaves_empty or key in mappings[depth] or len(key) > _KEY_MAX:
+        # A key without a value and without children is null in YAML, which this function does not support.
+        closes_empty_mapping = depth < len(mappings) - 1 and not mappings[-1]
+        if depth >= len(mappings) or closes_empty_mapping or key in mappings[depth] or len(key) > _KEY_MAX:
             return None
         if key.lower() in _NO_STRINGS or (value or "").lower() in _NO_STRINGS:
             return None

@@ -1,4 +1,8 @@
-"""A client's credentials, and where it finds them: in the environment, in a context, or in its pod."""
+"""Finds the address of a cluster's masters (API servers), and the credentials with which a client calls them.
+
+The sources are, in order of precedence: ORCHESTRA_* environment variables, a context of the configuration
+file (`contexts.py`), and the ServiceAccount of the pod that the program runs in.
+"""
 
 import os
 from collections.abc import Mapping
@@ -18,10 +22,15 @@ _FILE_BYTES_MAX: Final = 1 << 20
 
 
 class Credentials(NamedTuple):
-    """Without any, a client speaks plain text: to an open cluster, or as a master's owner on its machine.
+    """How a client authenticates the server and itself.
 
-    authorities, certificate, key: PEM. token_file: read for each call, since a pod's token is renewed.
-    as_user, as_groups: act as another user.
+    Without any credentials, a client uses no TLS. That works for a cluster without authentication, and for
+    the user who runs a master, on that master's machine.
+
+    authorities, certificate, key: the trusted CA certificates, the client certificate and its key, as PEM.
+    token, token_file: a bearer token, or a file with one. The file is read for each call, since a pod's token
+    is rotated.
+    as_user, as_groups: the user and groups to impersonate.
     """
 
     authorities: bytes = b""
@@ -36,7 +45,11 @@ class Credentials(NamedTuple):
         return "Credentials(…)"
 
     def tls(self, address: str) -> "Tls | None":
-        """None for plain text. Raises: UsageError, rather than send a secret in the clear."""
+        """Returns the TLS settings for an address, or None for plain text.
+
+        Raises: UsageError if a secret would be sent unencrypted to another machine, or a certificate without
+        TLS.
+        """
         if self.authorities:
             from orchestra.aio.rpc.contract import Tls
 
@@ -49,21 +62,23 @@ class Credentials(NamedTuple):
         return None
 
     def metadata(self) -> tuple[tuple[str, str], ...]:
-        """What to send with a call. Raises: OrchestraError."""
+        """Returns the gRPC metadata for the token and for impersonation. Raises: OrchestraError."""
         token = (read_text(self.token_file) if self.token_file else self.token).strip()
         if not (token.isascii() and token.isprintable()):
             raise UsageError("the token is damaged: it has a line break, or letters that no token has")
         bearer = ((AUTHORIZATION, f"Bearer {token}"),) if token else ()
-        return (
-            bearer + impersonation_metadata(self.as_user, self.as_groups)
-            if self.as_user or self.as_groups
-            else bearer
-        )
+        if self.as_user or self.as_groups:
+            return bearer + impersonation_metadata(self.as_user, self.as_groups)
+        return bearer
 
     def overridden(
         self, authorities_file: str, certificate_file: str, key_file: str, token: str
     ) -> "Credentials":
-        """With what flags or variables name. Raises: OrchestraError."""
+        """Returns a copy with the values of flags or environment variables. Empty arguments change nothing.
+
+        A certificate or a token replaces the whole identity, and keeps only the CA certificates. Raises:
+        OrchestraError.
+        """
         if bool(certificate_file) != bool(key_file):
             raise UsageError("a client certificate and its key go together: name both")
         found = self._replace(authorities=read_text(authorities_file).encode()) if authorities_file else self
@@ -78,30 +93,29 @@ NO_CREDENTIALS: Final = Credentials()
 
 
 def read_text(path: str) -> str:
-    """A small file, also as Windows saves it. Raises: OrchestraError."""
+    """Reads a small text file, in UTF-8 or, as Windows may save it, in UTF-16. Raises: OrchestraError."""
     try:
         with open(path, "rb") as file:
             data = file.read(_FILE_BYTES_MAX)
     except OSError as error:
         raise OrchestraError(f"cannot read {path}: {error.strerror}") from error
-    return data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8", "replace").lstrip(
-        "\ufeff"
-    )
+    encoding = "utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8"
+    return data.decode(encoding, "replace").lstrip("\ufeff")
 
 
 def of_context(context: Context) -> Credentials:
-    """Its credentials."""
+    """Returns the credentials in a context of the configuration file."""
     return Credentials(context.authorities, context.certificate, context.key, context.token)
 
 
 def pod_file(name: str, environment: Mapping[str, str]) -> str:
-    """The text of a file of this pod's ServiceAccount; "" outside of pods."""
+    """Returns the text of one of this pod's ServiceAccount files, or "" outside of pods."""
     folder = environment.get(service_account_files.FOLDER_VARIABLE)
     return read_text(f"{folder}/{name}") if folder else ""
 
 
 def find_server(environment: Mapping[str, str] = os.environ) -> str:
-    """The masters' addresses, for a client that is given none. Raises: OrchestraError."""
+    """Returns the masters' addresses, for a client that is given none. Raises: OrchestraError."""
     config = load_config(environment)
     named = environment.get("ORCHESTRA_SERVER") or config.contexts.get(config.current, Context()).server
     return named or pod_file(service_account_files.SERVER, environment) or DEFAULT_SERVER
@@ -110,17 +124,18 @@ def find_server(environment: Mapping[str, str] = os.environ) -> str:
 def find_credentials(
     target: str, environment: Mapping[str, str] = os.environ, config: Config | None = None
 ) -> Credentials:
-    """The credentials for the masters at `target`. Raises: OrchestraError."""
+    """Returns the credentials for the masters at `target`. Raises: OrchestraError."""
     if config is None:
         try:
             config = load_config(environment)
         except OrchestraError:
             if environment.get("ORCHESTRA_CONFIG"):
                 raise
-            # A service may have the HOME of a user whose files it cannot read.
+            # A system service may have inherited the HOME of a user whose files it cannot read.
             config = Config("")
     found = of_context(_context_for(target, config, environment))
-    if not any(found) and (folder := environment.get(service_account_files.FOLDER_VARIABLE)):
+    folder = environment.get(service_account_files.FOLDER_VARIABLE)
+    if folder and not any(found):
         authorities = pod_file(service_account_files.AUTHORITIES, environment).encode()
         found = Credentials(authorities, token_file=f"{folder}/{service_account_files.TOKEN}")
     names = ("CA_FILE", "CERT_FILE", "KEY_FILE", "TOKEN")
@@ -128,12 +143,17 @@ def find_credentials(
 
 
 def _context_for(target: str, config: Config, environment: Mapping[str, str]) -> Context:
-    """One with any of these addresses, or else the current one: its token goes only to its own cluster."""
+    """Returns a context that has one of the addresses in `target`, or else the current context.
+
+    The fallback is safe, because a token is sent to another machine only after the context's CA has verified
+    the server.
+    """
     addresses = set(target.replace(" ", "").split(","))
     current = config.contexts.get(config.current, Context())
     for context in (current, *config.contexts.values()):
         if addresses.intersection((context.server or DEFAULT_SERVER).replace(" ", "").split(",")):
             return context
-    # `orchestra up` has to work beside a context for a real cluster.
-    is_own = all(map(is_loopback, addresses)) and not environment.get("ORCHESTRA_CONFIG")
-    return Context() if is_own else current
+    # The local cluster of `orchestra up` has no context, and must work although the current context is for a
+    # remote cluster.
+    is_local_cluster = all(map(is_loopback, addresses)) and not environment.get("ORCHESTRA_CONFIG")
+    return Context() if is_local_cluster else current

@@ -1,7 +1,8 @@
-"""Converts custom objects between the API's message and what callers hold. It needs no event loop.
+"""Converts custom resources between the gRPC message `CustomObject` and the two forms that callers use.
 
-Programs hold plain JSON values. The command line holds a `ParsedObject`, and gets one back where it names a
-`CustomKind`.
+Programs that use the client pass and get manifests, as dictionaries. The command line uses `ParsedObject`,
+which has the metadata as a protobuf message and the other fields as JSON (`content`). This module does not
+import asyncio, so that the blocking client can use it too.
 """
 
 import json
@@ -15,7 +16,7 @@ from orchestra.pb import meta
 
 
 def to_message(obj: ParsedObject | Mapping[str, Any]) -> api.CustomObject:
-    """The message for a request. Raises: Invalid for wrong metadata, BadRequest for what is no JSON."""
+    """Converts an object for a request. Raises: Invalid for bad metadata, BadRequest for non-JSON content."""
     if not isinstance(obj, ParsedObject):
         from orchestra.objects.codec import from_json
 
@@ -42,7 +43,11 @@ def to_message(obj: ParsedObject | Mapping[str, Any]) -> api.CustomObject:
 
 
 def from_message(message: api.CustomObject, kind: object) -> ParsedObject | dict[str, Any]:
-    """The object of a response. `kind` is what the caller has named it by."""
+    """Converts the object of a response.
+
+    kind: the kind as the caller has specified it. For a `CustomKind` the result is a ParsedObject, and
+    otherwise a manifest.
+    """
     content = json.loads(message.json or "{}")
     if isinstance(kind, CustomKind):
         return ParsedObject(kind, message.metadata, content)
@@ -50,7 +55,7 @@ def from_message(message: api.CustomObject, kind: object) -> ParsedObject | dict
 
 
 def manifest_of(obj: ParsedObject) -> dict[str, Any]:
-    """The object as a plain JSON value, which shares the values of its content."""
+    """Returns the object as a manifest. Its nested values are shared with `obj.content`, not copied."""
     return _manifest(obj.custom_kind.api_version, obj.custom_kind.kind, obj.metadata, obj.content)
 
 

@@ -1,7 +1,11 @@
-"""The client's end of a Streams call: bytes to and from a command, a container or a port of a pod."""
+"""The client side of exec, attach and port-forward: a bidirectional byte stream to a pod.
+
+Each stream is one call of the gRPC method `Streams.Open` at an API server. `Client.exec`, `attach` and
+`connect` return an `Exchange`.
+"""
 
 import asyncio
-from typing import Any, Final, Self
+from typing import Final, Self
 
 from orchestra.aio.rpc.contract import CallError
 from orchestra.base.errors import ApiError, Unavailable
@@ -10,12 +14,17 @@ from orchestra.client.connection import Connection
 from orchestra.client.streams import Stream
 from orchestra.pb import streams_v1_pb2 as streams
 
+# The most data in one message.
 PIECE_BYTES: Final = 120 << 10
 
 
 @dataclass(frozen=True, slots=True)
 class Output:
-    """Received bytes. data: from stdout, a terminal or a port. ended: the port has closed its side."""
+    """A chunk of received bytes.
+
+    data: from stdout, a terminal or a port. ended: the pod has closed its sending side of a port's
+    connection.
+    """
 
     data: bytes = b""
     stderr: bytes = b""
@@ -32,7 +41,7 @@ class CommandResult:
 
 
 class Exchange(Stream):
-    """A command, an attached container or a connection to a port.
+    """A stream to a command, to an attached container or to a port of a pod.
 
         async with client.exec("default", "web-1", ["cat"], stdin=True) as command:
             await command.send(b"through")
@@ -43,7 +52,7 @@ class Exchange(Stream):
 
     Entering the context returns once the command runs, the container is attached, or the port is connected;
     leaving it disconnects. Every method raises ApiError.
-    Bound: buffers one message; a command whose output is not read has to wait.
+    It buffers only one message, so a command blocks while its output is not read.
     """
 
     def __init__(self, connection: Connection, request: streams.StreamRequest) -> None:
@@ -57,6 +66,7 @@ class Exchange(Stream):
         return self
 
     async def _open(self) -> None:
+        """Starts the call. It tries other API servers as long as the request has certainly had no effect."""
         attempts = self._connection.attempts()
         while True:
             endpoint = await self._connection.endpoint(attempts)
@@ -68,6 +78,7 @@ class Exchange(Stream):
                 except CallError:
                     # The call has failed already; _read() raises the error.
                     pass
+                # The first response only confirms that the stream is open.
                 await self._read()
             except _Failed as failure:
                 if not (failure.unsent or failure.api_error.not_done):
@@ -78,7 +89,7 @@ class Exchange(Stream):
             else:
                 return
 
-    async def _read(self) -> Any:
+    async def _read(self) -> object:
         assert self._call is not None
         try:
             return await self._call.read()

@@ -1,4 +1,4 @@
-"""Forwards a local port to a port of a pod."""
+"""Forwards a local TCP port to a port of a pod, through the API server, for `Client.port_forward`."""
 
 import asyncio
 import contextlib
@@ -13,10 +13,11 @@ CONNECTIONS_MAX: Final = 512
 
 
 class PortForward:
-    """Listens while the context is open; each connection is one Streams call.
+    """A context manager that listens on a local port, and forwards each connection to the pod.
 
-    A connection that fails is closed and reported to `on_error`; it does not affect the others.
-    Raises on entering: OSError when it cannot listen on the port. Bound: CONNECTIONS_MAX; further ones wait.
+    `connect` returns a new stream to the pod's port (an `Exchange`). Entering the context raises OSError if
+    the local port is unavailable. A connection that fails is closed and reported to `on_error`; it does not
+    affect the others. At most CONNECTIONS_MAX connections are forwarded at once, and further ones wait.
     """
 
     def __init__(self, connect: Callable[[], Exchange], address: str, port: int) -> None:
@@ -24,8 +25,10 @@ class PortForward:
         self._address = address
         self._server: asyncio.Server | None = None
         self._tasks: set[asyncio.Task[None]] = set()
-        self._room = asyncio.Semaphore(CONNECTIONS_MAX)
+        self._connection_slots = asyncio.Semaphore(CONNECTIONS_MAX)
+        # The local port. If it is 0, entering the context sets it to the port that the kernel has chosen.
         self.port = port
+        # Callbacks that the user may replace.
         self.on_connection: Callable[[], None] = lambda: None
         self.on_error: Callable[[ApiError], None] = lambda error: None
 
@@ -48,7 +51,7 @@ class PortForward:
         assert task is not None
         self._tasks.add(task)
         try:
-            async with self._room:
+            async with self._connection_slots:
                 self.on_connection()
                 async with self._connect() as remote:
                     await pump(reader, writer, remote)
@@ -63,10 +66,10 @@ class PortForward:
 
 
 async def pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, remote: Exchange) -> None:
-    """Copies between a local connection and a pod's port, until the port's end."""
+    """Copies data in both directions between a local connection and a pod's port, until `remote` ends."""
 
     async def send() -> None:
-        # A reset ends the input as a close does.
+        # A connection reset is treated like the end of the input.
         with contextlib.suppress(ConnectionError):
             while data := await reader.read(PIECE_BYTES):
                 await remote.send(data)

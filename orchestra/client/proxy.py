@@ -1,4 +1,8 @@
-"""Sends one HTTP request to a pod or a Service through a master, so the caller needs no route to pods."""
+"""Sends one HTTP request to a pod or a Service, like Kubernetes' `proxy` subresource.
+
+The request is tunneled through the API server as a port-forward, so the caller needs no network route to
+pods.
+"""
 
 import asyncio
 import socket
@@ -51,7 +55,7 @@ async def proxy_request(
     `kind` is "pods" or "services". `target` is NAME, NAME:PORT or SCHEME:NAME:[PORT]. `path` is
     percent-encoded, and includes the query.
 
-    Raises: ApiError. Bound: `timeout` seconds in all, and `limit_bytes` of the response's body.
+    `timeout` limits the whole request in seconds, and `limit_bytes` the response's body. Raises: ApiError.
     """
     if kind not in ("pods", "services"):
         raise BadRequest(f'only "pods" and "services" have a proxy, got "{kind}"')
@@ -61,8 +65,10 @@ async def proxy_request(
     try:
         async with asyncio.timeout(timeout), AsyncExitStack() as stack:
             if kind == "pods":
-                pod, port = parsed.name, await pod_port(client, namespace, parsed)
+                pod = parsed.name
+                port = await pod_port(client, namespace, parsed)
             else:
+                # The Service's workload may be scaled to zero.
                 await keep_awake(client, namespace, parsed.name, stack)
                 pod, port = await service_endpoint(client, namespace, parsed)
             async with client.connect(namespace, pod, port) as remote, _as_socket(remote) as link:
@@ -117,24 +123,26 @@ async def _response(http: h11.Connection, reader: asyncio.StreamReader, limit_by
 @asynccontextmanager
 async def _as_socket(remote: Exchange) -> AsyncIterator[socket.socket]:
     """Wraps the stream to the pod in a socket, since asyncio speaks TLS only on sockets. Raises: ApiError."""
-    near, far = socket.socketpair()
-    with near, far:
-        reader, writer = await asyncio.open_connection(sock=far)
+    http_side, pod_side = socket.socketpair()
+    with http_side, pod_side:
+        reader, writer = await asyncio.open_connection(sock=pod_side)
         pumping = asyncio.create_task(pump(reader, writer, remote))
         pumping.add_done_callback(lambda _: writer.close())
         try:
-            yield near
+            yield http_side
         finally:
             pumping.cancel()
             writer.transport.abort()
             await asyncio.wait([pumping])
-            # A broken stream must not pass for the end of a body. A reset comes from our own end.
+            # Raise the stream's error, so that a truncated body is not taken as complete. A ConnectionError
+            # only means that we have closed the socket pair.
             with suppress(ConnectionError, asyncio.CancelledError):
                 pumping.result()
 
 
 def _any_certificate() -> ssl.SSLContext:
-    # As in Kubernetes: no authority vouches for pods. The stream itself is authenticated up to the node.
+    # As in Kubernetes, a pod's certificate is not verified, since no known CA signs it. The tunnel itself is
+    # authenticated up to the node.
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE

@@ -1,8 +1,11 @@
-"""Reads what it takes to find the pod and the port for `[SCHEME:]NAME[:PORT]`."""
+"""Resolves the target of a proxy request, `[SCHEME:]NAME[:PORT]`, to a pod and a port number.
+
+`proxy.py` and the command line's `port-forward` call it. With Orchestra's scale to zero, an idle workload has
+no pods (it "sleeps") until its Service is used.
+"""
 
 import random
 from contextlib import AsyncExitStack
-from typing import cast
 
 from orchestra.base.errors import NotFound, Unavailable
 from orchestra.client.client import Client
@@ -16,14 +19,14 @@ from orchestra.objects.network.proxy_targets import (
     ready_places,
 )
 from orchestra.objects.workloads.scale_to_zero import wakes
-from orchestra.pb import core, discovery
+from orchestra.pb import discovery
 
 __all__ = ["Target", "keep_awake", "parse_target", "pod_port", "service_endpoint"]
 
 
 async def pod_port(client: Client, namespace: str, target: Target) -> int:
     """Returns the number of the pod's port that the target names. Raises: ApiError."""
-    return target.number or port_of_pod(cast(core.Pod, await client.get(POD, namespace, target.name)), target)
+    return target.number or port_of_pod(await client.get(POD, namespace, target.name), target)
 
 
 async def service_slices(client: Client, namespace: str, name: str) -> list[discovery.EndpointSlice]:
@@ -33,19 +36,22 @@ async def service_slices(client: Client, namespace: str, name: str) -> list[disc
 
 
 async def keep_awake(client: Client, namespace: str, name: str, stack: AsyncExitStack) -> None:
-    """Wakes a Service whose pods may sleep, and keeps it awake until the stack closes. Raises: ApiError."""
+    """If the Service's workload can scale to zero, scales it up and keeps it up until `stack` closes.
+
+    Raises: ApiError.
+    """
     if wakes(await service_slices(client, namespace, name)):
         await stack.enter_async_context(client.use_service(namespace, name))
 
 
 async def service_endpoint(client: Client, namespace: str, target: Target) -> tuple[str, int]:
-    """The name and the port of one of the Service's ready pods. Raises: ApiError."""
-    service = cast(core.Service, await client.get(SERVICE, namespace, target.name))
-    places = ready_places(service, await service_slices(client, namespace, target.name), target)
-    random.shuffle(places)
-    for name, number in places:
+    """Returns the name and the port of a random ready pod of the Service. Raises: ApiError."""
+    service = await client.get(SERVICE, namespace, target.name)
+    endpoints = ready_places(service, await service_slices(client, namespace, target.name), target)
+    random.shuffle(endpoints)
+    for name, number in endpoints:
         try:
-            return name, declared_port(cast(core.Pod, await client.get(POD, namespace, name)), number)
+            return name, declared_port(await client.get(POD, namespace, name), number)
         except NotFound:
             continue
     raise Unavailable(f'no endpoints available for service "{target.name}": it has no ready pod')

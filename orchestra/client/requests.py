@@ -1,4 +1,8 @@
-"""How requests name a kind and carry an object, and how responses give one back."""
+"""Converts the kinds and objects that callers pass to `Client` to the fields of gRPC requests, and back.
+
+Requests and responses carry an object in an envelope: the message `api.Object`, which has a `oneof` with a
+field for each built-in kind, and the field `custom` for custom resources.
+"""
 
 from collections.abc import Mapping
 from typing import Any, cast
@@ -12,9 +16,10 @@ from orchestra.pb import api_v1_pb2 as api
 
 
 def naming(kind: Kind | str) -> dict[str, Any]:
-    """The field of a request that names a kind.
+    """Returns the request field that identifies a kind, as keyword arguments.
 
-    Only a name with a domain, as `widgets.example.com`, is left to the master. Raises: NotFound.
+    A built-in kind is resolved here to its number. A name with a domain, such as `widgets.example.com`, is
+    sent as it is, for the server to resolve. Raises: NotFound.
     """
     if isinstance(kind, CustomKind):
         return {"resource": kind.served.resource}
@@ -24,7 +29,7 @@ def naming(kind: Kind | str) -> dict[str, Any]:
 
 
 def sent(obj: ApiObject | Mapping[str, Any]) -> api.Object:
-    """A copy of the object for a request. Raises: BadRequest or Invalid for a wrong manifest."""
+    """Copies an object or a manifest into an envelope. Raises: BadRequest or Invalid for a bad manifest."""
     if isinstance(obj, ParsedObject) or (isinstance(obj, Mapping) and is_custom(obj)):
         return api.Object(custom=to_message(obj))
     if isinstance(obj, Mapping):
@@ -42,7 +47,11 @@ def sent(obj: ApiObject | Mapping[str, Any]) -> api.Object:
 def received(
     envelope: api.Object, like: ObjectOrAnyT | Kind[ObjectOrAnyT] | Mapping[str, Any] | str
 ) -> ObjectOrAnyT:
-    """The object of a response. `like` is the kind or the object that the caller has given."""
+    """Returns the object in a response's envelope.
+
+    like: the kind or the object that the caller has passed. It decides whether a custom resource becomes a
+    dictionary or a ParsedObject.
+    """
     obj: ObjectOrAnyT
     if envelope.HasField("custom"):
         kind = like.custom_kind if isinstance(like, ParsedObject) else like

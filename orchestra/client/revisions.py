@@ -1,4 +1,8 @@
-"""Reads the revisions of a workload, for `rollout` and `why`."""
+"""Reads the rollout history of a Deployment, DaemonSet or StatefulSet.
+
+`orchestra rollout` (history, status, undo) uses it, and so does `orchestra why`, which explains a workload's
+problems.
+"""
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
@@ -21,7 +25,7 @@ if TYPE_CHECKING:
     from orchestra.objects.kinds.families import RevisionedObject
     from orchestra.pb import apps
 
-# Annotations that undo must not copy from a replica set to the deployment.
+# Annotations that `rollout undo` must not copy from a ReplicaSet to its Deployment.
 _OWN_ANNOTATIONS = (
     REVISION,
     "deployment.kubernetes.io/revision-history",
@@ -32,7 +36,7 @@ _OWN_ANNOTATIONS = (
 
 
 class Lister(Protocol):
-    """What lists objects as `Client` does."""
+    """An object with a `list` method like that of `Client`."""
 
     async def list(self, kind: Kind, namespace: str, /, *, labels: str = "", limit: int = 0) -> Any:
         """Returns a page with `items` and `continue_`. Raises: ApiError."""
@@ -48,23 +52,28 @@ class Revision(NamedTuple):
 
     @property
     def cause(self) -> str:
-        """Why the template was changed, "" if nobody said."""
+        """The annotation kubernetes.io/change-cause, or "" if it is not set."""
         return str(self.holder.metadata.annotations.get(CHANGE_CAUSE, ""))
 
 
 async def revisions_of(client: Lister, obj: "RevisionedObject") -> list[Revision]:
-    """The revisions of a Deployment, DaemonSet or StatefulSet, oldest first."""
+    """Returns the revisions of a Deployment, DaemonSet or StatefulSet, oldest first."""
     namespace = obj.metadata.namespace
     labels = str(selector_from(obj.spec.selector))
     if isinstance(obj, DEPLOYMENT.message):
         sets = owned_sets(obj, (await client.list(REPLICA_SET, namespace, labels=labels)).items)
         return [Revision(revision_of(each), each.spec.template, each) for each in sets]
     owned = owned_revisions(obj, (await client.list(CONTROLLER_REVISION, namespace, labels=labels)).items)
-    return [Revision(each.revision, held, each) for each in owned if (held := template_in(each)) is not None]
+    revisions = []
+    for each in owned:
+        template = template_in(each)
+        if template is not None:
+            revisions.append(Revision(each.revision, template, each))
+    return revisions
 
 
 async def running_revision(client: Lister, obj: "RevisionedObject") -> int:
-    """The number of the revision that is being rolled out, 0 while it has none."""
+    """Returns the number of the revision that is being rolled out, or 0 if it has no number yet."""
     if kind_of(obj) is DEPLOYMENT:
         text = obj.metadata.annotations.get(REVISION, "")
         return int(text) if text.isdecimal() else 0
@@ -74,7 +83,7 @@ async def running_revision(client: Lister, obj: "RevisionedObject") -> int:
 
 
 def numbered(obj: ApiObject, revisions: Sequence[Revision], number: int) -> Revision:
-    """The revision with a number. Raises: OrchestraError."""
+    """Returns the revision with this number. Raises: OrchestraError."""
     for found in revisions:
         if found.number == number:
             return found
@@ -85,10 +94,15 @@ def numbered(obj: ApiObject, revisions: Sequence[Revision], number: int) -> Revi
 
 
 def annotations_after_undo(obj: ApiObject, old: Revision) -> dict[str, str]:
-    """A ReplicaSet remembers all annotations of its owner, a ControllerRevision only the change's cause."""
+    """Returns the annotations that a workload gets when it is rolled back to the revision `old`.
 
-    def is_remembered(key: str) -> bool:
+    A Deployment gets back nearly all annotations from the old ReplicaSet. Other workloads get back only the
+    change cause.
+    """
+
+    def is_restored(key: str) -> bool:
         return key not in _OWN_ANNOTATIONS if kind_of(obj) is DEPLOYMENT else key == CHANGE_CAUSE
 
-    kept = {key: value for key, value in obj.metadata.annotations.items() if not is_remembered(key)}
-    return kept | {key: value for key, value in old.holder.metadata.annotations.items() if is_remembered(key)}
+    unchanged = {key: value for key, value in obj.metadata.annotations.items() if not is_restored(key)}
+    restored = {key: value for key, value in old.holder.metadata.annotations.items() if is_restored(key)}
+    return unchanged | restored

@@ -1,4 +1,4 @@
-"""Lists the pods that a workload or a Service selects."""
+"""Lists the pods that a workload or a Service selects, for commands such as `logs deployment/web`."""
 
 from typing import TYPE_CHECKING
 
@@ -12,7 +12,8 @@ if TYPE_CHECKING:
 
 
 async def pods_of(client: "Client", obj: ApiObject) -> list[core.Pod]:
-    """Returns the object's pods, the ready ones first. It raises OrchestraError without a selector."""
+    """Returns the object's pods, the ready ones first. Raises: OrchestraError if it has no selector."""
+    # A strategy has the rules of one kind, as in Kubernetes' API server.
     selector = strategy_of(kind_of(obj)).pod_selector(obj)
     if not selector:
         raise OrchestraError(f'"{obj.metadata.name}" selects no pods')

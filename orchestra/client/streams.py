@@ -1,4 +1,8 @@
-"""Watch and LogStream, which reconnect and resume where they were."""
+"""The results of `Client.watch` and `Client.logs`: streams that reconnect and resume after a failure.
+
+A master is an API server. It relays a container's log from the agent (Orchestra's kubelet) of the pod's node.
+A revision is a resourceVersion as a number.
+"""
 
 import asyncio
 from collections import deque
@@ -22,8 +26,9 @@ _TYPES: Final[dict[int, EventType]] = {
     api.WatchEvent.MODIFIED: "MODIFIED",
     api.WatchEvent.DELETED: "DELETED",
 }
-# How long a broken log stream is resumed before its reader gets the error.
+# How long a broken log stream is retried before its reader gets the error.
 RESUME_SECONDS: Final = 20.0
+# An object's namespace and name.
 _Key = tuple[str, str]
 
 
@@ -32,8 +37,10 @@ class Stream:
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
+        # The current gRPC call, and the master that it goes to.
         self._call: Call | None = None
         self._endpoint: Endpoint | None = None
+        # The retry state since the last progress. None while the stream works.
         self._attempts: Attempts | None = None
         self._closed = False
 
@@ -45,14 +52,14 @@ class Stream:
         self._loop = asyncio.get_running_loop()
 
     def close(self) -> None:
-        """Ends the stream, also for an iteration that waits. Safe to call twice."""
+        """Ends the stream, and any iteration that is waiting for data. Safe to call twice."""
         self._closed = True
         if self._call is not None:
             self._call.cancel()
 
     def __del__(self) -> None:
-        # For callers that break out of an `async for` without a context. The garbage collector may run in
-        # any thread, in the middle of the engine's work, or after the loop's end.
+        # For callers that break out of an `async for` without a context manager. The garbage collector may
+        # run in any thread, in the middle of the gRPC transport's work, or after the event loop has closed.
         if self._call is not None and not self._call.done() and not self._loop.is_closed():
             self._loop.call_soon_threadsafe(self._call.cancel)
 
@@ -70,7 +77,7 @@ class Watch(Stream, Generic[ObjectT_co]):
 
     Raises while iterating: Expired when the revision to resume from has been compacted; Unavailable when no
     master could be reached at the start.
-    Bound: buffers one response of the server.
+    It buffers only one response of the server.
     """
 
     def __init__(
@@ -82,16 +89,18 @@ class Watch(Stream, Generic[ObjectT_co]):
         self._bookmarks = bookmarks
         self._events: deque[WatchEvent[ObjectT_co]] = deque()
         self._connected_once = False
-        # Objects yielded so far while the existing objects are sent; None once all were.
+        # A watch without a revision begins with ADDED events for all existing objects, and cannot resume in
+        # the middle of them. These are the objects of such initial events from the current call. None once
+        # the initial events are complete.
         self._initial: set[_Key] | None = set() if not request.resource_version else None
-        # Those that were yielded by earlier attempts, whose connections broke meanwhile.
+        # The objects from earlier calls that broke during their initial events.
         self._earlier: set[_Key] = set()
-        # An encoded object of the kind that has nothing but its type.
+        # An encoded empty object of the watched kind, as a template for the DELETED events of `_end_initial`.
         self._blank = b""
 
     @property
     def revision(self) -> int:
-        """Where a new watch can resume; 0 until all existing objects have been sent."""
+        """The revision from which a new watch can resume; 0 until all existing objects have been sent."""
         return int(self._request.resource_version or 0)
 
     def __aiter__(self) -> Self:
@@ -143,6 +152,10 @@ class Watch(Stream, Generic[ObjectT_co]):
             raise failed
 
     def _take(self, response: api.WatchResponse) -> None:
+        """Queues the events of a response. Only the last event gets the response's revision.
+
+        The others get the previous revision, so that a watch that resumes from one of them misses nothing.
+        """
         for event in response.events:
             if event.type == api.WatchEvent.BOOKMARK:
                 continue
@@ -169,7 +182,7 @@ class Watch(Stream, Generic[ObjectT_co]):
             self._blank = api.Object(**{field: type(obj)(**typed)}).SerializeToString()
 
     def _end_initial(self) -> None:
-        """Yields DELETED for objects that earlier attempts yielded and that are gone since."""
+        """Queues DELETED events for objects that broken calls have yielded, and that no longer exist."""
         for namespace, name in sorted(self._earlier - (self._initial or set())):
             gone = api.Object.FromString(self._blank)
             unwrap(gone).metadata.namespace = namespace
@@ -190,12 +203,14 @@ class LogStream(Stream):
         super().__init__(connection)
         self._request = request
         self._limit = request.options.limit_bytes if request.options.HasField("limit_bytes") else None
-        # Bytes yielded in total, and since the position in the request, where a new call would start.
+        # `request.options.position` is an opaque place in the log, at which a new call would start.
+        # The bytes yielded in total, and those yielded after that position.
         self._yielded = 0
         self._yielded_since = 0
-        # Bytes received since that position by the current call; the first of them may have been yielded
-        # before.
+        # The bytes after that position that the current call has received. After a reconnect the first
+        # `_yielded_since_position` bytes are duplicates, and are skipped.
         self._received = 0
+        # The event loop's time of the first failure since the last chunk, or None.
         self._broke_at: float | None = None
 
     def __aiter__(self) -> Self:
@@ -211,7 +226,7 @@ class LogStream(Stream):
             assert self._call is not None
             assert self._endpoint is not None
             try:
-                chunk: Any = await self._call.read()
+                chunk: object = await self._call.read()
             except CallError as error:
                 if self._closed:
                     break
@@ -225,17 +240,22 @@ class LogStream(Stream):
         raise StopAsyncIteration
 
     async def _failed(self, failed: ApiError, *, unsent: bool) -> None:
-        """Returns when the next attempt is due. Raises: the error, if it is not to be retried."""
+        """Handles a failed call: waits until the next attempt is due, or raises the error.
+
+        unsent: the request never left this process.
+        """
         self._call = None
         options = self._request.options
         resumes = options.follow and bool(options.position)
         now = asyncio.get_running_loop().time()
         if self._broke_at is None:
             self._broke_at = now
-        late = now - self._broke_at > RESUME_SECONDS
-        # The master may reach the agent, or lead, in a moment.
-        again = unsent or failed.not_done or (resumes and not late and isinstance(failed, Unavailable))
-        if not again or self._connection.closed:
+        is_too_late = now - self._broke_at > RESUME_SECONDS
+        # In a moment the master may reach the agent again, or a new leader may have been elected.
+        may_retry = (
+            unsent or failed.not_done or (resumes and not is_too_late and isinstance(failed, Unavailable))
+        )
+        if not may_retry or self._connection.closed:
             raise failed from None
         self._received = 0
         if self._limit is not None:
@@ -243,11 +263,11 @@ class LogStream(Stream):
         assert self._endpoint is not None
         assert self._attempts is not None
         self._connection.leave(self._endpoint)
-        if late or not await self._attempts.again(answered=not unsent):
+        if is_too_late or not await self._attempts.again(answered=not unsent):
             raise failed from None
 
     def _take(self, chunk: api.LogChunk) -> bytes:
-        """The part of a chunk that has not been yielded yet."""
+        """Returns the part of a chunk that has not been yielded yet, and advances the resume position."""
         options = self._request.options
         self._broke_at = None
         if chunk.data:

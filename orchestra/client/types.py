@@ -1,4 +1,4 @@
-"""Types of the client's arguments and results."""
+"""Types of the arguments and results of `Client`. A revision is a resourceVersion as a number."""
 
 from collections.abc import Iterator
 from typing import Generic, Literal
@@ -9,6 +9,7 @@ from orchestra.objects.kinds import Kind, ObjectT_co, kind_named
 
 EventType = Literal["ADDED", "MODIFIED", "DELETED", "BOOKMARK"]
 PatchType = Literal["strategic", "merge", "json"]
+# What `Client.apply` has done, in the words of `kubectl apply`.
 Outcome = Literal["created", "configured", "unchanged"]
 Propagation = Literal["Background", "Foreground", "Orphan"]
 
@@ -17,7 +18,7 @@ Propagation = Literal["Background", "Foreground", "Orphan"]
 class ObjectList(Generic[ObjectT_co]):
     """Objects of one kind at one revision.
 
-    revision: a watch from here misses no change.
+    revision: the list's revision. A watch that starts from it misses no change.
     continue_: the token for the next page; "" on the last page.
     remaining: how many objects are on later pages; None if the server does not know.
     """
@@ -36,9 +37,10 @@ class ObjectList(Generic[ObjectT_co]):
 
 @dataclass(frozen=True, slots=True)
 class WatchEvent(Generic[ObjectT_co]):
-    """One change. obj: for DELETED the last state, for BOOKMARK None.
+    """One event of a watch.
 
-    revision: where a new watch can resume; 0 until all existing objects have been sent.
+    obj: the object. For DELETED it is the last state, and for BOOKMARK it is None.
+    revision: the revision from which a new watch can resume; 0 until all existing objects have been sent.
     """
 
     type: EventType
@@ -47,7 +49,7 @@ class WatchEvent(Generic[ObjectT_co]):
 
 
 def kind_of_argument(kind: Kind | str) -> Kind:
-    """The kind that a caller gave, perhaps by one of its names. Raises: NotFound for an unknown name."""
+    """Resolves a built-in kind's name, such as "pods" or "po". Raises: NotFound for an unknown name."""
     if isinstance(kind, Kind):
         return kind
     found = kind_named(kind)

@@ -1,20 +1,22 @@
 """Keeps modules and names that have moved importable under the paths that earlier releases gave them.
 
-An old path yields the very module that the new path yields, so classes, errors and state exist once.
-Orchestra itself uses the new paths only. Every process imports this file, so the long table in `modules.py`
-is loaded only when a program uses an old path.
+An old path yields the same module object as the new path, so classes, errors and state exist only once.
+`orchestra/__init__.py` installs `Finder`. Orchestra itself uses only the new paths. Every process imports
+this file, so the long table in `modules.py` is loaded only when a program uses an old path.
 """
 
 import sys
 from importlib.machinery import ModuleSpec, PathFinder
 
+# Importing `typing` for this constant would slow down the start of every process.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Sequence
     from types import CodeType, ModuleType
 
 _PACKAGES = ("orchestra.", "orchestra_agent.")
-# Single names that have left a module. Today's path of that module: {name: "module" or "module:new name"}.
+# Single names that have moved out of a module that still exists. The key is that module's current path.
+# The value maps each name to its new "module", or to "module:new_name" if it was also renamed.
 MOVED_NAMES = {
     "orchestra.api.grpc.wire": {
         "envelope": "orchestra.objects.envelopes",
@@ -50,18 +52,18 @@ MOVED_NAMES = {
 
 
 class _Alias:
-    """A loader that hands out a module under its old path."""
+    """A loader that makes an old path refer to the module at the new path, whose spec is `target`."""
 
     def __init__(self, target: "ModuleSpec") -> None:
         self._target = target
 
     def create_module(self, spec: "ModuleSpec") -> None:
-        """Leaves it to Python to make the placeholder that `exec_module` replaces."""
+        """Returns None, so that Python creates the placeholder module that `exec_module` replaces."""
 
     def exec_module(self, module: "ModuleType") -> None:
         from importlib import import_module
 
-        # An import returns what stands in sys.modules after the loader has run.
+        # An import returns the entry that sys.modules has after the loader has run.
         sys.modules[module.__name__] = import_module(self._target.name)
 
     def get_code(self, name: str) -> "CodeType":
@@ -71,16 +73,16 @@ class _Alias:
 
 
 def _spec_with_moved_names(name: str, path: "Sequence[str] | None") -> "ModuleSpec | None":
-    """Finds a module as Python does, and gives it a `__getattr__` for the names that have left it."""
+    """Finds a module as Python does, and gives it a `__getattr__` for the names in MOVED_NAMES."""
     from importlib import import_module
     from importlib.machinery import SourceFileLoader
 
-    places = MOVED_NAMES[name]
+    new_locations = MOVED_NAMES[name]
 
     def fetch(attribute: str) -> object:
-        if attribute not in places:
+        if attribute not in new_locations:
             raise AttributeError(f"module {name!r} has no attribute {attribute!r}")
-        module, _, renamed = places[attribute].partition(":")
+        module, _, renamed = new_locations[attribute].partition(":")
         return getattr(import_module(module), renamed or attribute)
 
     class Loader(SourceFileLoader):
@@ -101,7 +103,7 @@ def _is_below_old_path(name: str) -> bool:
 
 
 class Finder:
-    """Finds modules by their old paths. A module that exists today takes precedence over a row of the table.
+    """Finds modules by their old paths. An existing module takes precedence over the table in `modules.py`.
 
     It must come before Python's own finders, which would load a moved package's files a second time.
     """
@@ -115,7 +117,8 @@ class Finder:
             return _spec_with_moved_names(name, path)
         if not _is_below_old_path(name):
             current = PathFinder.find_spec(name, path)
-            # A spec without a loader is a folder with nothing but a `__pycache__`, which a move has left.
+            # A spec without a loader is a namespace package: a folder with only a `__pycache__`, left over
+            # from a move.
             if current is not None and current.loader is not None:
                 return current
         from importlib.util import find_spec

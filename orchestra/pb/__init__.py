@@ -1,4 +1,5 @@
-"""Generated protobuf messages, and short names for them: `from orchestra.pb import core, meta, apps`.
+"""The protobuf messages of all API objects and gRPC services. This package has no logic.
 
-Knows only shapes. The definitions are under protos/; scripts/setup generates the code.
+scripts/setup generates the `*_pb2` modules from the definitions under protos/. The other modules re-export
+their messages by Kubernetes API group: `from orchestra.pb import core, meta, apps`.
 """

@@ -17,7 +17,8 @@ if TYPE_CHECKING:
     from orchestra.pb.core_v1_volume_pb2 import *
     from orchestra.pb.core_v1_workload_pb2 import *
 else:
-    # Each after those that it imports itself.
+    # The middle parts of the generated modules' names. Each comes after the modules that it imports, so a
+    # search loads few extra ones.
     _FILES = (
         "refs",
         "container",
@@ -34,9 +35,11 @@ else:
     def __getattr__(name: str) -> Any:
         from importlib import import_module
 
-        for file in () if name.startswith("_") else _FILES:
-            message = getattr(import_module(f"orchestra.pb.core_v1_{file}_pb2"), name, None)
-            if message is not None:
-                globals()[name] = message
-                return message
+        # Tools probe for names such as `__path__`, which must not import everything.
+        if not name.startswith("_"):
+            for file in _FILES:
+                message = getattr(import_module(f"orchestra.pb.core_v1_{file}_pb2"), name, None)
+                if message is not None:
+                    globals()[name] = message
+                    return message
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

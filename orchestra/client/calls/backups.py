@@ -1,4 +1,8 @@
-"""The client's calls about what a backup holds beside the store: images and volumes."""
+"""The methods of `Client` for the bulk data in a cluster backup: container images and volume contents.
+
+The images are those that users have pushed to the registry built into the masters (API servers). The API
+objects of a backup come from `Client.snapshot`.
+"""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
@@ -21,7 +25,9 @@ class BackupCalls:
     _connection: Connection
 
     async def backup_items(self, *, images: bool, volumes: bool) -> AsyncGenerator[pb.ItemPart, None]:
-        """Yields the pieces of pushed images and the data of volumes, one item after the other.
+        """Yields the items of a backup in parts, one item after the other.
+
+        An item is a blob or manifest of a pushed image, or the contents of a volume.
 
         Raises: NotSupported if the masters are older than 0.5.0.
         """
@@ -38,7 +44,7 @@ class BackupCalls:
             endpoint.ended()
 
     async def has_volume(self, volume: str) -> bool:
-        """Whether the node of a PersistentVolume has its data. Raises: Unavailable while the node is away."""
+        """Whether a PersistentVolume's data exists. Raises: Unavailable if its node is disconnected."""
         answer: pb.HasVolumeResponse = await self._connection.unary(
             lambda endpoint: _backups(endpoint).HasVolume,
             pb.HasVolumeRequest(volume=volume),
@@ -48,12 +54,16 @@ class BackupCalls:
         return answer.has_data
 
     async def put_volume(self, volume: str, snapshot: str, chunks: AsyncIterator[bytes]) -> None:
-        """Fills a snapshot, which the volume's record names already, with a volume's item from a backup."""
+        """Uploads a volume's contents from a backup into a snapshot, from which the volume can be restored.
+
+        volume: the name of the PersistentVolume, which must already list a snapshot with the name `snapshot`.
+        chunks: the data of the volume's item, as `backup_items` has yielded it.
+        """
         endpoint = await self._connection.endpoint(self._connection.attempts())
         call = _backups(endpoint).PutVolume()
 
         async def send() -> None:
-            # Reading raises the error of a call that has ended.
+            # If the call has failed, `receive` raises its error.
             with suppress(CallError):
                 await call.write(pb.VolumeInput(volume=volume, snapshot=snapshot))
                 async for data in chunks:

@@ -1,4 +1,7 @@
-"""The client's calls about the images of a node."""
+"""The methods of `Client` that list, pull and remove the container images on a node.
+
+A master (API server) relays each call to the node's agent, which is Orchestra's kubelet.
+"""
 
 from collections.abc import Callable, Sequence
 from typing import Any, Final
@@ -26,14 +29,14 @@ class ImageCalls:
     _connection: Connection
 
     async def node_images(self, node: str, *, timeout: float | None = None) -> Sequence[pb.Image]:
-        """All images of a node."""
+        """Returns all images on a node."""
         answer: pb.ImageList = await self._connection.unary(
             lambda endpoint: _images(endpoint).List, pb.ListRequest(node=node), write=False, timeout=timeout
         )
         return list(answer.images)
 
     async def remove_image(self, node: str, image: str, *, timeout: float | None = None) -> None:
-        """Removes a name of an image, and the image itself with its last name, unless a pod uses it."""
+        """Removes one name of an image. With its last name the image is deleted, unless a pod uses it."""
         await self._connection.unary(
             lambda endpoint: _images(endpoint).Remove,
             pb.RemoveRequest(node=node, image=image),
@@ -60,7 +63,7 @@ class ImageCalls:
         progress: Callable[[int, int], None] = lambda arrived, total: None,
         timeout: float | None = None,
     ) -> pb.Image:
-        """Has a node pull an image. By default the call has no deadline.
+        """Makes a node pull an image, and returns the image. By default the call has no deadline.
 
         `secrets` are the .dockerconfigjson values of pull secrets. `progress` is called with the bytes that
         have arrived and the total, which is 0 at first.
@@ -72,7 +75,10 @@ class ImageCalls:
             call = _images(endpoint).Pull(request, timeout=attempts.seconds_left())
             endpoint.began()
             try:
-                while isinstance(answer := await call.read(), pb.PullProgress):
+                while True:
+                    answer = await call.read()
+                    if not isinstance(answer, pb.PullProgress):
+                        break
                     progress(answer.arrived_bytes, answer.total_bytes)
                     if answer.HasField("image"):
                         return answer.image

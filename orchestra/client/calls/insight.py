@@ -1,4 +1,7 @@
-"""The client's calls to the Insight service: what is wrong in a cluster, and why."""
+"""The client's calls to Insight, the diagnostic gRPC service behind the dashboard and `orchestra why`.
+
+These are functions, and not a base class of `Client`, so that `Client` can import this module at first use.
+"""
 
 from typing import TYPE_CHECKING, cast
 
@@ -35,7 +38,7 @@ async def explain_url(connection: Connection, url: str, timeout: float | None) -
 
 
 async def summary(connection: Connection, namespace: str, problems: int, timeout: float | None) -> pb.Summary:
-    """Implements Client.summary."""
+    """Implements Client.summary, with the first message of the streaming method Overview."""
     request = pb.OverviewRequest(namespace=namespace, problems=problems)
     attempts = connection.attempts(timeout or _OVERVIEW_SECONDS)
     while True:

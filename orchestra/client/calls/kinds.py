@@ -1,4 +1,7 @@
-"""The kinds that a cluster serves, a part of Client."""
+"""The methods of `Client` for API discovery, and the helpers that its calls need for custom resources.
+
+A master is an API server. A definition is a CustomResourceDefinition (CRD).
+"""
 
 import asyncio
 from collections.abc import Callable
@@ -15,22 +18,22 @@ if TYPE_CHECKING:
 
     from orchestra.pb import apiextensions
 
-# How long a write waits for the definition that this client has just written.
+# How long the write of a custom resource waits until the CRD that this client has just written is served.
 DEFINITION_SECONDS: Final = 30.0
 OLD_MASTER: Final = "the master is too old to serve custom kinds: upgrade the masters"
-# What a master of 0.4.0 says to a request that names its kind in a way that it does not know.
+# The errors with which a master of Orchestra 0.4.0, which has no custom resources, rejects a request for one.
 _NOT_UNDERSTOOD: Final = ("the request names no kind", "the request has no object")
 
 
 class KindCalls:
-    """Tells which kinds are served, and carries the calls about objects."""
+    """A base class of Client, with discovery and the helpers for calls about objects."""
 
     _connection: Connection
-    # The names of the definitions that this client has written and not seen served, by apiVersion and kind.
+    # The CRDs that this client has written and not yet seen served: (apiVersion, kind) -> the CRD's name.
     _definitions: dict[tuple[str, str], str]
 
     async def kinds(self, *, only_custom: bool = False, timeout: float | None = None) -> list[api.ServedKind]:
-        """Every served version of every kind, with its names, its scope and its columns.
+        """Returns every served version of every kind, with its names, its scope and its printer columns.
 
         Raises: NotSupported for a master that serves no custom kinds.
         """
@@ -39,7 +42,7 @@ class KindCalls:
     async def kind(
         self, name: str, *, with_schema: bool = False, timeout: float | None = None
     ) -> api.ServedKind:
-        """The kind and version that a name stands for, such as "widgets" or "Widget.v1.example.com".
+        """Returns the kind and version that a name stands for, such as "widgets" or "Widget.v1.example.com".
 
         with_schema: also returns the schema of a custom kind, as JSON. Raises: NotFound, NotSupported.
         """
@@ -62,13 +65,14 @@ class KindCalls:
         write: bool,
         timeout: float | None,
     ) -> Res:
+        """Makes a unary call, with a clear error if the master is too old for custom resources."""
         try:
             return await self._connection.unary(method, request, write=write, timeout=timeout)
         except BadRequest as error:
             raise explained(error) from None
 
     def _note(self, written: ObjectOrAnyT, dry_run: bool) -> ObjectOrAnyT:
-        """Remembers a definition that this client has written. Returns its argument."""
+        """Remembers the written object if it is a CRD, for `_await_definition`. Returns that object."""
         if type(written).__name__ == CUSTOM_RESOURCE_DEFINITION.kind and not dry_run:
             # `isinstance` would load the class at every write.
             spec = cast("apiextensions.CustomResourceDefinition", written).spec
@@ -80,8 +84,8 @@ class KindCalls:
     async def _await_definition(self, api_version: str, kind: str) -> None:
         """Waits until a kind is served, if this client has just written its definition.
 
-        So a definition and its objects can be written one after the other.
-        Raises: NotFound if the definition's names are taken, or after DEFINITION_SECONDS.
+        This lets a caller write a CRD and its objects one after the other.
+        Raises: NotFound if the CRD's names conflict with those of another, or after DEFINITION_SECONDS.
         """
         name = self._definitions.get((api_version, kind))
         if name is None:
@@ -90,26 +94,24 @@ class KindCalls:
         backoff = Backoff(10, 500)
         now = asyncio.get_running_loop().time
         deadline = now() + DEFINITION_SECONDS
-        why = ""
-        while not why:
+        problem = ""
+        while not problem:
             try:
-                # The master catches up with the definitions before it answers.
+                # The master brings its view of the CRDs up to date before it answers.
                 await self.kind(f"{kind}.{version}.{group}")
                 break
             except NotFound:
-                is_late = now() > deadline
-                why = (
-                    f"it is not served after {DEFINITION_SECONDS:g} s"
-                    if is_late
-                    else await self._obstacle(name)
-                )
+                if now() > deadline:
+                    problem = f"it is not served after {DEFINITION_SECONDS:g} s"
+                else:
+                    problem = await self._obstacle(name)
                 await asyncio.sleep(backoff.next_ms() / 1000)
         self._definitions.pop((api_version, kind), None)
-        if why:
-            raise NotFound(f'the definition "{name}" is not established: {why}', kind=name)
+        if problem:
+            raise NotFound(f'the definition "{name}" is not established: {problem}', kind=name)
 
     async def _obstacle(self, name: str) -> str:
-        """Why a definition is not going to be served; "" if nothing says so."""
+        """Returns the message of a CRD's condition NamesAccepted if that is False, and otherwise ""."""
         request = api.GetRequest(kind=api.CUSTOM_RESOURCE_DEFINITION, name=name)
         found = await self._call(lambda endpoint: endpoint.objects.Get, request, write=False, timeout=None)
         conditions = found.custom_resource_definition.status.conditions
@@ -117,7 +119,7 @@ class KindCalls:
 
 
 def explained(error: Exception) -> Exception:
-    """The error, or a clear one if it is an old master's answer to a request about a custom kind."""
+    """Replaces an old master's rejection of a custom resource by a clear error. Returns others unchanged."""
     if isinstance(error, BadRequest) and error.message.startswith(_NOT_UNDERSTOOD):
         return NotFound(f"the server doesn't have this resource type: {OLD_MASTER}")
     return error

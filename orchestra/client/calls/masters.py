@@ -1,4 +1,8 @@
-"""The client's calls about the masters: list, add and remove members, and back up the store."""
+"""The methods of `Client` that manage the control plane: its status, its members and backups of its store.
+
+A master is a control plane process. The masters replicate the store with Raft, and each is a member of the
+Raft group.
+"""
 
 from collections.abc import AsyncGenerator, Sequence
 
@@ -13,35 +17,43 @@ SNAPSHOT_SECONDS = 600.0
 
 
 class MastersCalls:
-    """Base class of Client."""
+    """A base class of Client."""
 
     _connection: Connection
 
     async def status(
         self, *, timeout: float | None = None, try_masters: bool = False
     ) -> api.ClusterStatusResponse:
-        """The leading master's status. try_masters: nodes dial every master first, to complete `detours`."""
+        """Returns the cluster's status, as the leader sees it.
+
+        try_masters: first makes the nodes dial every master, so that the response's `detours` (the nodes that
+        cannot reach some master) is up to date.
+        """
         request = api.ClusterStatusRequest(try_masters=try_masters)
         return await self._connection.unary(
             lambda endpoint: endpoint.cluster.Status, request, write=False, timeout=timeout
         )
 
     async def check_extensions(self, *, timeout: float | None = 30) -> api.CheckExtensionsResponse:
-        """Has a master call each webhook with a dry run. Returns the faults of webhooks and APIServices."""
+        """Makes a master call each webhook with a dry run. Returns the faults of webhooks and APIServices."""
         request = api.CheckExtensionsRequest()
         return await self._connection.unary(
             lambda endpoint: endpoint.cluster.CheckExtensions, request, write=False, timeout=timeout
         )
 
     async def home_root(self, *, timeout: float | None = None) -> bytes:
-        """The root of the cluster's authority for names at home, as PEM. The first call makes it."""
+        """Returns the root certificate, as PEM, of the cluster's own CA for HTTPS sites with private names.
+
+        That CA signs for names that a public CA would refuse, as on a home network. The first call creates
+        it.
+        """
         answer = await self._connection.unary(
             lambda endpoint: endpoint.cluster.HomeRoot, api.HomeRootRequest(), write=False, timeout=timeout
         )
         return bytes(answer.certificate)
 
     async def members(self, *, timeout: float | None = None) -> api.MembersResponse:
-        """The masters, and which one leads.
+        """Returns the masters, and which of them is the leader.
 
         Raises: NotSupported when the store is an external etcd cluster.
         """
@@ -65,7 +77,7 @@ class MastersCalls:
         )
 
     async def remove_member(self, member: str, *, timeout: float | None = None) -> api.MembersResponse:
-        """Removes a master, by name or id, for good. Raises: NotFound."""
+        """Removes a master permanently, by name or id. Raises: NotFound."""
         return await self._connection.unary(
             lambda endpoint: endpoint.cluster.RemoveMember,
             api.MemberRequest(member=member),
@@ -95,9 +107,9 @@ class MastersCalls:
         )
 
     async def snapshot(self, *, timeout: float = SNAPSHOT_SECONDS) -> AsyncGenerator[bytes, None]:
-        """The bytes of a backup file. Tries the next master while none has sent any."""
+        """Yields a backup of the store. It can fail over to another master until the first bytes arrive."""
         attempts = self._connection.attempts(timeout)
-        answered_error: ApiError | None = None
+        best_error: ApiError | None = None
         while True:
             endpoint = await self._connection.endpoint(attempts)
             endpoint.began()
@@ -110,13 +122,15 @@ class MastersCalls:
                 return
             except CallError as error:
                 api_error = self._connection.api_error(error)
-                unsent = not error.sent
+                was_sent = error.sent
                 if started or not isinstance(api_error, Unavailable):
                     raise api_error from None
             finally:
                 call.cancel()
                 endpoint.ended()
-            answered_error = api_error if answered_error is None or not unsent else answered_error
+            # An error that a master has sent is more useful than a failure to reach another master.
+            if best_error is None or was_sent:
+                best_error = api_error
             self._connection.leave(endpoint)
-            if not await attempts.again(answered=not unsent):
-                raise answered_error from None
+            if not await attempts.again(answered=was_sent):
+                raise best_error from None

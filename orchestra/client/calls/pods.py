@@ -1,4 +1,7 @@
-"""The client's calls for pods: evict, exec, attach and port-forward."""
+"""The methods of `Client` for pods: evict, exec, attach and port-forward.
+
+Most return an `Exchange`, a bidirectional byte stream that is opened with `async with`.
+"""
 
 from collections.abc import Sequence
 
@@ -10,7 +13,7 @@ from orchestra.pb import streams_v1_pb2 as streams
 
 
 class PodCalls:
-    """Base class of Client."""
+    """A base class of Client."""
 
     _connection: Connection
 
@@ -26,7 +29,8 @@ class PodCalls:
     ) -> tuple[core.Pod, bool]:
         """Deletes a pod within its disruption budgets. Returns its last state, and whether it is gone.
 
-        Raises: TooManyRequests while a budget refuses; NotFound; PreconditionFailed if it has another uid.
+        Raises: TooManyRequests while a budget forbids it; NotFound; PreconditionFailed if the pod's uid is
+        not `uid`.
         """
         options = meta.DeleteOptions(
             gracePeriodSeconds=grace_seconds,
@@ -57,8 +61,9 @@ class PodCalls:
             async with client.exec("default", "web-1", ["date"]) as command:
                 print((await command.communicate()).stdout)
 
-        container: may be left out if the pod has only one. stdin: the command reads what is sent. tty: it
-        runs on a terminal with `size` (rows, columns), which mixes stderr into stdout.
+        container: may be left out if the pod has only one.
+        stdin: the command reads the data passed to `Exchange.send`.
+        tty: the command runs on a terminal with `size` (rows, columns), which mixes stderr into stdout.
         """
         request = streams.StreamRequest(namespace=namespace, pod=pod, container=container)
         request.exec.command.extend(command)
@@ -99,9 +104,10 @@ class PodCalls:
         return Exchange(self._connection, request)
 
     def use_service(self, namespace: str, name: str) -> Exchange:
-        """Wakes the pods behind a Service, and keeps them awake while the context is open.
+        """Scales up a Service's workload that was scaled to zero, and keeps it up while the context is open.
 
-        Entering it returns once the Service has a ready endpoint, and at once if its pods never sleep.
+        Entering the context returns once the Service has a ready endpoint, or at once if the workload does
+        not use scale to zero.
         """
         request = streams.StreamRequest(namespace=namespace, use=streams.UseRequest(service=name))
         return Exchange(self._connection, request)

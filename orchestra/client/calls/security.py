@@ -1,4 +1,8 @@
-"""The client's calls about users, tokens, rights and the cluster's keys."""
+"""The methods of `Client` for authentication, authorization, and the cluster's CA and encryption keys.
+
+A master is a control plane process. An authority is a certificate authority (CA). An open cluster has neither
+TLS nor authentication, and a secure cluster has both.
+"""
 
 from collections.abc import Sequence
 from typing import Any, Literal
@@ -22,9 +26,9 @@ def _action(verb: str, resource: str, namespace: str, name: str, subresource: st
 
 
 class SecurityCalls:
-    """Base class of Client.
+    """A base class of Client.
 
-    access_v1.proto describes each call. An open cluster raises NotSupported for most.
+    access_v1.proto describes each call. An open cluster raises NotSupported for most of them.
     """
 
     _connection: Connection
@@ -32,6 +36,7 @@ class SecurityCalls:
     async def _ask(
         self, name: str, request: Any, *, write: bool = False, timeout: float | None = None
     ) -> Any:
+        """Calls the unary method `name`, which is SERVICE/METHOD. `write` means unsafe to repeat."""
         service, _, method = name.partition("/")
 
         def choose(endpoint: Endpoint) -> Any:
@@ -40,24 +45,27 @@ class SecurityCalls:
         return await self._connection.unary(choose, request, write=write, timeout=timeout)
 
     async def whoami(self) -> pb.UserInfo:
-        """The user that this client is, and its groups."""
+        """Returns the user that this client is authenticated as, and its groups."""
         answer: pb.UserInfo = await self._ask("Reviews/WhoAmI", pb.WhoAmIRequest())
         return answer
 
     async def create_session(self, ttl_seconds: int = 0) -> pb.CreateSessionResponse:
-        """Returns a code with which a browser signs in to the dashboard as this user. 0 means 12 hours."""
+        """Returns a code with which a browser signs in to the dashboard as this user.
+
+        ttl_seconds: the session's lifetime. 0 means 12 hours.
+        """
         request = pb.CreateSessionRequest(ttl_seconds=ttl_seconds)
         answer: pb.CreateSessionResponse = await self._ask("Reviews/CreateSession", request, write=True)
         return answer
 
     async def end_session(self, id_: str, *, timeout: float | None = None) -> None:
-        """Ends one of this user's sessions in the dashboard, if it still has it."""
+        """Ends one of this user's dashboard sessions. It is no error if the session has already ended."""
         await self._ask("Reviews/EndSession", pb.EndSessionRequest(id=id_), timeout=timeout)
 
     async def can_i(
         self, verb: str, resource: str, namespace: str = "", name: str = "", *, subresource: str = ""
     ) -> bool:
-        """Whether this client may do that. resource: `pods`, `deployments.apps`, or a path."""
+        """Whether this client may use `verb` on a resource: `pods`, `deployments.apps` or a URL path."""
         request = _action(verb, resource, namespace, name, subresource)
         return bool((await self._ask("Reviews/CanI", request)).allowed)
 
@@ -73,7 +81,11 @@ class SecurityCalls:
         subresource: str = "",
         local: bool = False,
     ) -> bool:
-        """`can_i` for another user with just these groups. local: ask with the namespace's rights only."""
+        """Like `can_i`, but for another user, who is in exactly these groups.
+
+        local: makes it a LocalSubjectAccessReview, for which the caller needs a permission only in
+        `namespace`.
+        """
         request = pb.ReviewAccessRequest(
             user=pb.UserInfo(name=user, groups=groups),
             action=_action(verb, resource, namespace, name, subresource),
@@ -82,18 +94,18 @@ class SecurityCalls:
         return bool((await self._ask("Reviews/ReviewAccess", request)).allowed)
 
     async def rules(self, namespace: str = "") -> list[pb.RulesResponse.Rule]:
-        """What this client's roles allow."""
+        """Returns the RBAC rules that apply to this client."""
         return list((await self._ask("Reviews/Rules", pb.RulesRequest(namespace=namespace))).rules)
 
     async def review_token(self, token: str, audience: str = "") -> pb.UserInfo:
-        """Whose token it is. Raises: Unauthorized."""
+        """Returns the user that a token authenticates. Raises: Unauthorized."""
         answer: pb.UserInfo = await self._ask(
             "Reviews/ReviewToken", pb.ReviewTokenRequest(token=token, audience=audience)
         )
         return answer
 
     async def authorities(self) -> bytes:
-        """The certificates to trust, as PEM."""
+        """Returns the cluster's CA certificates, as PEM."""
         return bytes((await self._ask("Reviews/Authorities", pb.AuthoritiesRequest())).authorities)
 
     async def create_token(
@@ -105,7 +117,10 @@ class SecurityCalls:
         audiences: Sequence[str] = (),
         pod: str = "",
     ) -> str:
-        """A ServiceAccount's token, for an hour by default. pod: it ends with this one."""
+        """Returns a new token of a ServiceAccount, which by default is valid for an hour.
+
+        pod: binds the token to this pod, so that it becomes invalid when the pod is deleted.
+        """
         request = identity.TokenRequest(
             namespace=namespace,
             service_account=service_account,
@@ -118,7 +133,10 @@ class SecurityCalls:
     async def create_join_token(
         self, *, master: bool = False, ttl_seconds: int = 86400, uses: int = 0, description: str = ""
     ) -> pb.CreateJoinTokenResponse:
-        """A join string. ttl_seconds, uses: 0 for no limit."""
+        """Creates a join string: the secret with which a new node, or with `master` a new master, joins.
+
+        ttl_seconds, uses: how long and how often it can be used; 0 for no limit.
+        """
         request = pb.CreateJoinTokenRequest(
             master=master, ttl_seconds=ttl_seconds, uses=uses, description=description
         )
@@ -128,7 +146,7 @@ class SecurityCalls:
     async def create_user(
         self, name: str, groups: Sequence[str] = (), *, ttl_seconds: int = 0, public_key: bytes = b""
     ) -> pb.CreateUserResponse:
-        """A user's token and, given a key, its certificate. Raises: AlreadyExists."""
+        """Creates a user. Returns its token, and with `public_key` its certificate. Raises: AlreadyExists."""
         request = pb.CreateUserRequest(
             name=name, groups=groups, ttl_seconds=ttl_seconds, public_key=public_key
         )
@@ -136,13 +154,13 @@ class SecurityCalls:
         return answer
 
     async def list_credentials(self) -> list[trust.Credential]:
-        """Join tokens, users and nodes, without their secrets."""
+        """Returns the join tokens, users and nodes, without their secrets."""
         return list((await self._ask("Access/ListCredentials", pb.ListCredentialsRequest())).items)
 
     async def revoke(
         self, holder: Literal["token", "user", "node", "master"], name: str
     ) -> list[trust.Credential]:
-        """Shuts the holder out. Returns what was removed. Raises: NotFound."""
+        """Revokes and returns the credentials of a join token, user, node or master. Raises: NotFound."""
         return list(
             (await self._ask("Access/Revoke", pb.RevokeRequest(**{str(holder): name}), write=True)).items
         )
@@ -152,34 +170,42 @@ class SecurityCalls:
         return answer
 
     async def security_status(self) -> pb.SecurityStatus:
-        """Whether the cluster is secure, and who lacks the newest keys."""
+        """Returns whether the cluster is secure, and which masters and nodes lack the newest keys."""
         return await self._status("Status", pb.SecurityStatusRequest())
 
     async def secure(self, *, close: bool = True, force: bool = False) -> pb.SecurityStatus:
-        """One step towards a secure cluster. close=False: all but the last one."""
+        """Takes the next step from an open cluster to a secure one. Repeat it until the stage is reached.
+
+        close: whether to go as far as the stage SECURE. With False it stops at MOVING, in which TLS works,
+        but callers without credentials are still accepted.
+        """
         return await self._status(
             "Secure", pb.SecureRequest(stage=trust.SECURE if close else trust.MOVING, force=force)
         )
 
     async def rotate_authority(self, *, finish: bool = False) -> pb.SecurityStatus:
-        """Makes a new authority; with `finish`, retires the earlier ones."""
+        """Creates a new CA. With `finish`, it retires the earlier CAs instead."""
         return await self._status("RotateAuthority", pb.RotateAuthorityRequest(finish=finish), write=True)
 
     async def rotate_secret_key(self) -> pb.SecurityStatus:
-        """Makes a new key for Secrets."""
+        """Creates a new key for the encryption of Secrets at rest."""
         return await self._status("RotateSecretKey", pb.RotateSecretKeyRequest(), write=True)
 
     async def encrypt(self, resources: Sequence[str]) -> pb.SecurityStatus:
-        """Has further resources encrypted like Secrets. Call it until no master and no object is behind."""
+        """Encrypts further resources at rest, like Secrets.
+
+        Repeat the call until the status shows that all masters have the setting and all objects are
+        encrypted.
+        """
         return await self._status("Encrypt", pb.EncryptRequest(resources=resources))
 
     async def export_keyring(self) -> trust.Keyring:
-        """The keys that open the cluster's backups."""
+        """Returns the keys that decrypt the cluster's backups."""
         answer: trust.Keyring = await self._ask("Access/ExportKeyring", pb.ExportKeyringRequest())
         return answer
 
     async def join_master(self, name: str, public_key: bytes, *, timeout: float | None = None) -> trust.Trust:
-        """For `orchestra master --join`."""
+        """Fetches the cluster's keys for a new master, for `orchestra master --join`."""
         answer: trust.Trust = await self._ask(
             "Access/JoinMaster", identity.JoinRequest(name=name, public_key=public_key), timeout=timeout
         )

@@ -1,4 +1,4 @@
-"""The client's calls to the Metrics service: what nodes and pods use."""
+"""The methods of `Client` for the CPU and memory usage of nodes and pods, as `orchestra top` shows it."""
 
 from collections.abc import Sequence
 
@@ -7,14 +7,14 @@ from orchestra.pb import metrics_v1_pb2 as metrics
 
 
 class UsageCalls:
-    """Base class of Client."""
+    """A base class of Client."""
 
     _connection: Connection
 
     async def node_usage(
         self, name: str = "", *, labels: str = "", timeout: float | None = None
     ) -> Sequence[metrics.NodeUsage]:
-        """Each node's usage and allocatable resources; `usage` is unset while its agent is not connected.
+        """Returns each node's usage and allocatable resources. `usage` is unset for a disconnected node.
 
         Raises: NotFound for an unknown name.
         """
@@ -33,7 +33,7 @@ class UsageCalls:
         fields: str = "",
         timeout: float | None = None,
     ) -> metrics.PodsResponse:
-        """The usage of running pods and their containers.
+        """Returns the usage of running pods and their containers.
 
         Takes one second when there is no recent measurement.
         Raises: NotFound for an unknown name.

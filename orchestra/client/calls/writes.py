@@ -1,4 +1,4 @@
-"""The calls that write whole objects, a part of Client."""
+"""The methods of `Client` that write whole objects: create, update, apply and server-side apply."""
 
 import json
 from collections.abc import Mapping, Sequence
@@ -21,9 +21,10 @@ _OUTCOMES: dict[int, Outcome] = {
 
 
 class WriteCalls(KindCalls):
-    """Creates, updates and applies. An object is a message, or a manifest as a plain JSON value.
+    """A base class of Client. Objects are protobuf messages, or manifests as dictionaries.
 
-    A write of a custom object waits for its definition, if this client has just written that.
+    If this client has just written a CustomResourceDefinition, a write of such a custom resource waits until
+    it is served.
     """
 
     _field_manager: str
@@ -38,8 +39,9 @@ class WriteCalls(KindCalls):
     ) -> ObjectOrAnyT:
         """Creates an object and returns it with its defaults.
 
-        planned: for a dry run, Namespaces, ServiceAccounts, PriorityClasses, RuntimeClasses, Roles and
-        ClusterRoles that do not exist yet, and that admission is to count on.
+        planned: only for a dry run. Admission treats these objects as existing, although they have not been
+        created yet. They may be Namespaces, ServiceAccounts, PriorityClasses, RuntimeClasses, Roles and
+        ClusterRoles.
         Raises: AlreadyExists, Invalid.
         """
         request = api.CreateRequest(
@@ -61,7 +63,7 @@ class WriteCalls(KindCalls):
         dry_run: bool = False,
         timeout: float | None = None,
     ) -> ObjectOrAnyT:
-        """Replaces an object. subresource: replaces only that part, as "status", or "resize" of a pod.
+        """Replaces an object, or only its `subresource`, such as "status" or a pod's "resize".
 
         If metadata.resourceVersion is set, it has to be the newest. A custom object must have one.
         Raises: Conflict, NotFound (also for the subresource), Invalid.
@@ -104,6 +106,7 @@ class WriteCalls(KindCalls):
         return self._note(received(answer.object, obj), dry_run), outcome
 
     async def _sent(self, obj: ApiObject | Mapping[str, Any]) -> api.Object:
+        """Wraps an object for a request. For a custom resource, waits until a just written CRD is served."""
         envelope = sent(obj)
         if envelope.HasField("custom"):
             await self._await_definition(envelope.custom.api_version, envelope.custom.kind)
@@ -124,7 +127,7 @@ class WriteCalls(KindCalls):
 
         manifest: the fields that the manager wants to own, as a message or in the JSON form. Those that it
         applied before and now leaves out are removed, unless another manager owns them too.
-        force: takes fields from other managers. field_manager: in place of the client's.
+        force: takes over fields from other managers. field_manager: overrides the client's field manager.
         planned: as for `create`.
         Raises: Conflict, with a violation for each field that another manager owns; BadRequest, Invalid.
         """

@@ -1,5 +1,8 @@
-"""Waits through a Client until something holds in the cluster, and explains why it does not.
+"""Uses a `Client` to wait for conditions in a cluster, and explains why a condition is not met.
+
+Examples are a finished rollout (`readiness.py`) and a drained node (`draining.py`). Start with `watches.py`,
+which has the basic loops.
 
 The command line, local clusters, the benchmarks and the tests share this code. It reports progress to
-callbacks and prints nothing. `orchestra.client` does not import it, and its names are no public API.
+callbacks and prints nothing. `orchestra.client` does not import it, and it is not part of the documented API.
 """

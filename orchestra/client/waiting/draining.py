@@ -1,4 +1,9 @@
-"""Takes the pods off a cordoned node, within their disruption budgets, and waits for their replacements."""
+"""Implements `orchestra drain`: evicts the pods of a cordoned node, within their PodDisruptionBudgets.
+
+Unlike kubectl, it can also wait for replacements: it does not evict a workload's last ready pod while another
+pod is starting, and it ends only when each workload has as many ready pods as before. Finally it waits until
+the node's replicated volumes have been copied to their replicas. A master is an API server.
+"""
 
 import asyncio
 import contextlib
@@ -33,12 +38,15 @@ from orchestra.objects.times import ns_of
 from orchestra.objects.workloads.replacements import Owner, Workload, is_daemon, owner_of
 from orchestra.pb import core
 
+# A callback that prints one line for the user.
 Say = Callable[[str], None]
 
-# Concurrent requests.
 _AT_ONCE: Final = 16
+# The minimum and the maximum of the back-off between attempts to evict a pod.
 _RETRY_MS: Final = (100, 2000)
+# The reason to wait for a workload, until it has been read.
 _UNKNOWN: Final = "its new pods may not be ready yet"
+# kubectl's reasons for refusing a drain.
 DAEMONS: Final = "DaemonSet-managed Pods (use --ignore-daemonsets to ignore)"
 UNMANAGED: Final = "Pods declare no controller (use --force to override)"
 LOCAL_DATA: Final = "Pods with local storage (use --delete-emptydir-data to override)"
@@ -46,12 +54,7 @@ LOCAL_DATA: Final = "Pods with local storage (use --delete-emptydir-data to over
 
 @dataclass(frozen=True, slots=True)
 class DrainOptions:
-    """The choices that the flags of `orchestra drain` give.
-
-    `dry_run` is "", "client" or "server". The drain does not wait for pods that were due to be gone by
-    `skip_deleted_before_ns`. After `patience_seconds` it goes on without replacements; with None it never
-    does.
-    """
+    """The flags of `orchestra drain`. Most are those of `kubectl drain`."""
 
     force: bool = False
     ignore_daemonsets: bool = False
@@ -60,13 +63,18 @@ class DrainOptions:
     pod_selector: str = ""
     grace_seconds: int | None = None
     timeout_seconds: float | None = None
+    # Pods whose deletionTimestamp is before this time are ignored. In nanoseconds since the Unix epoch; 0
+    # ignores none.
     skip_deleted_before_ns: int = 0
+    # "", "client" or "server".
     dry_run: str = ""
+    # How long to wait for replacement pods before going on without them. 0 does not wait, and None waits
+    # indefinitely.
     patience_seconds: float | None = 0
 
 
 def objection(pod: core.Pod, options: DrainOptions) -> str:
-    """Why a pod keeps a drain with these options from beginning, in kubectl's words; "" if it does not."""
+    """Returns why a pod prevents a drain with these options, in kubectl's words; "" if it does not."""
     if pod.status.phase in FINISHED:
         return ""
     if is_daemon(pod):
@@ -78,23 +86,24 @@ def objection(pod: core.Pod, options: DrainOptions) -> str:
 
 
 def refused(pods: Sequence[core.Pod], options: DrainOptions) -> list[str]:
-    """A line for each objection, with the pods that it is about."""
-    having: dict[str, list[str]] = {}
+    """Returns a line for each reason that prevents the drain, with the pods that it applies to."""
+    pods_by_reason: dict[str, list[str]] = {}
     for pod in pods:
         if reason := objection(pod, options):
-            having.setdefault(reason, []).append(name_of(pod))
-    return [f"cannot delete {reason}: {', '.join(names)}" for reason, names in having.items()]
+            pods_by_reason.setdefault(reason, []).append(name_of(pod))
+    return [f"cannot delete {reason}: {', '.join(names)}" for reason, names in pods_by_reason.items()]
 
 
 async def drain(client: Client, node: str, options: DrainOptions, say: Say, warn: Say) -> None:
     """Evicts the pods of a node that the caller has cordoned, and waits until they are gone and replaced.
 
-    It also waits for the last copy of each replicated volume there.
+    `say` prints progress, and `warn` prints warnings.
 
-    Raises: Reported for an objection, before any eviction, and when the time is over; ApiError.
+    Raises: Reported (an error with several lines) if a pod prevents the drain, in which case nothing is
+    evicted, or after the timeout. Also ApiError.
     """
     answer = await client.list(POD, "", fields=f"spec.nodeName={node}", labels=options.pod_selector)
-    # The agent would create a static pod again.
+    # Skip mirror pods, because the node would start a static pod again.
     pods = [pod for pod in answer.items if not mirrored_hash(pod)]
     pods = [p for p in pods if not 0 < ns_of(p.metadata.deletionTimestamp) < options.skip_deleted_before_ns]
     problems = refused(pods, options)
@@ -110,11 +119,15 @@ async def drain(client: Client, node: str, options: DrainOptions, say: Say, warn
 
 @dataclass(slots=True)
 class _Followed:
-    """A workload with pods on the node. turn: held from a count of its ready pods to the eviction."""
+    """A workload that has pods on the node, and whose replacement pods the drain waits for."""
 
     reader: WorkloadReader
+    # The number of its ready pods before the first eviction. None until it is read, and 0 if reading is
+    # forbidden.
     ready_before: int | None = None
-    turn: asyncio.Lock = field(default_factory=asyncio.Lock)
+    # Held from counting the ready pods until the eviction, so that two evictions cannot each count on the
+    # other's pod.
+    eviction_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
 class _Evictions:
@@ -123,17 +136,19 @@ class _Evictions:
     def __init__(self, client: Client, options: DrainOptions, say: Say, warn: Say) -> None:
         self._client = client
         self._options = options
-        self._say = say
+        self._print_progress = say
         self._warn = warn
-        self._bound = asyncio.Semaphore(_AT_ONCE)
-        # What each remaining pod or workload waits for.
+        self._request_slots = asyncio.Semaphore(_AT_ONCE)
+        # Each pod, workload or volume copy that the drain still waits for, with the reason. It is the text of
+        # the error after a timeout.
         self._left: dict[str, str] = {}
         self._followed: dict[Owner | None, _Followed] = {}
         patience = options.patience_seconds
+        # The event loop's time at which waiting for replacements ends, or None for never.
         self._patient_until = None if patience is None else asyncio.get_running_loop().time() + patience
 
     async def run(self, node: str, pods: Sequence[core.Pod]) -> list[str]:
-        """Returns a line for each pod that is left when the time is over."""
+        """Evicts the pods. After a timeout, returns a line for everything that is unfinished."""
         self._left = {f"pod {name_of(pod)}": "no master has answered" for pod in pods}
         try:
             async with asyncio.timeout(self._options.timeout_seconds):
@@ -166,10 +181,12 @@ class _Evictions:
         await asyncio.wait(leaving)
         followed = self._followed[owner]
         name = f"{owner.kind.lower()} {owner.namespace}/{owner.name}"
-        if not (before := followed.ready_before):
+        before = followed.ready_before
+        if not before:
             return
 
         def is_over(workload: Workload) -> bool:
+            # Stop if as many pods are ready as before, or if no pod is starting or about to be created.
             if not workload.lacks(before) or not workload.coming:
                 return True
             if self._left[name] == _UNKNOWN:
@@ -194,17 +211,17 @@ class _Evictions:
     async def _take_off(self, pod: core.Pod) -> None:
         deletes = self._options.disable_eviction
         dry_run = self._options.dry_run
-        self._say(f"{'deleting' if deletes else 'evicting'} pod {name_of(pod)}")
+        self._print_progress(f"{'deleting' if deletes else 'evicting'} pod {name_of(pod)}")
         if dry_run != "client":
             await self._insist(pod)
         if not dry_run:
             self._left[f"pod {name_of(pod)}"] = "it is still stopping"
             await gone(self._client, pod)
-            self._say(f"pod/{pod.metadata.name} {'deleted' if deletes else 'evicted'}")
+            self._print_progress(f"pod/{pod.metadata.name} {'deleted' if deletes else 'evicted'}")
         del self._left[f"pod {name_of(pod)}"]
 
     async def _insist(self, pod: core.Pod) -> None:
-        """Asks until the pod's budgets allow it. The pod's uid makes a repeated request harmless."""
+        """Retries until the pod's budgets allow the eviction. The uid precondition makes retries safe."""
         name = f"pod {name_of(pod)}"
         backoff = Backoff(*_RETRY_MS)
         unanswered = 0
@@ -226,13 +243,17 @@ class _Evictions:
             await asyncio.sleep(backoff.next_ms() / 1000)
 
     async def _attempt(self, pod: core.Pod) -> None:
+        """Tries once to evict a pod. Raises: TooManyRequests to wait for a budget or a replacement."""
         followed = self._followed.get(owner_of(pod))
-        async with followed.turn if followed else contextlib.nullcontext(), self._bound:
-            if followed and (workload := await self._read(followed)):
+        lock = followed.eviction_lock if followed else contextlib.nullcontext()
+        async with lock, self._request_slots:
+            workload = await self._read(followed) if followed else None
+            if followed and workload:
                 if followed.ready_before is None:
                     followed.ready_before = len(workload.ready)
-                if self._is_patient() and (why := workload.why_kept(pod)):
-                    raise TooManyRequests(why)
+                reason_to_wait = workload.why_kept(pod) if self._is_patient() else ""
+                if reason_to_wait:
+                    raise TooManyRequests(reason_to_wait)
             await self._request(pod)
 
     async def _read(self, followed: _Followed) -> Workload | None:
@@ -254,7 +275,8 @@ class _Evictions:
             grace = options.grace_seconds
             dry_run = bool(options.dry_run)
             if grace == 0 and is_fenced(pod):
-                # With 0 it would be replaced while it may still run.
+                # A fenced pod, such as one with a volume on this node, must never run twice. With a grace
+                # period of 0 its object would vanish, and it would be replaced while it may still run.
                 grace = 1
             await call(
                 metadata.namespace, metadata.name, grace_seconds=grace, uid=metadata.uid, dry_run=dry_run

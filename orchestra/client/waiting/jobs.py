@@ -1,4 +1,7 @@
-"""Waits for the pods and for the end of a Job, whose pods come and end by design."""
+"""Waits for a Job's pods to start, for `orchestra logs job/NAME`, and for a Job to end, for `orchestra up`.
+
+`orchestra up` runs a local cluster and applies manifests to it.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -18,11 +21,13 @@ if TYPE_CHECKING:
 
 # How long `logs` waits for a first pod, as kubectl does.
 _START_SECONDS = 20.0
-# How long `up` waits for the end: a migration is done by then, and a long computation does not hold it up.
+# How long `up` waits for a Job to end. That is enough for a typical migration, and a long computation does
+# not block `up`.
 _END_SECONDS = 10.0
 
 
 def _rests(job: batch.Job | None) -> bool:
+    """Whether a Job starts no more pods: it is deleted, suspended, or finished."""
     return job is None or job.spec.suspend or not jobs.is_open(job)
 
 
@@ -49,7 +54,7 @@ async def pods_with_logs(client: "Client", job: batch.Job) -> list[core.Pod]:
 
     pods = await pods_of(client, job)
     if not _rests(job) and not any(map(_has_run, pods)):
-        # After a timeout, the request for the log says what the pod waits for.
+        # After a timeout, the caller's request for the log fails with the reason why the pod is waiting.
         with suppress(TimeoutError):
             await first_of(
                 follow(client, POD, namespace, started, _START_SECONDS),
@@ -73,21 +78,22 @@ async def newest_job(client: "Client", cron: batch.CronJob) -> batch.Job:
 async def wait_for_job(
     client: "Client", job: batch.Job, show: Callable[[str], None], say: Callable[[str], None]
 ) -> None:
-    """Waits a while for the end of a Job, and says how it stands.
+    """Waits up to _END_SECONDS for a Job to end, and reports its outcome or why it is unfinished.
 
-    A failed Job is no error here, because an error would end the cluster of `orchestra up`.
+    `show` updates a transient progress line, and `say` prints a permanent message.
+    A failed Job raises no error, because an error would stop the cluster of `orchestra up`.
     """
     namespace = job.metadata.namespace
     name = job.metadata.name
 
-    def rests(found: Mapping[str, batch.Job]) -> bool:
+    def is_finished(found: Mapping[str, batch.Job]) -> bool:
         nonlocal job
         job = found.get(f"{namespace}/{name}", job)
         show(f"job/{name}: {job.status.succeeded} of {job.spec.completions or 1} complete")
         return _rests(found.get(f"{namespace}/{name}"))
 
     try:
-        await follow(client, JOB, namespace, rests, _END_SECONDS)
+        await follow(client, JOB, namespace, is_finished, _END_SECONDS)
     except TimeoutError:
         say("\n".join([f"job/{name} has not finished yet", *await unready_reasons(client, job)]))
     if outcome := outcome_of(job):

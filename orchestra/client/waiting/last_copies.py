@@ -1,4 +1,9 @@
-"""Waits until the replicas of a drained node's volumes have all that its pods have written."""
+"""The final step of `orchestra drain`: waits until the replicas of the node's volumes are up to date.
+
+A replicated volume is a node-local PersistentVolume that is periodically copied to another node. Its "last
+copy" is the one that is made after its pods have stopped. Only with that copy can the volume fail over to the
+other node without losing data.
+"""
 
 import asyncio
 from collections.abc import Callable
@@ -15,45 +20,52 @@ from orchestra.objects.volumes.failover_readiness import (
     why_no_last_copy,
 )
 
+# The poll interval doubles from the first value up to the second.
 _POLL_SECONDS: Final = (0.05, 2.0)
 
 
 async def last_copies(
     client: Client, node: str, waiting: dict[str, str], warn: Callable[[str], None]
 ) -> None:
-    """Returns when no last copy is under way, and warns of each that has failed.
+    """Returns when no last copy is under way, and warns of each that has failed. Raises: ApiError.
 
-    `waiting` has an entry for each copy meanwhile. Raises: ApiError.
+    waiting: is kept up to date with a description and a state for each unfinished copy, for the caller's
+    message after a timeout.
     """
-    pause = _POLL_SECONDS[0]
-    said = set[str]()
+    pause, pause_max = _POLL_SECONDS
+    reported = set[str]()
     while True:
-        left = await _left(client, node)
+        problems = await _left(client, node)
         waiting.clear()
-        waiting.update(
-            {f"the last copy of claim {name}": "it is under way" for name in left if not left[name]}
-        )
+        for name, problem in problems.items():
+            if not problem:
+                waiting[f"the last copy of claim {name}"] = "it is under way"
         if not waiting:
             break
-        for what in sorted(waiting.keys() - said):
-            said.add(what)
-            warn(f"waiting for {what}")
-        await asyncio.sleep(pause := min(pause * 2, _POLL_SECONDS[1]))
-    for name, why in left.items():
-        warn(f"Warning: claim {name} has no last copy, so its pods wait for node {node}: {why}")
+        for description in sorted(waiting.keys() - reported):
+            reported.add(description)
+            warn(f"waiting for {description}")
+        pause = min(pause * 2, pause_max)
+        await asyncio.sleep(pause)
+    for name, problem in problems.items():
+        warn(f"Warning: claim {name} has no last copy, so its pods wait for node {node}: {problem}")
 
 
 async def _left(client: Client, node: str) -> dict[str, str]:
-    """Maps each claim that lacks its last copy to why it gets none, or to "" if it does."""
+    """Returns the PersistentVolumeClaims (namespace/name) on the node that lack their last copy.
+
+    Each is mapped to the reason why no copy will be made, or to "" if the copy is under way.
+    """
     try:
         found = list(filter(lacks_last_copy, (await client.list(PERSISTENT_VOLUME, "")).items))
         if not found:
             return {}
-        away = "" if is_ready(await client.get(NODE, "", node)) else "the node is not ready"
+        node_problem = "" if is_ready(await client.get(NODE, "", node)) else "the node is not ready"
     except (Forbidden, NotFound, NotSupported):
-        # Nothing is lost without this wait: a volume that lacks its last copy does not fail over.
+        # Skipping the wait loses no data: a volume that lacks its last copy does not fail over.
         return {}
     pods = (await client.list(POD, "", fields=f"spec.nodeName={node}")).items
     return {
-        "/".join(claim_of(each)): why_no_last_copy(each) or away for each in left_uncopied(found, node, pods)
+        "/".join(claim_of(each)): why_no_last_copy(each) or node_problem
+        for each in left_uncopied(found, node, pods)
     }

@@ -1,4 +1,8 @@
-"""Tells how far pods' images are pulled, and why they are not, while up and rollout status wait."""
+"""Reports the progress and the failures of image pulls while a command waits for pods.
+
+`orchestra up`, `apply --wait` and `rollout status` use it. Nodes publish a pull's progress in the message of
+the container's waiting state.
+"""
 
 import asyncio
 import time
@@ -19,7 +23,7 @@ _RETRY_S: Final = 1.0
 
 
 class Pulls:
-    """Follows the pulls of pods' images, and reports them to three callbacks.
+    """Watches the image pulls of pods, and reports them to three callbacks.
 
     `show` gets the progress once a second, `failed` gets each cause of a failure once, and `advanced` is
     called whenever more bytes have arrived.
@@ -34,13 +38,16 @@ class Pulls:
         self._show = show
         self._failed = failed
         self._advanced = advanced
-        # The most so far, so that a pull that keeps starting over does not count as advancing.
+        # The most megabytes seen so far, by node and by the message's text before the progress, which names
+        # the image. It is the maximum, so that a pull that keeps restarting does not count as progress.
         self._arrived: dict[tuple[str, str], float] = {}
+        # The failure messages that have been reported.
         self._causes: set[str] = set()
+        # The monotonic time from which `show` may be called again.
         self._next_line = 0.0
 
     async def watch(self, client: "Client", namespace: str, labels: str = "") -> None:
-        """Runs until it is cancelled. It raises no ApiError: the caller's wait decides the outcome."""
+        """Watches the pods until it is cancelled. It raises no ApiError, since this is only a display."""
         while True:
             try:
                 async with client.watch("pods", namespace, labels=labels) as events:
@@ -50,11 +57,13 @@ class Pulls:
             except ApiError as error:
                 log.debug("cannot follow the pulls of pods", error=error)
                 if isinstance(error, Forbidden):
+                    # Retrying is useless, but returning would end the caller's wait. So sleep until
+                    # cancelled.
                     await asyncio.Event().wait()
             await asyncio.sleep(_RETRY_S)
 
     def take(self, pod: core.Pod, now: float) -> None:
-        """Looks at a pod's new status."""
+        """Reports what is new in a pod's status. `now` is the monotonic time in seconds."""
         if pod.metadata.HasField("deletionTimestamp"):
             return
         where = f"pod/{pod.metadata.name}"

@@ -1,4 +1,4 @@
-"""Waits until an applied object is ready, for `up`, `apply --wait` and the benchmarks."""
+"""Waits until an applied object is ready, for `orchestra up`, `orchestra apply --wait` and the benchmarks."""
 
 import asyncio
 from collections.abc import Callable, Mapping
@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from orchestra.objects.kinds.families import ScalableObject
     from orchestra.pb import apps, batch, core, discovery
 
+# A callback that displays one line to the user.
 Show: TypeAlias = Callable[[str], None]
 ROLLOUT_SECONDS = 120.0
 
@@ -40,8 +41,10 @@ async def wait_for_object(
 ) -> None:
     """Waits until replicas are available, a pod is ready, a Job is complete, or a Service answers.
 
-    `show` gets lines of progress, and `say` gets lines that should stay. It raises OrchestraError after
-    `seconds`, by default ROLLOUT_SECONDS, in which no pull has advanced.
+    `show` gets transient progress lines, and `say` gets messages that should stay on the screen.
+
+    Raises: OrchestraError after `seconds`, by default ROLLOUT_SECONDS. Progress of an image pull restarts
+    that time.
     """
     seconds = seconds or ROLLOUT_SECONDS
     kind = kind_of(obj)
@@ -49,47 +52,49 @@ async def wait_for_object(
     name = obj.metadata.name
     label = f"{kind.singular}/{name}"
 
-    def done(objects: "Mapping[str, ScalableObject | apps.DaemonSet]") -> bool:
-        now = objects.get(f"{namespace}/{name}")
-        if now is None:
+    def is_rolled_out(objects: "Mapping[str, ScalableObject | apps.DaemonSet]") -> bool:
+        current = objects.get(f"{namespace}/{name}")
+        if current is None:
             return False
-        have, want, complete = progress_of(now)
-        show(f"{label}: {have} of {want} available")
-        return complete
+        available, desired, is_complete = progress_of(current)
+        show(f"{label}: {available} of {desired} available")
+        return is_complete
 
-    def pod_ready(objects: "Mapping[str, core.Pod]") -> bool:
-        now = objects.get(f"{namespace}/{name}")
-        show(f"{label}: {now.status.phase if now is not None else 'waiting'}")
-        return now is not None and (is_ready(now) or now.status.phase in FINISHED)
+    def is_pod_ready(objects: "Mapping[str, core.Pod]") -> bool:
+        pod = objects.get(f"{namespace}/{name}")
+        show(f"{label}: {pod.status.phase if pod is not None else 'waiting'}")
+        return pod is not None and (is_ready(pod) or pod.status.phase in FINISHED)
 
-    def answered(slices: "Mapping[str, discovery.EndpointSlice]") -> bool:
+    def is_service_ready(slices: "Mapping[str, discovery.EndpointSlice]") -> bool:
         show(f"{label}: waiting for a ready endpoint")
         return any(
             each.metadata.labels.get("kubernetes.io/service-name") == name
-            # A Service whose pods sleep answers too.
+            # A Service whose workload is scaled to zero counts as ready, since a connection scales it up.
             and (any(it.conditions.ready for it in each.endpoints) or (wakes([each]) and not each.endpoints))
             for each in slices.values()
         )
 
-    async def until(watched: "Kind[ObjectT]", enough: "Callable[[Mapping[str, ObjectT]], bool]") -> None:
-        def extend() -> None:
+    async def wait_until(
+        watched: "Kind[ObjectT]", is_done: "Callable[[Mapping[str, ObjectT]], bool]"
+    ) -> None:
+        def extend_timeout() -> None:
             if not limit.expired():
                 limit.reschedule(asyncio.get_running_loop().time() + seconds)
 
         async with asyncio.timeout(seconds) as limit:
-            # Of all pods, because this object's may not be ready before others run.
-            pulls = Pulls(show, say or show, extend).watch(client, namespace)
-            await first_of(follow(client, watched, namespace, enough, None), pulls)
+            # Watch the pulls of all pods in the namespace, because this object's pods may depend on others.
+            pulls = Pulls(show, say or show, extend_timeout).watch(client, namespace)
+            await first_of(follow(client, watched, namespace, is_done, None), pulls)
 
     try:
         if keeps_pods(kind):
-            await until(cast("Kind[ScalableObject | apps.DaemonSet]", kind), done)
+            await wait_until(cast("Kind[ScalableObject | apps.DaemonSet]", kind), is_rolled_out)
         elif kind is JOB:
-            await until(JOB, lambda found: _is_job_done(found.get(f"{namespace}/{name}")))
+            await wait_until(JOB, lambda found: _is_job_done(found.get(f"{namespace}/{name}")))
         elif kind is POD:
-            await until(POD, pod_ready)
+            await wait_until(POD, is_pod_ready)
         elif kind is SERVICE and cast("core.Service", obj).spec.selector:
-            await until(ENDPOINT_SLICE, answered)
+            await wait_until(ENDPOINT_SLICE, is_service_ready)
     except TimeoutError:
         from orchestra.client.waiting.unready import unready_reasons
 
@@ -110,9 +115,9 @@ def _is_job_done(job: "batch.Job | None") -> bool:
 
 
 async def pod_network_obstacle(client: "Client") -> str:
-    """Returns why a node has no pod network, or "" if all have one.
+    """Returns why some node cannot give pods their own IP addresses, or "" if all nodes can.
 
-    A node knows this before its first pod starts.
+    A node reports this in a condition, before its first pod starts.
     """
     conditions = (each for node in (await client.list(NODE)).items for each in node.status.conditions)
     return next(

@@ -1,4 +1,8 @@
-"""Follows the workload of an evicted pod through the API."""
+"""Reads and watches the workload of an evicted pod, to see when the pod has been replaced.
+
+`orchestra drain` and `orchestra rebalance` use it. A `Workload` is a snapshot of a controller, such as a
+ReplicaSet, and its pods.
+"""
 
 import asyncio
 import contextlib
@@ -10,9 +14,10 @@ from orchestra.client.client import Client
 from orchestra.objects.kinds import POD, REPLICATION_CONTROLLER, Kind
 from orchestra.objects.workloads.replacements import Owner, Workload
 
-# A change of the controller alone, such as fewer replicas, is noticed after this time.
+# Only the pods are watched. The controller is read again at this interval, to notice changes such as fewer
+# replicas.
 _OWNER_SECONDS: Final = 2.0
-# Requests in a row that may go unanswered, as when a master fails.
+# How many requests in a row may fail without an answer, as when an API server crashes.
 UNANSWERED_MAX: Final = 3
 
 
@@ -23,6 +28,7 @@ class WorkloadReader:
         self._client = client
         self._kind = kind
         self._owner = owner
+        # The label selector and the resourceVersion of the last list of pods, from which the watch continues.
         self._labels = ""
         self._revision = 0
 
@@ -58,6 +64,7 @@ class WorkloadReader:
                     raise
 
     async def _changed(self) -> None:
+        """Waits until a pod has changed since the last `read`, but for at most _OWNER_POLL_SECONDS."""
         watch = self._client.watch(POD, self._owner.namespace, labels=self._labels, revision=self._revision)
         with contextlib.suppress(TimeoutError, Expired):
             async with asyncio.timeout(_OWNER_SECONDS), watch:

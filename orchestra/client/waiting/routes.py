@@ -1,4 +1,8 @@
-"""Waits until a route of an Ingress answers, and finds out why it does not."""
+"""Sends HTTP requests to an Ingress until the application answers, and explains why it does not.
+
+`orchestra expose` and `orchestra up` use it to check a new Ingress. A `Route` is one host and path of an
+Ingress. The proxy is the ingress controller's HAProxy on the nodes.
+"""
 
 import asyncio
 import contextlib
@@ -26,8 +30,10 @@ if TYPE_CHECKING:
 
 _CONNECT_S = 2.0
 _ANSWER_S = 5.0
-# A proxy that has yet to get a new route answers 404, as an application may.
+# The proxy returns 404 until it has loaded a new route. After this time, a 404 is taken to come from the
+# application.
 _APPLIED_S: Final = 0.5
+# The statuses that the proxy generates itself, with their likely causes.
 _MEANINGS: Final = {
     502: "the application does not answer in HTTP",
     503: "no pod is ready, or none accepts the proxy's connections at that port",
@@ -39,14 +45,14 @@ NO_CERTIFICATE: Final = "the proxy has no certificate for the name yet"
 
 
 class Outcome(NamedTuple):
-    """How far a request for a route has come."""
+    """The result of the last request for a route."""
 
     # The addresses in the Ingress's status. There are none if no controller serves it.
     addresses: list[str]
     port: int
     # Why the application has not answered, or "" if it has.
     why_not: str
-    # The status of the answer, or 0 if none came.
+    # The HTTP status of the response, or 0 if there was none.
     status: int = 0
 
 
@@ -55,7 +61,7 @@ async def wait_for_route(
 ) -> Outcome:
     """Requests a route until it answers, until waiting cannot help, or for `seconds`.
 
-    It calls `address`, by default the first one in the status. Raises: ApiError.
+    It connects to `address`, by default the first address in the Ingress's status. Raises: ApiError.
     """
     now = asyncio.get_running_loop().time
     backoff = Backoff(10, 250)
@@ -83,15 +89,16 @@ async def wait_for_route(
 
 
 async def _warnings_of(client: "Client", ingress: networking.Ingress) -> list[str]:
-    """Returns what controllers have found wrong with an Ingress, if the caller may read events."""
+    """Returns the messages of an Ingress's current warning Events, if the caller may read Events."""
     its = ingress.metadata
     try:
         events = await client.list(EVENT, its.namespace, fields=f"involvedObject.uid={its.uid}")
     except Forbidden:
         return []
-    standing = {each.reason: each.message for each in standing_warnings(events.items, "Served")}
-    # While no node serves any Ingress, the other problems are of no interest.
-    return [standing["NotServed"]] if "NotServed" in standing else list(standing.values())
+    # An Event with the reason Served cancels all earlier warnings.
+    warnings = {each.reason: each.message for each in standing_warnings(events.items, "Served")}
+    # NotServed means that no node serves any Ingress, which makes the other problems irrelevant.
+    return [warnings["NotServed"]] if "NotServed" in warnings else list(warnings.values())
 
 
 async def why_unreached(address: str, port: int) -> str:
@@ -111,7 +118,11 @@ def _failure(address: str, port: int, error: OSError) -> str:
 
 
 async def _request(address: str, port: int, route: Route) -> tuple[int, str, bool]:
-    """Returns a GET's status or 0, why that is not the application's answer, and whether it may change."""
+    """Sends a GET request for a route, and returns three values.
+
+    They are the HTTP status or 0; why the application has not answered, or "" if it has; and whether a retry
+    may have another result.
+    """
     try:
         async with asyncio.timeout(_CONNECT_S):
             reader, writer = await asyncio.open_connection(address, port)
@@ -131,11 +142,15 @@ async def _request(address: str, port: int, route: Route) -> tuple[int, str, boo
     finally:
         writer.close()
     status = int(found[1]) if found else 502
-    return status, f"{_MEANINGS[status]} ({status})" if status in _MEANINGS else "", status in (404, 503)
+    problem = f"{_MEANINGS[status]} ({status})" if status in _MEANINGS else ""
+    return status, problem, status in (404, 503)
 
 
 async def _has_certificate(writer: asyncio.StreamWriter, host: str) -> bool:
-    """Begins TLS, and returns whether the certificate names the host. Its authority may be the cluster's."""
+    """Starts TLS, and returns whether the server's certificate names the host.
+
+    The chain is not verified, because the issuer may be the cluster's own CA.
+    """
     from cryptography import x509
 
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -143,7 +158,7 @@ async def _has_certificate(writer: asyncio.StreamWriter, host: str) -> bool:
     context.verify_mode = ssl.CERT_NONE
     with contextlib.suppress(ssl.SSLError, ValueError, x509.ExtensionNotFound):
         await writer.start_tls(context, server_hostname=host)
-        shown = x509.load_der_x509_certificate(writer.get_extra_info("ssl_object").getpeercert(True))
-        names = shown.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        certificate = x509.load_der_x509_certificate(writer.get_extra_info("ssl_object").getpeercert(True))
+        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         return not {host, f"*.{host.partition('.')[2]}"}.isdisjoint(names.get_values_for_type(x509.DNSName))
     return False

@@ -1,4 +1,4 @@
-"""Explains why pods are not ready, for wait, rollout status and up when they time out."""
+"""Explains why pods are not ready, when a command such as `orchestra wait` or `rollout status` times out."""
 
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final, cast
@@ -54,29 +54,34 @@ def unready_reason(pod: core.Pod, probe: str = "") -> str:
 
 
 def _unready(container: core.ContainerStatus, pod: str, probe: str) -> str:
-    """Why a container is not ready; "" for a completed init container."""
+    """Returns why a container is not ready; "" for a completed init container."""
     state = container.state
     last = container.lastState
-    ended = state.terminated if state.HasField("terminated") else last.terminated
-    if state.HasField("terminated") and not ended.exitCode:
-        return "" if ended.reason == "Completed" else ended.reason
+    termination = state.terminated if state.HasField("terminated") else last.terminated
+    if state.HasField("terminated") and not termination.exitCode:
+        return "" if termination.reason == "Completed" else termination.reason
     if state.HasField("terminated") or state.waiting.reason == "CrashLoopBackOff":
-        how = f"{state.waiting.reason or ended.reason or 'Error'}, last exit code {ended.exitCode}"
-        why = ended.reason if ended.reason not in ("", "Error") and state.waiting.reason else ""
-        state_text = _joined(f"{how} ({why})" if why else how, ended.message)
-        previous = "" if state.HasField("terminated") else " -p"
-        return f"{state_text} (see: orchestra logs {pod} -c {container.name}{previous})"
+        summary = (
+            f"{state.waiting.reason or termination.reason or 'Error'}, last exit code {termination.exitCode}"
+        )
+        # Add a specific cause such as OOMKilled, if the summary has the waiting reason in its place.
+        if state.waiting.reason and termination.reason not in ("", "Error"):
+            summary += f" ({termination.reason})"
+        state_text = _joined(summary, termination.message)
+        previous_flag = "" if state.HasField("terminated") else " -p"
+        return f"{state_text} (see: orchestra logs {pod} -c {container.name}{previous_flag})"
     if state.HasField("running"):
         return probe or "runs, and is not ready yet"
     return _joined(state.waiting.reason or "is not started yet", state.waiting.message)
 
 
 def _joined(*words: str) -> str:
+    """Joins the non-empty texts with colons, on one line."""
     return ": ".join(" ".join(word.split()) for word in words if word)
 
 
 def outcome_of(job: batch.Job) -> str:
-    """How a Job has ended, "" if it has not."""
+    """Returns a message about how a Job has ended, or "" if it has not."""
     end = jobs.end_of(job)
     label = f"job/{job.metadata.name}"
     if end is None:
@@ -87,21 +92,23 @@ def outcome_of(job: batch.Job) -> str:
 
 
 def reason_lines(reasons: Mapping[str, str]) -> list[str]:
-    """A line for each reason, with the pods that it applies to."""
-    having: dict[str, list[str]] = {}
+    """Returns a line for each distinct reason, with the pods that it applies to. `reasons` is by pod name."""
+    pods_by_reason: dict[str, list[str]] = {}
     for name, reason in reasons.items():
-        # Some reasons contain the pod's name.
-        having.setdefault(reason.replace(name, "\0"), []).append(name)
+        # Some reasons contain the pod's name. A NUL replaces it, so that such reasons are grouped too.
+        pods_by_reason.setdefault(reason.replace(name, "\0"), []).append(name)
     lines = []
-    for reason, (first, *others) in having.items():
+    for reason, (first, *others) in pods_by_reason.items():
         more = f" and {len(others)} more" if others else ""
         lines.append(f"pod/{first}{more}: {reason.replace(chr(0), first)}")
-    left = len(lines) - _LINES_MAX
-    return [*lines[:_LINES_MAX], *([f"and {left} more reasons: see orchestra get pods"] if left > 0 else [])]
+    omitted = len(lines) - _LINES_MAX
+    if omitted > 0:
+        return [*lines[:_LINES_MAX], f"and {omitted} more reasons: see orchestra get pods"]
+    return lines
 
 
 async def unready_reasons(client: "Client", obj: ApiObject) -> list[str]:
-    """A line for each reason why the pods of a workload, or a pod, are not ready.
+    """Returns a line for each reason why a pod, or the pods of a workload, are not ready.
 
     Errors are ignored, since the lines only explain another error.
     """
@@ -126,7 +133,7 @@ async def unready_reasons(client: "Client", obj: ApiObject) -> list[str]:
 
 
 async def _pods(client: "Client", obj: "WorkloadObject | core.Pod") -> Sequence[core.Pod]:
-    """The pod itself, or a workload's pods; of a deployment only those of the newest revision."""
+    """Returns the pod itself, or a workload's pods; for a Deployment only those of the newest revision."""
     if isinstance(obj, core.Pod):
         return [obj]
     pods = await pods_of(client, obj)
@@ -144,7 +151,7 @@ async def _pods(client: "Client", obj: "WorkloadObject | core.Pod") -> Sequence[
 
 
 async def _probes(client: "Client", namespace: str) -> dict[str, str]:
-    """The message of the last failed probe, by the pod's uid."""
+    """Returns the message of each pod's last failed probe, by the pod's uid."""
     answer = await client.list(EVENT, namespace, fields="reason=Unhealthy,involvedObject.kind=Pod")
     events = sorted(answer.items, key=lambda event: time_ns(event.lastTimestamp))
     return {event.involvedObject.uid: event.message for event in events}

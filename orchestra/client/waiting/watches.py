@@ -1,4 +1,8 @@
-"""Watches an object, or all objects of a kind, until a condition holds."""
+"""Watches an object, or all objects of a kind, until a condition holds.
+
+These are the basic loops of commands that wait, such as `orchestra wait`, `delete` and `up`, and of the
+benchmarks.
+"""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping
@@ -56,7 +60,8 @@ async def gone(client: "Client", obj: ApiObject) -> None:
             lambda found: found is None or bool(uid and found.metadata.uid != uid),
         )
     except NotFound:
-        # A custom kind ends only after its last object.
+        # A custom kind is no longer served once its CRD is deleted, and that happens only after all its
+        # objects are gone.
         if kind.is_built_in:
             raise
 
@@ -71,9 +76,9 @@ async def follow(
     labels: str = "",
     fields: str = "",
 ) -> None:
-    """Watches a kind until `enough` returns true for its objects, which it gets by `namespace/name`.
+    """Watches a kind until the predicate `enough` is true for its objects, which it gets by `namespace/name`.
 
-    It outlasts the loss of a master, and raises TimeoutError after `seconds`.
+    It restarts the watch after the loss of an API server, and raises TimeoutError after `seconds`.
     """
     backoff = Backoff(20, 500)
     async with asyncio.timeout(seconds):
