@@ -15,7 +15,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 from orchestra.base import log as logging
 from orchestra.client import Client
 from orchestra.client.waiting.readiness import wait_for_object
-from orchestra.client.waiting.watches import follow
+from orchestra.client.waiting.watches import watch_objects_until
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.hosts.local.readiness import wait_for_node_ports, wait_for_nodes
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, SERVICE
@@ -170,9 +170,9 @@ async def loses_an_agent(tour: Tour) -> str:
         ]
         return len(running) >= 6
 
-    await follow(tour.client, NODE, "", not_ready, WAIT_SECONDS)
+    await watch_objects_until(tour.client, NODE, "", not_ready, WAIT_SECONDS)
     not_ready_after = time.monotonic() - began
-    await follow(tour.client, POD, "default", replaced, WAIT_SECONDS)
+    await watch_objects_until(tour.client, POD, "default", replaced, WAIT_SECONDS)
     took = time.monotonic() - began
     expect(took <= 2.0, f"replacements were Running after {took:.2f} s, more than 2 s")
     await tour.ready_pods("app=web", 6)
@@ -194,7 +194,7 @@ async def loses_the_leading_master(tour: Tour) -> str:
 
     async with Load(tour.targets()) as load, tour.availability("web") as ready:
         await tour.orchestra("apply", "-f", str(tour.folder / "web-v2.yaml"))
-        await follow(tour.client, POD, "default", under_way, WAIT_SECONDS)
+        await watch_objects_until(tour.client, POD, "default", under_way, WAIT_SECONDS)
         began = time.monotonic()
         leader.started.clear()
         tour.cluster.kill(leader)
@@ -264,7 +264,7 @@ async def explains(tour: Tour) -> str:
 async def cleans(tour: Tour) -> str:
     """Delete everything: no pod is left"""
     await tour.orchestra("delete", "deployment,service,rs,rc,pod", "--all", "--grace-period=1")
-    await follow(tour.client, POD, "default", lambda pods: not pods, WAIT_SECONDS)
+    await watch_objects_until(tour.client, POD, "default", lambda pods: not pods, WAIT_SECONDS)
     return "no pod is left"
 
 

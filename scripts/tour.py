@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from orchestra.client import Client
-from orchestra.client.waiting.watches import follow
+from orchestra.client.waiting.watches import watch_objects_until
 from orchestra.control.controllers.plans.pods import is_deleting
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, REPLICA_SET, SERVICE
@@ -75,7 +75,7 @@ class Tour:
             return len(found) == count and all(is_ready(pod) for pod in found)
 
         try:
-            await follow(self.client, POD, "default", enough, WAIT_SECONDS)
+            await watch_objects_until(self.client, POD, "default", enough, WAIT_SECONDS)
         except TimeoutError:
             states = [f"{pod.metadata.name}: {pod.status.phase}" for pod in found]
             raise Failed(f"not {count} ready pods with {labels} in {WAIT_SECONDS:g} s: {states}") from None
@@ -125,7 +125,9 @@ class Tour:
 
 async def until_old_pods_are_gone(client: Client) -> None:
     """A rollout is complete when its last old pod is deleted. Nodes route to that pod for a moment longer."""
-    await follow(client, POD, "default", lambda pods: not any(map(is_deleting, pods.values())), WAIT_SECONDS)
+    await watch_objects_until(
+        client, POD, "default", lambda pods: not any(map(is_deleting, pods.values())), WAIT_SECONDS
+    )
 
 
 async def snapshot(client: Client, *, but: str = "") -> dict[str, tuple[str, ...]]:

@@ -7,7 +7,13 @@ from typing import Any, NamedTuple
 from orchestra.base import service_account_files
 from orchestra.base.errors import UsageError
 from orchestra.client.contexts import Config, Context, load_config
-from orchestra.client.credentials import DEFAULT_SERVER, Credentials, find_credentials, of_context, pod_file
+from orchestra.client.credentials import (
+    DEFAULT_SERVER,
+    Credentials,
+    credentials_of_context,
+    find_credentials,
+    pod_file,
+)
 
 DEFAULT_NAMESPACE = "default"
 
@@ -64,7 +70,9 @@ def settle(
 def credentials_of(options: Any, server: str) -> Credentials:
     """The credentials that a client finds, unless flags name others. Raises: OrchestraError."""
     found = (
-        of_context(load_config().contexts[options.context]) if options.context else find_credentials(server)
+        credentials_of_context(load_config().contexts[options.context])
+        if options.context
+        else find_credentials(server)
     )
     return with_flags(found, options)._replace(
         as_user=getattr(options, "as"), as_groups=tuple(options.as_group)

@@ -56,7 +56,7 @@ class BlockingReader:
 
     async def get(self, kind: Kind[ObjectOrAnyT] | str, namespace: str, name: str) -> ObjectOrAnyT:
         """Returns one object."""
-        request = api.EncodedGetRequest(namespace=namespace, name=name, **_naming(kind))
+        request = api.EncodedGetRequest(namespace=namespace, name=name, **_kind_fields(kind))
         obj: ObjectOrAnyT = _decode(kind, self._call("Get", request, api.EncodedObject()))
         return obj
 
@@ -71,7 +71,7 @@ class BlockingReader:
     ) -> Page[ObjectOrAnyT]:
         """Returns the objects of a kind, if they fit into one page."""
         request = api.EncodedListRequest(
-            **_naming(kind),
+            **_kind_fields(kind),
             namespace=namespace,
             label_selector=labels,
             field_selector=fields,
@@ -165,7 +165,7 @@ class BlockingReader:
         raise BlockingCallError(f"cannot reach any master at {self._target}")
 
 
-def _naming(kind: Kind | str) -> dict[str, Any]:
+def _kind_fields(kind: Kind | str) -> dict[str, Any]:
     """Returns the request field that identifies the kind, as keyword arguments."""
     if isinstance(kind, str):
         return {"resource": kind}

@@ -20,7 +20,7 @@ from orchestra.client.calls.usage import UsageCalls
 from orchestra.client.calls.writes import WriteCalls
 from orchestra.client.connection import RETRY_SECONDS_DEFAULT, Connection
 from orchestra.client.credentials import Credentials, find_credentials, find_server
-from orchestra.client.requests import naming, received
+from orchestra.client.requests import from_envelope, kind_fields
 from orchestra.client.streams import LogStream, Watch
 from orchestra.client.types import ObjectList, PatchType, Propagation
 from orchestra.objects.kinds import Kind, ObjectOrAnyT
@@ -121,11 +121,11 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
 
         Raises: NotFound, also for the subresource.
         """
-        request = api.GetRequest(namespace=namespace, name=name, subresource=subresource, **naming(kind))
+        request = api.GetRequest(namespace=namespace, name=name, subresource=subresource, **kind_fields(kind))
         answer = await self._call(
             lambda endpoint: endpoint.objects.Get, request, write=False, timeout=timeout
         )
-        return received(answer, kind)
+        return from_envelope(answer, kind)
 
     async def list(
         self,
@@ -146,7 +146,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         Raises: Expired for a token that is too old.
         """
         request = api.ListRequest(
-            **naming(kind),
+            **kind_fields(kind),
             namespace=namespace,
             label_selector=labels,
             field_selector=fields,
@@ -170,7 +170,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         answer = await self._call(
             lambda endpoint: endpoint.objects.List, request, write=False, timeout=timeout
         )
-        items = [received(item, kind) for item in answer.items]
+        items = [from_envelope(item, kind) for item in answer.items]
         metadata = answer.metadata
         remaining = metadata.remainingItemCount if metadata.HasField("remainingItemCount") else None
         return ObjectList(items, int(metadata.resourceVersion), getattr(metadata, "continue"), remaining)
@@ -204,7 +204,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         has reached. The first bookmark marks the end of the existing objects.
         """
         request = api.WatchRequest(
-            **naming(kind),
+            **kind_fields(kind),
             namespace=namespace,
             label_selector=labels,
             field_selector=fields,
@@ -235,7 +235,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         if type not in _PATCH_TYPES:
             raise BadRequest(f'unknown patch type "{type}": use one of {", ".join(_PATCH_TYPES)}')
         request = api.PatchRequest(
-            **naming(kind),
+            **kind_fields(kind),
             namespace=namespace,
             name=name,
             type=_PATCH_TYPES[type],
@@ -247,7 +247,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         answer = await self._call(
             lambda endpoint: endpoint.objects.Patch, request, write=True, timeout=timeout
         )
-        return self._note(received(answer, kind), dry_run)
+        return self._remember_if_definition(from_envelope(answer, kind), dry_run)
 
     async def delete(
         self,
@@ -269,11 +269,11 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         options = _delete_options(propagation, grace_seconds, dry_run)
         if uid is not None:
             options.preconditions.uid = uid
-        request = api.DeleteRequest(namespace=namespace, name=name, options=options, **naming(kind))
+        request = api.DeleteRequest(namespace=namespace, name=name, options=options, **kind_fields(kind))
         answer = await self._call(
             lambda endpoint: endpoint.objects.Delete, request, write=True, timeout=timeout
         )
-        return received(answer.object, kind), answer.removed
+        return from_envelope(answer.object, kind), answer.removed
 
     async def delete_collection(
         self,
@@ -289,7 +289,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
     ) -> int:
         """Deletes all objects that match the selectors. Returns how many."""
         request = api.DeleteCollectionRequest(
-            **naming(kind),
+            **kind_fields(kind),
             namespace=namespace,
             label_selector=labels,
             field_selector=fields,
@@ -304,7 +304,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         self, kind: Kind | str, namespace: str, name: str, *, timeout: float | None = None
     ) -> autoscaling.Scale:
         """Returns the desired and the current number of replicas. Raises: NotFound, NotSupported."""
-        request = api.GetRequest(namespace=namespace, name=name, **naming(kind))
+        request = api.GetRequest(namespace=namespace, name=name, **kind_fields(kind))
         return await self._call(
             lambda endpoint: endpoint.objects.GetScale, request, write=False, timeout=timeout
         )
@@ -324,7 +324,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         Raises: NotFound, Conflict, PreconditionFailed.
         """
         request = api.UpdateScaleRequest(
-            **naming(kind),
+            **kind_fields(kind),
             scale=scale,
             current_replicas=current_replicas,
             dry_run=dry_run,

@@ -48,10 +48,10 @@ BACKOFF_MS_MAX = 400
 # How long `Connection.close` waits for the channels to close.
 CLOSE_SECONDS = 2.0
 # With several masters, a call that takes this long triggers a liveness probe of its master.
-DOUBT_SECONDS = 0.4
+PROBE_AFTER_SECONDS = 0.4
 # If the probe gets no answer in this time, new calls go to another master. That is long before the keepalive
 # fails the calls in flight.
-SIGN_SECONDS = 0.8
+PROBE_TIMEOUT_SECONDS = 0.8
 
 
 class Endpoint:
@@ -102,10 +102,10 @@ class Endpoint:
             self._probe.cancel()
         await self.channel.close()
 
-    def doubt(self, silent: "Callable[[Endpoint], None]") -> None:
+    def probe_liveness(self, silent: "Callable[[Endpoint], None]") -> None:
         """Sends a cheap call to the master, and calls `silent` with this endpoint if that call times out."""
         if self._probe is None:
-            call: Any = self.cluster.Version(api.VersionRequest(), timeout=SIGN_SECONDS)
+            call: Any = self.cluster.Version(api.VersionRequest(), timeout=PROBE_TIMEOUT_SECONDS)
             self._probe = asyncio.ensure_future(call.code())
             self._probe.add_done_callback(partial(self._on_probe_done, silent))
 
@@ -114,11 +114,11 @@ class Endpoint:
         if not probe.cancelled() and probe.result() is Code.DEADLINE_EXCEEDED:
             on_timeout(self)
 
-    def began(self) -> None:
+    def call_began(self) -> None:
         """Counts a new call on the channel. The caller must call `call_ended` later."""
         self._calls_in_flight += 1
 
-    def ended(self, _: object = None) -> None:
+    def call_ended(self, _: object = None) -> None:
         """Counts the end of a call. The ignored argument lets it serve as a call's done callback."""
         self._calls_in_flight -= 1
         self._call_if_idle()
@@ -137,6 +137,11 @@ class Endpoint:
             on_idle = self._on_idle
             self._on_idle = None
             on_idle(self)
+
+    # Aliases for programs that use the names of earlier releases.
+    doubt = probe_liveness
+    began = call_began
+    ended = call_ended
 
 
 class Connection:
@@ -215,7 +220,11 @@ class Connection:
             for choosing in done:
                 if not choosing.cancelled():
                     choosing.result()
-            if self._endpoint is None and not self._closed and not await attempts.again(tried_all=True):
+            if (
+                self._endpoint is None
+                and not self._closed
+                and not await attempts.wait_for_retry(tried_all=True)
+            ):
                 raise Unavailable(
                     self._connect_problem or f"cannot reach any master at {self.target}: do they run?",
                     not_done=True,
@@ -249,7 +258,7 @@ class Connection:
         finally:
             self._choosing = None
 
-    def leave(self, endpoint: Endpoint) -> None:
+    def fail_over(self, endpoint: Endpoint) -> None:
         """Stops using an endpoint for new calls, which go to the next address. Calls in flight continue.
 
         Even with a single address the next call gets a new channel, so that gRPC's reconnect back-off does
@@ -296,10 +305,12 @@ class Connection:
         best_error: ApiError | None = None
         while True:
             endpoint = await self.endpoint(attempts)
-            endpoint.began()
+            endpoint.call_began()
             probe_timer = None
             if len(self._addresses) > 1:
-                probe_timer = asyncio.get_running_loop().call_later(DOUBT_SECONDS, endpoint.doubt, self.leave)
+                probe_timer = asyncio.get_running_loop().call_later(
+                    PROBE_AFTER_SECONDS, endpoint.probe_liveness, self.fail_over
+                )
             try:
                 call: Any = choose(endpoint)(request, timeout=attempts.seconds_left())
                 answer: Res = await call
@@ -315,16 +326,16 @@ class Connection:
             finally:
                 if probe_timer is not None:
                     probe_timer.cancel()
-                endpoint.ended()
+                endpoint.call_ended()
             if isinstance(api_error, TooManyRequests):
-                if await attempts.after_limit(api_error.retry_after_ms or 0):
+                if await attempts.wait_after_rate_limit(api_error.retry_after_ms or 0):
                     continue
                 raise api_error
             # An error that a master has sent is more useful than a failure to reach another master.
             if best_error is None or was_sent:
                 best_error = api_error
-            self.leave(endpoint)
-            if not await attempts.again(answered=was_sent):
+            self.fail_over(endpoint)
+            if not await attempts.wait_for_retry(answered=was_sent):
                 raise best_error from None
 
     def api_error(self, error: CallError) -> ApiError:
@@ -345,6 +356,9 @@ class Connection:
             self._closing.add(self._choosing)
         if self._closing:
             await asyncio.wait(tuple(self._closing), timeout=CLOSE_SECONDS)
+
+    # An alias for programs that use the name of an earlier release.
+    leave = fail_over
 
 
 class Attempts:
@@ -375,7 +389,7 @@ class Attempts:
         """Returns the time until the deadline, or None if there is no deadline."""
         return None if self._deadline is None else max(0.001, self._deadline - self._loop.time())
 
-    async def after_limit(self, wait_ms: int) -> bool:
+    async def wait_after_rate_limit(self, wait_ms: int) -> bool:
         """Waits after a TooManyRequests error. Returns False at once if the deadline is too near."""
         self._backoff = self._backoff or Backoff(BACKOFF_MS_MIN, BACKOFF_MS_MAX)
         wait = (wait_ms + self._backoff.next_ms()) / 1000
@@ -384,7 +398,7 @@ class Attempts:
         await asyncio.sleep(wait)
         return True
 
-    async def again(self, *, answered: bool = False, tried_all: bool = False) -> bool:
+    async def wait_for_retry(self, *, answered: bool = False, tried_all: bool = False) -> bool:
         """Records a failed attempt, and waits until the next is due. Returns False if time has run out.
 
         answered: a master was reached. tried_all: the attempt tried all addresses.
@@ -404,5 +418,14 @@ class Attempts:
         await asyncio.sleep(wait)
         return True
 
+    # Aliases for programs that use the names of earlier releases.
+    after_limit = wait_after_rate_limit
+    again = wait_for_retry
+
 
 __all__ = ("RETRY_SECONDS_DEFAULT", "UNARY_SECONDS_DEFAULT", "Attempts", "Connection", "Endpoint")
+
+
+# Aliases for programs that use the names of earlier releases.
+DOUBT_SECONDS = PROBE_AFTER_SECONDS
+SIGN_SECONDS = PROBE_TIMEOUT_SECONDS

@@ -31,7 +31,7 @@ _WORD = r"(?:[A-Za-z]|[0-9][\w.]*?[g-np-su-wyz]|[0-9]+(?:\.[0-9]+){3}:[0-9])(?:[
 _PLAIN_LINE = rf"(?a)((?:  ){{0,2}})({_WORD}):(?: ({_WORD}))?"
 # YAML limits the length of such a key to 1,024 characters.
 _KEY_MAX = 1000
-_NO_STRINGS = ("null", "true", "false", "yes", "no", "on", "off", "y", "n")
+_YAML_KEYWORDS = ("null", "true", "false", "yes", "no", "on", "off", "y", "n")
 
 
 class Context(NamedTuple):
@@ -78,7 +78,7 @@ def load_config(environment: Mapping[str, str] = os.environ) -> Config:
     if len(data) > _CONFIG_BYTES_MAX:
         raise OrchestraError(f"the configuration {path} is larger than {_CONFIG_BYTES_MAX} bytes")
     if (content := read_plain(data)) is not None:
-        return _config(path, content)
+        return _parse_config(path, content)
     from orchestra.objects.syntax.documents import read_value
     from orchestra.objects.syntax.tree import Unreadable
 
@@ -88,7 +88,7 @@ def load_config(environment: Mapping[str, str] = os.environ) -> Config:
         raise OrchestraError(
             f"the configuration cannot be read: {path}:{problem.line}: {problem.message}"
         ) from None
-    return _config(path, content)
+    return _parse_config(path, content)
 
 
 def read_plain(data: bytes) -> dict[str, Any] | None:
@@ -109,7 +109,7 @@ def read_plain(data: bytes) -> dict[str, Any] | None:
         closes_empty_mapping = depth < len(mappings) - 1 and not mappings[-1]
         if depth >= len(mappings) or closes_empty_mapping or key in mappings[depth] or len(key) > _KEY_MAX:
             return None
-        if key.lower() in _NO_STRINGS or (value or "").lower() in _NO_STRINGS:
+        if key.lower() in _YAML_KEYWORDS or (value or "").lower() in _YAML_KEYWORDS:
             return None
         del mappings[depth + 1 :]
         mappings[depth][key] = value or {}
@@ -118,20 +118,20 @@ def read_plain(data: bytes) -> dict[str, Any] | None:
     return mappings[0] if mappings[-1] else None
 
 
-def _config(path: str, content: Any) -> Config:
-    wrong = OrchestraError(
+def _parse_config(path: str, content: Any) -> Config:
+    malformed = OrchestraError(
         f"the configuration {path} must be: current-context: NAME, contexts: {{NAME: {{server: HOST:PORT, "
         "namespace: NAME}}"
     )
     if content is None:
         return Config(path)
     if not isinstance(content, dict) or not isinstance(content.get("contexts") or {}, dict):
-        raise wrong
+        raise malformed
     contexts = {}
     for name, entry in (content.get("contexts") or {}).items():
         entry = entry or {}
         if not isinstance(name, str) or not isinstance(entry, dict):
-            raise wrong
+            raise malformed
         server, namespace, token = (str(entry.get(key) or "") for key in ("server", "namespace", "token"))
         try:
             authorities, certificate, key = (

@@ -103,7 +103,7 @@ def read_text(path: str) -> str:
     return data.decode(encoding, "replace").lstrip("\ufeff")
 
 
-def of_context(context: Context) -> Credentials:
+def credentials_of_context(context: Context) -> Credentials:
     """Returns the credentials in a context of the configuration file."""
     return Credentials(context.authorities, context.certificate, context.key, context.token)
 
@@ -133,7 +133,7 @@ def find_credentials(
                 raise
             # A system service may have inherited the HOME of a user whose files it cannot read.
             config = Config("")
-    found = of_context(_context_for(target, config, environment))
+    found = credentials_of_context(_context_for(target, config, environment))
     folder = environment.get(service_account_files.FOLDER_VARIABLE)
     if folder and not any(found):
         authorities = pod_file(service_account_files.AUTHORITIES, environment).encode()
@@ -157,3 +157,7 @@ def _context_for(target: str, config: Config, environment: Mapping[str, str]) ->
     # remote cluster.
     is_local_cluster = all(map(is_loopback, addresses)) and not environment.get("ORCHESTRA_CONFIG")
     return Context() if is_local_cluster else current
+
+
+# An alias for programs that use the name of an earlier release.
+of_context = credentials_of_context

@@ -83,8 +83,8 @@ class Exchange(Stream):
             except _Failed as failure:
                 if not (failure.unsent or failure.api_error.not_done):
                     raise failure.api_error from None
-                self._connection.leave(endpoint)
-                if not await attempts.again(answered=not failure.unsent):
+                self._connection.fail_over(endpoint)
+                if not await attempts.wait_for_retry(answered=not failure.unsent):
                     raise failure.api_error from None
             else:
                 return

@@ -61,7 +61,7 @@ async def proxy_request(
         raise BadRequest(f'only "pods" and "services" have a proxy, got "{kind}"')
     parsed = parse_target(target)
     http = h11.Connection(h11.CLIENT)
-    request = _request(http, method, path, {"Host": parsed.name, **(headers or {})}, body)
+    request = _encode_request(http, method, path, {"Host": parsed.name, **(headers or {})}, body)
     try:
         async with asyncio.timeout(timeout), AsyncExitStack() as stack:
             if kind == "pods":
@@ -72,11 +72,15 @@ async def proxy_request(
                 await keep_awake(client, namespace, parsed.name, stack)
                 pod, port = await service_endpoint(client, namespace, parsed)
             async with client.connect(namespace, pod, port) as remote, _as_socket(remote) as link:
-                tls = {"ssl": _any_certificate(), "server_hostname": ""} if parsed.scheme == "https" else {}
+                tls = (
+                    {"ssl": _unverified_tls_context(), "server_hostname": ""}
+                    if parsed.scheme == "https"
+                    else {}
+                )
                 reader, writer = await asyncio.open_connection(sock=link, **tls)  # type: ignore[arg-type]
                 try:
                     writer.write(request)
-                    return await _response(http, reader, limit_bytes)
+                    return await _read_response(http, reader, limit_bytes)
                 finally:
                     writer.transport.abort()
     except TimeoutError:
@@ -86,7 +90,9 @@ async def proxy_request(
         raise Unavailable(f"{kind}/{target} gave no valid {parsed.scheme.upper()} response: {why}") from error
 
 
-def _request(http: h11.Connection, method: str, path: str, headers: Mapping[str, str], body: bytes) -> bytes:
+def _encode_request(
+    http: h11.Connection, method: str, path: str, headers: Mapping[str, str], body: bytes
+) -> bytes:
     fields = {name.title(): value for name, value in headers.items()} | {"Connection": "close"}
     if (body or method in ("POST", "PUT", "PATCH")) and "Transfer-Encoding" not in fields:
         fields["Content-Length"] = str(len(body))
@@ -97,7 +103,9 @@ def _request(http: h11.Connection, method: str, path: str, headers: Mapping[str,
         raise BadRequest(f"invalid HTTP request (use ASCII, and percent-encode the path): {error}") from None
 
 
-async def _response(http: h11.Connection, reader: asyncio.StreamReader, limit_bytes: int) -> ProxyResponse:
+async def _read_response(
+    http: h11.Connection, reader: asyncio.StreamReader, limit_bytes: int
+) -> ProxyResponse:
     head = None
     body = bytearray()
     while True:
@@ -140,7 +148,7 @@ async def _as_socket(remote: Exchange) -> AsyncIterator[socket.socket]:
                 pumping.result()
 
 
-def _any_certificate() -> ssl.SSLContext:
+def _unverified_tls_context() -> ssl.SSLContext:
     # As in Kubernetes, a pod's certificate is not verified, since no known CA signs it. The tunnel itself is
     # authenticated up to the node.
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

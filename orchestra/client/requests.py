@@ -15,7 +15,7 @@ from orchestra.objects.kinds.served import CustomKind, ParsedObject, is_custom
 from orchestra.pb import api_v1_pb2 as api
 
 
-def naming(kind: Kind | str) -> dict[str, Any]:
+def kind_fields(kind: Kind | str) -> dict[str, Any]:
     """Returns the request field that identifies a kind, as keyword arguments.
 
     A built-in kind is resolved here to its number. A name with a domain, such as `widgets.example.com`, is
@@ -28,7 +28,7 @@ def naming(kind: Kind | str) -> dict[str, Any]:
     return {"kind": kind_of_argument(kind).number}
 
 
-def sent(obj: ApiObject | Mapping[str, Any]) -> api.Object:
+def to_envelope(obj: ApiObject | Mapping[str, Any]) -> api.Object:
     """Copies an object or a manifest into an envelope. Raises: BadRequest or Invalid for a bad manifest."""
     if isinstance(obj, ParsedObject) or (isinstance(obj, Mapping) and is_custom(obj)):
         return api.Object(custom=to_message(obj))
@@ -44,7 +44,7 @@ def sent(obj: ApiObject | Mapping[str, Any]) -> api.Object:
     return wrap(obj)
 
 
-def received(
+def from_envelope(
     envelope: api.Object, like: ObjectOrAnyT | Kind[ObjectOrAnyT] | Mapping[str, Any] | str
 ) -> ObjectOrAnyT:
     """Returns the object in a response's envelope.
@@ -59,3 +59,9 @@ def received(
     else:
         obj = unwrap(envelope)
     return obj
+
+
+# Aliases for programs that use the names of earlier releases.
+naming = kind_fields
+sent = to_envelope
+received = from_envelope

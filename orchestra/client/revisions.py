@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from orchestra.pb import apps
 
 # Annotations that `rollout undo` must not copy from a ReplicaSet to its Deployment.
-_OWN_ANNOTATIONS = (
+_NOT_RESTORED_ANNOTATIONS = (
     REVISION,
     "deployment.kubernetes.io/revision-history",
     "deployment.kubernetes.io/desired-replicas",
@@ -82,7 +82,7 @@ async def running_revision(client: Lister, obj: "RevisionedObject") -> int:
     return max((each.number for each in await revisions_of(client, obj)), default=0)
 
 
-def numbered(obj: ApiObject, revisions: Sequence[Revision], number: int) -> Revision:
+def find_revision(obj: ApiObject, revisions: Sequence[Revision], number: int) -> Revision:
     """Returns the revision with this number. Raises: OrchestraError."""
     for found in revisions:
         if found.number == number:
@@ -101,8 +101,12 @@ def annotations_after_undo(obj: ApiObject, old: Revision) -> dict[str, str]:
     """
 
     def is_restored(key: str) -> bool:
-        return key not in _OWN_ANNOTATIONS if kind_of(obj) is DEPLOYMENT else key == CHANGE_CAUSE
+        return key not in _NOT_RESTORED_ANNOTATIONS if kind_of(obj) is DEPLOYMENT else key == CHANGE_CAUSE
 
     unchanged = {key: value for key, value in obj.metadata.annotations.items() if not is_restored(key)}
     restored = {key: value for key, value in old.holder.metadata.annotations.items() if is_restored(key)}
     return unchanged | restored
+
+
+# An alias for programs that use the name of an earlier release.
+numbered = find_revision

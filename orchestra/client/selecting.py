@@ -18,10 +18,10 @@ async def pods_of(client: "Client", obj: ApiObject) -> list[core.Pod]:
     if not selector:
         raise OrchestraError(f'"{obj.metadata.name}" selects no pods')
     answer = await client.list(POD, obj.metadata.namespace, labels=selector)
-    return sorted(answer.items, key=_readiness)
+    return sorted(answer.items, key=_ready_first_key)
 
 
-def _readiness(pod: core.Pod) -> tuple[bool, bool, bool, str]:
+def _ready_first_key(pod: core.Pod) -> tuple[bool, bool, bool, str]:
     ready = any(c.type == "Ready" and c.status == "True" for c in pod.status.conditions)
     return (
         pod.metadata.HasField("deletionTimestamp"),

@@ -12,9 +12,9 @@ from typing import Any, Final, Generic, Self
 from orchestra.aio.rpc.contract import Call, CallError
 from orchestra.base.errors import ApiError, DeadlineExceeded, Unavailable
 from orchestra.base.log import get_logger
-from orchestra.client.calls.kinds import explained
+from orchestra.client.calls.kinds import explain_old_master_error
 from orchestra.client.connection import Attempts, Connection, Endpoint
-from orchestra.client.requests import received
+from orchestra.client.requests import from_envelope
 from orchestra.client.types import EventType, WatchEvent
 from orchestra.objects.kinds import Kind, ObjectT_co, unwrap
 from orchestra.pb import api_v1_pb2 as api
@@ -45,8 +45,8 @@ class Stream:
         self._closed = False
 
     def _begin(self, endpoint: Endpoint, call: Any) -> None:
-        endpoint.began()
-        call.add_done_callback(endpoint.ended)
+        endpoint.call_began()
+        call.add_done_callback(endpoint.call_ended)
         self._endpoint = endpoint
         self._call = call
         self._loop = asyncio.get_running_loop()
@@ -92,11 +92,11 @@ class Watch(Stream, Generic[ObjectT_co]):
         # A watch without a revision begins with ADDED events for all existing objects, and cannot resume in
         # the middle of them. These are the objects of such initial events from the current call. None once
         # the initial events are complete.
-        self._initial: set[_Key] | None = set() if not request.resource_version else None
+        self._initial_keys: set[_Key] | None = set() if not request.resource_version else None
         # The objects from earlier calls that broke during their initial events.
-        self._earlier: set[_Key] = set()
+        self._earlier_keys: set[_Key] = set()
         # An encoded empty object of the watched kind, as a template for the DELETED events of `_end_initial`.
-        self._blank = b""
+        self._empty_object = b""
 
     @property
     def revision(self) -> int:
@@ -130,28 +130,28 @@ class Watch(Stream, Generic[ObjectT_co]):
             if isinstance(response, api.WatchResponse):
                 self._attempts = None
                 self._connected_once = True
-                self._take(response)
+                self._consume(response)
                 return
             failed = Unavailable("the master ended the watch")
         self._call = None
         if not isinstance(failed, Unavailable | DeadlineExceeded):
             self._closed = True
-            raise explained(failed)
+            raise explain_old_master_error(failed)
         await self._reconnect(failed)
 
     async def _reconnect(self, failed: Exception) -> None:
         log.debug("watch lost its master", kind=self._kind, cause=str(failed))
         if self._endpoint is not None:
-            self._connection.leave(self._endpoint)
-        if self._initial is not None:
-            self._earlier |= self._initial
-            self._initial = set()
+            self._connection.fail_over(self._endpoint)
+        if self._initial_keys is not None:
+            self._earlier_keys |= self._initial_keys
+            self._initial_keys = set()
         assert self._attempts is not None
-        if not await self._attempts.again():
+        if not await self._attempts.wait_for_retry():
             self._closed = True
             raise failed
 
-    def _take(self, response: api.WatchResponse) -> None:
+    def _consume(self, response: api.WatchResponse) -> None:
         """Queues the events of a response. Only the last event gets the response's revision.
 
         The others get the previous revision, so that a watch that resumes from one of them misses nothing.
@@ -159,9 +159,9 @@ class Watch(Stream, Generic[ObjectT_co]):
         for event in response.events:
             if event.type == api.WatchEvent.BOOKMARK:
                 continue
-            if self._initial is not None:
-                self._add_initial(self._initial, event.object)
-            obj = received(event.object, self._kind)
+            if self._initial_keys is not None:
+                self._add_initial(self._initial_keys, event.object)
+            obj = from_envelope(event.object, self._kind)
             self._events.append(WatchEvent(_TYPES[event.type], obj, self.revision))
         if response.initial_events_end:
             self._end_initial()
@@ -176,20 +176,20 @@ class Watch(Stream, Generic[ObjectT_co]):
     def _add_initial(self, initial: set[_Key], envelope: api.Object) -> None:
         obj = unwrap(envelope)
         initial.add((obj.metadata.namespace, obj.metadata.name))
-        if not self._blank:
+        if not self._empty_object:
             field = envelope.WhichOneof("object") or ""
             typed = {"api_version": obj.api_version, "kind": obj.kind} if field == "custom" else {}
-            self._blank = api.Object(**{field: type(obj)(**typed)}).SerializeToString()
+            self._empty_object = api.Object(**{field: type(obj)(**typed)}).SerializeToString()
 
     def _end_initial(self) -> None:
         """Queues DELETED events for objects that broken calls have yielded, and that no longer exist."""
-        for namespace, name in sorted(self._earlier - (self._initial or set())):
-            gone = api.Object.FromString(self._blank)
+        for namespace, name in sorted(self._earlier_keys - (self._initial_keys or set())):
+            gone = api.Object.FromString(self._empty_object)
             unwrap(gone).metadata.namespace = namespace
             unwrap(gone).metadata.name = name
-            self._events.append(WatchEvent("DELETED", received(gone, self._kind), self.revision))
-        self._initial = None
-        self._earlier = set()
+            self._events.append(WatchEvent("DELETED", from_envelope(gone, self._kind), self.revision))
+        self._initial_keys = None
+        self._earlier_keys = set()
 
 
 class LogStream(Stream):
@@ -206,10 +206,10 @@ class LogStream(Stream):
         # `request.options.position` is an opaque place in the log, at which a new call would start.
         # The bytes yielded in total, and those yielded after that position.
         self._yielded = 0
-        self._yielded_since = 0
+        self._yielded_since_position = 0
         # The bytes after that position that the current call has received. After a reconnect the first
         # `_yielded_since_position` bytes are duplicates, and are skipped.
-        self._received = 0
+        self._received_since_position = 0
         # The event loop's time of the first failure since the last chunk, or None.
         self._broke_at: float | None = None
 
@@ -230,16 +230,16 @@ class LogStream(Stream):
             except CallError as error:
                 if self._closed:
                     break
-                await self._failed(self._connection.api_error(error), unsent=not error.sent)
+                await self._handle_failure(self._connection.api_error(error), unsent=not error.sent)
                 continue
             if not isinstance(chunk, api.LogChunk):
                 break
-            data = self._take(chunk)
+            data = self._consume(chunk)
             if data:
                 return data
         raise StopAsyncIteration
 
-    async def _failed(self, failed: ApiError, *, unsent: bool) -> None:
+    async def _handle_failure(self, failed: ApiError, *, unsent: bool) -> None:
         """Handles a failed call: waits until the next attempt is due, or raises the error.
 
         unsent: the request never left this process.
@@ -257,16 +257,16 @@ class LogStream(Stream):
         )
         if not may_retry or self._connection.closed:
             raise failed from None
-        self._received = 0
+        self._received_since_position = 0
         if self._limit is not None:
-            options.limit_bytes = self._limit - (self._yielded - self._yielded_since)
+            options.limit_bytes = self._limit - (self._yielded - self._yielded_since_position)
         assert self._endpoint is not None
         assert self._attempts is not None
-        self._connection.leave(self._endpoint)
-        if is_too_late or not await self._attempts.again(answered=not unsent):
+        self._connection.fail_over(self._endpoint)
+        if is_too_late or not await self._attempts.wait_for_retry(answered=not unsent):
             raise failed from None
 
-    def _take(self, chunk: api.LogChunk) -> bytes:
+    def _consume(self, chunk: api.LogChunk) -> bytes:
         """Returns the part of a chunk that has not been yielded yet, and advances the resume position."""
         options = self._request.options
         self._broke_at = None
@@ -274,15 +274,15 @@ class LogStream(Stream):
             self._attempts = None
         elif chunk.position != options.position:
             # The log starts, or its old position was rotated away: everything that follows is new.
-            self._yielded_since = self._received = 0
-        data = chunk.data[max(0, self._yielded_since - self._received) :]
-        self._received += len(chunk.data)
-        self._yielded_since = max(self._yielded_since, self._received)
+            self._yielded_since_position = self._received_since_position = 0
+        data = chunk.data[max(0, self._yielded_since_position - self._received_since_position) :]
+        self._received_since_position += len(chunk.data)
+        self._yielded_since_position = max(self._yielded_since_position, self._received_since_position)
         self._yielded += len(data)
         if chunk.position:
             for name in ("since_seconds", "since_time", "tail_lines"):
                 options.ClearField(name)
             options.position = chunk.position
-            self._yielded_since -= self._received
-            self._received = 0
+            self._yielded_since_position -= self._received_since_position
+            self._received_since_position = 0
         return data

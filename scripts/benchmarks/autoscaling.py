@@ -7,7 +7,7 @@ from typing import Any
 
 from orchestra.client import Client
 from orchestra.client.waiting.readiness import wait_for_object
-from orchestra.client.waiting.watches import follow, until
+from orchestra.client.waiting.watches import watch_object_until, watch_objects_until
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.hosts.local.readiness import wait_for_node_ports
 from orchestra.objects.kinds import DEPLOYMENT, HORIZONTAL_POD_AUTOSCALER, REPLICA_SET
@@ -65,7 +65,7 @@ async def measured(client: Client, name: str) -> Any | None:
         conditions = found.status.conditions if found else ()
         return any(each.type == "ScalingActive" and each.status == "True" for each in conditions)
 
-    return await until(client, HORIZONTAL_POD_AUTOSCALER, "default", name, is_active)
+    return await watch_object_until(client, HORIZONTAL_POD_AUTOSCALER, "default", name, is_active)
 
 
 async def application(cluster: LocalCluster, client: Client, name: str) -> Caller:
@@ -126,7 +126,7 @@ async def agent_measuring_cpu_pct() -> list[Figure]:
     """Processor time of an agent and its helpers while an autoscaler follows its idle pods, and before that."""
     async with cluster_of(1) as (cluster, client):
         await client.create(sleepers("idle", FOLLOWED_PODS))
-        await follow(
+        await watch_objects_until(
             client,
             REPLICA_SET,
             "default",

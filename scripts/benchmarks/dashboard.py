@@ -11,7 +11,7 @@ from itertools import cycle
 from typing import TYPE_CHECKING
 
 from orchestra.client import Client
-from orchestra.client.waiting.watches import changes, follow
+from orchestra.client.waiting.watches import object_changes, watch_objects_until
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD
 from orchestra.pb import apps
@@ -68,10 +68,10 @@ async def dashboard() -> list[Figure]:
         simulated_agents(cluster.server, NODES, cluster.data_dir),
         chromium() as browser,
     ):
-        await follow(client, NODE, "", lambda nodes: len(nodes) == NODES, 1800)
+        await watch_objects_until(client, NODE, "", lambda nodes: len(nodes) == NODES, 1800)
         for number in range(PODS // PODS_EACH):
             await client.create(_deployment(f"app-{number:03}"))
-        await follow(
+        await watch_objects_until(
             client,
             DEPLOYMENT,
             "default",
@@ -163,7 +163,7 @@ async def _change(cluster: LocalCluster, client: Client, browser: "Browser") -> 
     at_watch = []
     async with await _open(cluster, client, browser) as page:
         node = await page.locator(".nodes h3").first.text_content() or ""
-        watch = changes(client, NODE, "", node)
+        watch = object_changes(client, NODE, "", node)
         await anext(watch)
         for number in range(1, CHANGES + 1):
             drawn = asyncio.ensure_future(page.evaluate(_DRAWN, [".nodes .card.IDLE", number % 2]))

@@ -4,7 +4,7 @@ import asyncio
 from pathlib import Path
 
 from orchestra.client.waiting.readiness import pod_network_obstacle
-from orchestra.client.waiting.watches import follow
+from orchestra.client.waiting.watches import watch_objects_until
 from orchestra.hosts.local.cluster import LocalCluster, descendants
 from orchestra.objects.kinds import POD, REPLICA_SET
 from orchestra.objects.pods.network import HOST, PODS
@@ -63,7 +63,7 @@ async def agent_idle() -> list[Figure]:
     async with cluster_of(1) as (cluster, client):
         await client.create(service("idle", app="idle"))
         await client.create(sleepers("idle", 20))
-        await follow(
+        await watch_objects_until(
             client,
             REPLICA_SET,
             "default",
@@ -99,7 +99,7 @@ async def master_idle_mb() -> list[Figure]:
     """Memory of a master with 1,000 pods on ten simulated agents, after its REST API has been used."""
     async with cluster_of(0) as (cluster, client), simulated_agents(cluster.server, 10, cluster.data_dir):
         await client.create(sleepers("many", 1000))
-        await follow(
+        await watch_objects_until(
             client,
             REPLICA_SET,
             "default",
@@ -128,7 +128,7 @@ async def idle_disk_bytes_min() -> list[Figure]:
     """Bytes per minute that the master and three agents write while six pods run."""
     async with cluster_of(3) as (cluster, client):
         await client.create(sleepers("six", 6))
-        await follow(
+        await watch_objects_until(
             client, REPLICA_SET, "default", lambda s: any(r.status.readyReplicas >= 6 for r in s.values()), 60
         )
         await _wait_until_idle(cluster)

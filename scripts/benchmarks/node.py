@@ -5,7 +5,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from orchestra.client.waiting.watches import follow
+from orchestra.client.waiting.watches import watch_objects_until
 from orchestra.hosts.local.cluster import LocalCluster, descendants
 from orchestra.objects.kinds import REPLICA_SET
 from orchestra.objects.pods.network import HOST, PODS
@@ -94,7 +94,7 @@ async def pod_overhead_mb() -> list[Figure]:
         await asyncio.sleep(SETTLE_SECONDS)
         before = _node_mb(cluster)
         await client.create(sleepers("many", NODE_PODS))
-        await follow(
+        await watch_objects_until(
             client,
             REPLICA_SET,
             "default",

@@ -9,7 +9,7 @@ from typing import Any
 
 from orchestra.client import Client, Credentials
 from orchestra.client.waiting.readiness import pod_network_obstacle
-from orchestra.client.waiting.watches import follow
+from orchestra.client.waiting.watches import watch_objects_until
 from orchestra.hosts.local.cluster import LocalCluster, free_port
 from orchestra.hosts.local.readiness import wait_for_nodes
 from orchestra.objects.kinds import NODE, POD
@@ -53,7 +53,7 @@ async def need_pod_network(client: Client) -> None:
 
     # A new node has none until it has its range.
     with suppress(TimeoutError):
-        await follow(client, NODE, "", all_have_one, 10)
+        await watch_objects_until(client, NODE, "", all_have_one, 10)
     if why := await pod_network_obstacle(client):
         raise RuntimeError(f"it needs a pod network, but {why}")
 
@@ -146,7 +146,7 @@ async def agent_failover_ms() -> list[Figure]:
             return len(running) >= 6
 
         for _ in range(KILLS):
-            await follow(client, POD, "default", six_running, 60)
+            await watch_objects_until(client, POD, "default", six_running, 60)
             victim = running[0].spec.nodeName
             lost = {pod.metadata.uid for pod in running if pod.spec.nodeName == victim}
             began = time.perf_counter()
@@ -156,7 +156,7 @@ async def agent_failover_ms() -> list[Figure]:
                 assert isinstance(pods, dict)
                 return six_running({key: pod for key, pod in pods.items() if pod.metadata.uid not in lost})
 
-            await follow(client, POD, "default", replaced, 60)
+            await watch_objects_until(client, POD, "default", replaced, 60)
             taken.append((time.perf_counter() - began) * 1000)
             await cluster.restart(cluster.agents[victim])
             await wait_for_nodes(client, cluster, lambda line: None)

@@ -9,7 +9,7 @@ from pathlib import Path
 from statistics import median
 
 from orchestra.client import Client
-from orchestra.client.waiting.watches import follow
+from orchestra.client.waiting.watches import watch_objects_until
 from orchestra.objects.kinds import POD
 from scripts.benchmarks.figures import Figure, latency
 from scripts.benchmarks.pods import cluster_of
@@ -39,7 +39,7 @@ async def _roll_out(client: Client, image: str) -> float:
     )
     deployment.metadata.namespace = "default"
     await client.apply(deployment)
-    await follow(
+    await watch_objects_until(
         client,
         POD,
         "default",
@@ -49,7 +49,7 @@ async def _roll_out(client: Client, image: str) -> float:
         60,
     )
     taken = (time.perf_counter() - began) * 1000
-    await follow(client, POD, "default", lambda pods: len(pods) == 1, 60)
+    await watch_objects_until(client, POD, "default", lambda pods: len(pods) == 1, 60)
     return taken
 
 

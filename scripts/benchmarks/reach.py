@@ -11,7 +11,7 @@ from statistics import median
 from grpc import aio
 
 from orchestra.client import Client
-from orchestra.client.waiting.watches import follow
+from orchestra.client.waiting.watches import watch_objects_until
 from orchestra.hosts.local.cluster import free_port
 from orchestra.objects.kinds import POD
 from orchestra.pb import core
@@ -129,7 +129,7 @@ async def grpc_bytes_mb_per_s() -> float:
 
 async def run_pod(client: Client, pod: core.Pod, phase: str) -> None:
     await client.create(pod)
-    await follow(
+    await watch_objects_until(
         client,
         POD,
         "default",

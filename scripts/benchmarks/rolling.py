@@ -7,7 +7,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
 from orchestra.client.waiting.readiness import wait_for_object
-from orchestra.client.waiting.watches import follow
+from orchestra.client.waiting.watches import watch_objects_until
 from orchestra.hosts.local.readiness import wait_for_node_ports
 from orchestra.objects.kinds import POD
 from orchestra.pb import apps
@@ -59,7 +59,7 @@ async def _settle(tour: Tour, replicas: int) -> None:
     await wait_for_object(tour.client, await tour.deployment(), lambda line: None)
     await tour.ready_pods("app=web", replicas)
     count = replicas + len(tour.cluster.agents)
-    await follow(tour.client, POD, "default", lambda pods: len(pods) == count, WAIT_SECONDS)
+    await watch_objects_until(tour.client, POD, "default", lambda pods: len(pods) == count, WAIT_SECONDS)
 
 
 async def change(tour: Tour) -> None:

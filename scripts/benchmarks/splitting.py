@@ -11,7 +11,7 @@ from statistics import median
 from typing import Any, NamedTuple
 
 from orchestra.client import Client
-from orchestra.client.waiting.watches import follow
+from orchestra.client.waiting.watches import watch_objects_until
 from orchestra.hosts.local.process import descendants
 from orchestra.objects.kinds import NODE, REPLICA_SET
 from orchestra.objects.pods.readiness import is_ready
@@ -69,7 +69,7 @@ async def _master(count: int) -> AsyncIterator[_Master]:
         cluster_of(0, master_flags=flags, keep=False) as (cluster, client),
         simulated_agents(cluster.server, AGENTS, cluster.data_dir),
     ):
-        await follow(client, NODE, "", all_ready, _WAIT_SECONDS)
+        await watch_objects_until(client, NODE, "", all_ready, _WAIT_SECONDS)
         server = await server_of(cluster, client)
         pids = {"store": server.pids[0]}
         for pid in descendants(server.pids[0]):
@@ -92,7 +92,7 @@ async def _run_pods(count: int, master: _Master, round_: int) -> float:
 
     began = time.perf_counter()
     await master.client.create(sleepers(f"round-{round_}", count))
-    await follow(master.client, REPLICA_SET, "default", all_run, _WAIT_SECONDS)
+    await watch_objects_until(master.client, REPLICA_SET, "default", all_run, _WAIT_SECONDS)
     return time.perf_counter() - began
 
 

@@ -18,7 +18,7 @@ from statistics import median
 import aiohttp
 
 from orchestra.client import Client, Credentials
-from orchestra.client.waiting.watches import follow
+from orchestra.client.waiting.watches import watch_objects_until
 from orchestra.hosts.local.cluster import free_port
 from orchestra.hosts.local.process import LocalProcess, descendants
 from orchestra.hosts.local.readiness import is_ready
@@ -80,7 +80,9 @@ async def _measure_daemons() -> Readings:
             await _until_idle(master)
             readings["master_idle_after_cpu_ms"] = _tree_cpu_ms(master)
             async with _daemon(folder, "n1", *agent_words) as agent:
-                await follow(client, NODE, "", lambda nodes: any(map(is_ready, nodes.values())), None)
+                await watch_objects_until(
+                    client, NODE, "", lambda nodes: any(map(is_ready, nodes.values())), None
+                )
                 readings["agent_start_cpu_ms"] = exact_cpu_seconds(agent) * 1000
                 readings["agent_with_helpers_cpu_ms"] = _tree_cpu_ms(agent)
                 await run_pod(client, sleeper("first"), "Running")

@@ -13,7 +13,7 @@ from typing import Any
 
 from orchestra.client import Client, Credentials
 from orchestra.client.waiting.readiness import wait_for_object
-from orchestra.client.waiting.watches import follow, gone, until
+from orchestra.client.waiting.watches import wait_until_deleted, watch_object_until, watch_objects_until
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD
 from orchestra.objects.pods.readiness import is_ready
@@ -73,7 +73,9 @@ async def _deploy(client: Client, name: str) -> core.Service:
 
 
 async def _without_pods(client: Client, name: str) -> None:
-    await follow(client, POD, "default", lambda pods: not pods, _WAIT_SECONDS, labels=f"app={name}")
+    await watch_objects_until(
+        client, POD, "default", lambda pods: not pods, _WAIT_SECONDS, labels=f"app={name}"
+    )
 
 
 async def wake_ms() -> list[Figure]:
@@ -84,7 +86,9 @@ async def wake_ms() -> list[Figure]:
         address = (await _deploy(client, "web")).spec.clusterIP
         for _ in range(max(CYCLES // 20, 5) + 1):
             async with asyncio.timeout(_WAIT_SECONDS):
-                await until(client, DEPLOYMENT, "default", "web", lambda found: waking_replicas(found) > 0)
+                await watch_object_until(
+                    client, DEPLOYMENT, "default", "web", lambda found: waking_replicas(found) > 0
+                )
                 await _without_pods(client, "web")
                 plain.append(await _plain_start_ms(client))
             # The kernel frees the last pod's namespaces meanwhile.
@@ -103,11 +107,11 @@ async def _plain_start_ms(client: Client) -> float:
     await asyncio.sleep(0.2)
     began = time.perf_counter()
     await client.create(pod)
-    ready = await until(client, POD, "default", "plain", is_ready)
+    ready = await watch_object_until(client, POD, "default", "plain", is_ready)
     await Caller(ready.status.podIP, PORT).ask()
     taken = (time.perf_counter() - began) * 1000
     await client.delete(POD, "default", "plain")
-    await gone(client, ready)
+    await wait_until_deleted(client, ready)
     return taken
 
 
@@ -134,7 +138,7 @@ class _Cycles:
                     self._count += 1
             return False
 
-        await follow(self._client, DEPLOYMENT, "default", note, None)
+        await watch_objects_until(self._client, DEPLOYMENT, "default", note, None)
 
     async def run(self, cycles: int, callers: int, tally: Tally) -> int:
         """Calls until there were so many cycles. Returns how many there were in the end."""
@@ -210,4 +214,4 @@ async def _kill_leader(cluster: LocalCluster) -> None:
     cluster.kill(leader)
     await leader.started.wait()
     async with Client(cluster.servers[leader.name], credentials=Credentials()) as alone:
-        await follow(alone, NODE, "", bool, _WAIT_SECONDS)
+        await watch_objects_until(alone, NODE, "", bool, _WAIT_SECONDS)

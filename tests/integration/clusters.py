@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from orchestra.client import Client
-from orchestra.client.waiting.watches import follow
+from orchestra.client.waiting.watches import watch_objects_until
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.hosts.local.readiness import wait_for_nodes
 from orchestra.objects.kinds import Kind
@@ -48,4 +48,4 @@ async def until_objects(
     """Waits until `holds` is true of all objects of a kind, by `namespace/name`. Masters may die meanwhile."""
     __tracebackhide__ = True
     async with Wait(holds, kind.resource) as wait:
-        await follow(client, kind, namespace, wait.is_over, None)
+        await watch_objects_until(client, kind, namespace, wait.is_over, None)

@@ -8,7 +8,7 @@ import pytest
 
 from orchestra.base.errors import OrchestraError
 from orchestra.cli.main import run
-from orchestra.client.waiting.pulls import Pulls
+from orchestra.client.waiting.pulls import PullReporter
 from orchestra.client.waiting.readiness import ROLLOUT_SECONDS, wait_for_object
 from orchestra.objects.pods.images import format_pull_progress
 from tests.conformance.place import keeper, message, shell
@@ -32,11 +32,11 @@ def pulling(made, megabytes):
 
 def test_lines_are_few_and_starting_over_is_no_advance():
     lines, advances = [], []
-    pulls = Pulls(lines.append, lines.append, lambda: advances.append(1))
+    pulls = PullReporter(lines.append, lines.append, lambda: advances.append(1))
     for now, megabytes in ((0, 1), (0.5, 5), (2, 1), (3, 5), (4, 6)):
-        pulls.take(pulling(pod("a"), megabytes), now)
+        pulls.observe(pulling(pod("a"), megabytes), now)
     for name in "ab":
-        pulls.take(waits(pod(name), "ErrImagePull", "denied"), 4)
+        pulls.observe(waits(pod(name), "ErrImagePull", "denied"), 4)
     progress = [f'pod/a: pulling image "a:1": {each}.0 of 100.0 MB' for each in (1, 6)]
     assert (lines, len(advances)) == ([*progress, "pod/a: ErrImagePull: denied"], 3)
 

@@ -23,7 +23,7 @@ from orchestra.cli.printing.tabs import align
 from orchestra.cli.session import Session
 from orchestra.client.context_writing import save_config
 from orchestra.client.contexts import Context, load_config
-from orchestra.client.credentials import of_context
+from orchestra.client.credentials import credentials_of_context
 from orchestra.objects.kinds import kind_named
 from orchestra.objects.times import format_seconds
 from orchestra.pb.access_v1_pb2 import SecurityStatus
@@ -149,7 +149,7 @@ async def _ensure_caller_has_credentials(session: Session) -> None:
     session.say(f'Your credentials, of the user {user}, are in the context "{name}" of {config.path}.')
     # The session's next call reconnects with the new credentials.
     await session.close()
-    session.credentials = of_context(context)
+    session.credentials = credentials_of_context(context)
 
 
 async def _status(session: Session) -> int:

@@ -17,7 +17,7 @@ from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
 from orchestra.client.context_writing import config_content, save_config
 from orchestra.client.contexts import Config, Context, load_config
-from orchestra.client.credentials import of_context
+from orchestra.client.credentials import credentials_of_context
 
 
 def _context_name_argument(session: Session) -> str:
@@ -87,7 +87,7 @@ async def _set_context(session: Session) -> int:
     existed = name in config.contexts
     config = with_context(config, name, server, namespace)
     context = config.contexts[name]
-    credentials = with_flags(of_context(context), session.options)
+    credentials = with_flags(credentials_of_context(context), session.options)
     # The first four fields are the authorities, the client certificate, its key and the token. The other
     # fields, such as the user of --as, are not stored.
     _save_context(config, name, Context(context.server, context.namespace, *credentials[:4]))
@@ -148,7 +148,7 @@ async def _refresh_authorities(session: Session) -> int:
         raise OrchestraError("the context has no authority to refresh: see `orchestra config get-contexts`")
     # Flags and variables are ignored: the new CA certificates must come from a master that the context's
     # own CA certificates verify.
-    session.credentials = of_context(context)
+    session.credentials = credentials_of_context(context)
     _save_context(config, name, context._replace(authorities=await session.client.authorities()))
     session.say(f'Context "{name}" trusts the cluster\'s current authority.')
     return 0

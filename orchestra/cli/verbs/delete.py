@@ -25,7 +25,7 @@ from orchestra.cli.resources.changes import Changes
 from orchestra.cli.resources.finding import find, scope
 from orchestra.cli.session import Session
 from orchestra.client.types import Propagation
-from orchestra.client.waiting.watches import gone
+from orchestra.client.waiting.watches import wait_until_deleted
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ApiObject, kind_of
 from orchestra.objects.kinds.served import ParsedObject
 
@@ -157,7 +157,7 @@ async def _wait_until_gone(session: Session, objects: list[ApiObject]) -> None:
     timeout_seconds = session.options.timeout or None
     try:
         async with asyncio.timeout(timeout_seconds):
-            await asyncio.gather(*(gone(session.client, obj) for obj in objects))
+            await asyncio.gather(*(wait_until_deleted(session.client, obj) for obj in objects))
     except TimeoutError:
         raise OrchestraError(
             "timed out waiting for the condition: deleted objects are still stopping"

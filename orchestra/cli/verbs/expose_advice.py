@@ -1,7 +1,7 @@
 """The last step of `orchestra expose --host`: probes the new URLs, and prints what the user still has to do.
 
 That may be to create a DNS record, or to trust the cluster's root certificate. `expose_host.py` calls this
-module after it has stored the Ingress. A "route" is one host and path of the Ingress, and its `Outcome` is
+module after it has stored the Ingress. A "route" is one host and path of the Ingress, and its `RouteCheck` is
 the result of requesting it: the Ingress's addresses, and in `why_not` the reason why no answer came. A
 certificate's issuer is either an ACME authority such as Let's Encrypt, or the cluster's own CA.
 """
@@ -12,7 +12,13 @@ from ipaddress import ip_address
 
 from orchestra.base.addresses import host_port, is_loopback
 from orchestra.cli.session import Session
-from orchestra.client.waiting.routes import NO_ANSWER, NO_CERTIFICATE, NO_CONTROLLER, Outcome, wait_for_route
+from orchestra.client.waiting.routes import (
+    NO_ANSWER,
+    NO_CERTIFICATE,
+    NO_CONTROLLER,
+    RouteCheck,
+    wait_for_route,
+)
 from orchestra.objects.kinds import INGRESS
 from orchestra.objects.network import https
 from orchestra.objects.network.exposing import Route, failed_certificate, issuer_of, port_of
@@ -42,7 +48,7 @@ def _describe_dns_target(addresses: Sequence[str], *, is_local: bool, is_public:
     return f"{target} in public DNS"
 
 
-def advice_lines(ingress: networking.Ingress, route: Route, port: int, outcome: Outcome) -> Iterator[str]:
+def advice_lines(ingress: networking.Ingress, route: Route, port: int, outcome: RouteCheck) -> Iterator[str]:
     """Yields the route's URL and the advice for it. `port` is the Service's port.
 
     The Ingress must have an address.
@@ -77,7 +83,7 @@ def advice_lines(ingress: networking.Ingress, route: Route, port: int, outcome: 
         yield f"  `{command}` shows whether a network policy blocks it."
 
 
-def problem_line(ingress: networking.Ingress, route: Route, outcome: Outcome) -> str:
+def problem_line(ingress: networking.Ingress, route: Route, outcome: RouteCheck) -> str:
     """Returns an error or a warning for a route that does not work, or "" if there is nothing to report."""
     if outcome.why_not == NO_CERTIFICATE:
         certificate = failed_certificate(ingress, route.host)
@@ -103,7 +109,7 @@ async def wait_and_advise(
     now = asyncio.get_running_loop().time
     deadline = now() + timeout_seconds
 
-    async def probe(route: Route) -> Outcome:
+    async def probe(route: Route) -> RouteCheck:
         # A wildcard host is probed with one name that it matches.
         probe_route = route._replace(host=route.host.replace("*", "www"))
         https_outcome = await wait_for_route(client, ingress, probe_route, timeout_seconds)

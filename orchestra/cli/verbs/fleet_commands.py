@@ -24,7 +24,7 @@ from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.fleet_setup import backup_to_restore, connect_to_fleet, load_fleet
 from orchestra.client.contexts import load_config
-from orchestra.client.credentials import of_context
+from orchestra.client.credentials import credentials_of_context
 from orchestra.hosts.fleet import removal
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.cluster_client import UnlistedMachine
@@ -104,7 +104,7 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
     context = load_config().contexts[saved.name]
     # A kubeconfig may still have entries for an earlier cluster of this fleet.
     await renew_entries(
-        KnownCluster(context.server.split(","), saved.name), of_context(context), session.warn
+        KnownCluster(context.server.split(","), saved.name), credentials_of_context(context), session.warn
     )
     if len({each.installed.release for each in fleet.working}) > 1:
         session.warn("warning: the hosts run different releases: run `orchestra fleet upgrade`")

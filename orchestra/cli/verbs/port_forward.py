@@ -19,7 +19,7 @@ from orchestra.cli.pods.pod_arguments import object_named, pod_named
 from orchestra.cli.resources.generated import port_number
 from orchestra.cli.session import Session
 from orchestra.client.proxy_target import keep_awake
-from orchestra.client.waiting.watches import until
+from orchestra.client.waiting.watches import watch_object_until
 from orchestra.objects import intstr, names
 from orchestra.objects.kinds import POD, SERVICE, ApiObject
 from orchestra.objects.pods.phases import FINISHED
@@ -118,7 +118,7 @@ async def _forward(session: Session, target: str, words: list[str]) -> int:
         def has_ended(found: core.Pod | None) -> bool:
             return found is None or found.metadata.uid != pod.metadata.uid or found.status.phase in FINISHED
 
-        await until(session.client, POD, pod.metadata.namespace, pod.metadata.name, has_ended)
+        await watch_object_until(session.client, POD, pod.metadata.namespace, pod.metadata.name, has_ended)
     raise OrchestraError(f"lost connection to pod: {pod.metadata.name} has ended")
 
 

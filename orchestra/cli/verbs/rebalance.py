@@ -24,7 +24,7 @@ from orchestra.cli.flags import DRY_RUN, Flag
 from orchestra.cli.resources.changes import Changes
 from orchestra.cli.session import Session
 from orchestra.client.waiting.replacements import WorkloadReader
-from orchestra.client.waiting.watches import gone
+from orchestra.client.waiting.watches import wait_until_deleted
 from orchestra.control.scheduling.algorithm.rebalancing import OWNER_KINDS, Move, moves, rebooting
 from orchestra.objects.kinds import (
     NAMESPACE,
@@ -103,7 +103,7 @@ async def _carry_out(session: Session, move: Move) -> str:
     session.say(_describe_move(move))
     try:
         async with asyncio.timeout(session.options.timeout or None):
-            await gone(session.client, move.pod)
+            await wait_until_deleted(session.client, move.pod)
             workload = await reader.until(lambda workload: workload.is_settled)
     except TimeoutError:
         raise OrchestraError(f"timed out waiting for the replacement of pod {name_of(move.pod)}") from None

@@ -23,7 +23,7 @@ from orchestra.cli.resources.files import Loaded, set_namespaces
 from orchestra.cli.resources.finding import filenames, scope, target_of
 from orchestra.cli.resources.verdicts import check_here, judged
 from orchestra.cli.session import Session
-from orchestra.client.waiting.watches import gone
+from orchestra.client.waiting.watches import wait_until_deleted
 from orchestra.objects.kinds import ApiObject, kind_of
 
 
@@ -83,7 +83,7 @@ async def _delete_existing(session: Session, changes: Changes, obj: ApiObject) -
         return
     changes.line(f'{qualified(kind)} "{name}" deleted')
     if not removed:
-        await gone(session.client, old)
+        await wait_until_deleted(session.client, old)
 
 
 COMMANDS = (

@@ -26,13 +26,13 @@ from orchestra.cli.why import hints
 from orchestra.client.revisions import (
     Revision,
     annotations_after_undo,
-    numbered,
+    find_revision,
     revisions_of,
     running_revision,
 )
-from orchestra.client.waiting.pulls import Pulls
+from orchestra.client.waiting.pulls import PullReporter
 from orchestra.client.waiting.unready import unready_reasons
-from orchestra.client.waiting.watches import changes as changes_of
+from orchestra.client.waiting.watches import object_changes
 from orchestra.objects.codec import to_json
 from orchestra.objects.kinds import DEPLOYMENT, Kind, kind_of
 from orchestra.objects.printers.containers import describe_template
@@ -108,14 +108,16 @@ async def _follow_rollout(session: Session, obj: "RevisionedObject", explained: 
     if done or not session.options.watch:
         return
     labels = str(selector_from(obj.spec.selector))
-    pull_progress = Pulls(session.warn, session.warn).watch(session.client, obj.metadata.namespace, labels)
+    pull_progress = PullReporter(session.warn, session.warn).watch(
+        session.client, obj.metadata.namespace, labels
+    )
     await first_of(
         _until_complete(session, obj, status), pull_progress, hints.follow(session, obj, explained)
     )
 
 
 async def _until_complete(session: Session, obj: "RevisionedObject", status: str) -> None:
-    async for latest in changes_of(session.client, *target_of(obj)):
+    async for latest in object_changes(session.client, *target_of(obj)):
         if latest is None:
             raise OrchestraError(f'object has been deleted: {kind_of(obj).resource} "{obj.metadata.name}"')
         status, done = await _print_status(session, latest, status)
@@ -171,13 +173,13 @@ async def _history(session: Session) -> int:
     for obj in found.objects:
         revisions = await revisions_of(session.client, obj)
         if not output.tabular:
-            chosen = [numbered(obj, revisions, revision)] if revision else revisions
+            chosen = [find_revision(obj, revisions, revision)] if revision else revisions
             session.write(output.text([each.holder for each in chosen], as_list=not revision))
             continue
         if not revision:
             session.write(f"{object_name(obj)} \n{_history_table(revisions)}\n")
             continue
-        requested = numbered(obj, revisions, revision)
+        requested = find_revision(obj, revisions, revision)
         text = _describe_template(requested.template, requested.cause, session.now_ns())
         session.write(f"{object_name(obj)} with revision #{revision}\n{text}\n")
     found.raise_failures()
@@ -189,7 +191,7 @@ def _choose_rollback_revision(
 ) -> Revision:
     """Returns the revision to roll back to. The number 0 means the one before the current template."""
     if revision:
-        return numbered(obj, revisions, revision)
+        return find_revision(obj, revisions, revision)
     # The controller may not have recorded the present template yet.
     is_recorded = bool(revisions) and same_template(revisions[-1].template, obj.spec.template)
     earlier = revisions[:-1] if is_recorded else revisions

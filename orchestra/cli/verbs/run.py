@@ -16,7 +16,7 @@ from orchestra.cli.resources.changes import Changes
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.attach import attach_when_running
 from orchestra.cli.verbs.overrides import OVERRIDE_FLAGS, apply_overrides
-from orchestra.client.waiting.watches import gone
+from orchestra.client.waiting.watches import wait_until_deleted
 from orchestra.objects.kinds import POD
 from orchestra.pb import core
 
@@ -95,7 +95,7 @@ async def _run_attached(session: Session, pod: core.Pod) -> int:
         # because a finalizer or a second container can delay the deletion.
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_DELETION_WAIT_SECONDS):
-                await gone(session.client, pod)
+                await wait_until_deleted(session.client, pod)
     if exit_code:
         session.warn(f"pod {metadata.namespace}/{metadata.name} terminated (exit code {exit_code})")
     return exit_code

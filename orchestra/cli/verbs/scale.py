@@ -14,7 +14,7 @@ from orchestra.cli.printing.words import qualified
 from orchestra.cli.resources.changes import Changes
 from orchestra.cli.resources.finding import find, target_of
 from orchestra.cli.session import Session
-from orchestra.client.waiting.watches import changes as watch_object
+from orchestra.client.waiting.watches import object_changes
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import KINDS, ApiObject, kind_of
 from orchestra.pb import autoscaling
@@ -97,7 +97,7 @@ async def _wait_for_replicas(session: Session, obj: ApiObject) -> None:
 
     try:
         async with asyncio.timeout(session.options.timeout):
-            async for found in watch_object(session.client, *target_of(obj)):
+            async for found in object_changes(session.client, *target_of(obj)):
                 if found is None or await has_wanted_replicas(found):
                     break
     except TimeoutError:

@@ -14,7 +14,7 @@ from typing import Final, TypeVar
 from orchestra.base.errors import Conflict, OrchestraError
 from orchestra.base.records import dataclass
 from orchestra.cli.session import Session
-from orchestra.client.waiting.watches import until
+from orchestra.client.waiting.watches import watch_object_until
 from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
 from orchestra.objects.volumes import copies as record
@@ -120,7 +120,7 @@ class ClaimedVolume:
 
         try:
             async with asyncio.timeout(session.options.timeout or None):
-                found = await until(session.client, PERSISTENT_VOLUME, "", volume, has_ended)
+                found = await watch_object_until(session.client, PERSISTENT_VOLUME, "", volume, has_ended)
         except TimeoutError:
             raise OrchestraError(
                 f"timed out, and the {title(task)} goes on: see orchestra volume ls"

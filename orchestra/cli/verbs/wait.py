@@ -19,7 +19,7 @@ from orchestra.cli.resources.arguments import select_served
 from orchestra.cli.resources.finding import Found, find, scope
 from orchestra.cli.session import Session
 from orchestra.client.waiting.unready import outcome_of, unready_reasons
-from orchestra.client.waiting.watches import gone, until
+from orchestra.client.waiting.watches import wait_until_deleted, watch_object_until
 from orchestra.objects.kinds import (
     JOB,
     ApiObject,
@@ -102,7 +102,9 @@ def _is_status_current(obj: ApiObject) -> bool:
 async def _wait_for_object(session: Session, kind: Kind, namespace: str, name: str, wanted: str) -> str:
     """Waits until one object meets `wanted`, the value of --for. Returns the line to print."""
     if wanted == "create":
-        obj = await until(session.client, kind, scope(kind, namespace), name, lambda found: found is not None)
+        obj = await watch_object_until(
+            session.client, kind, scope(kind, namespace), name, lambda found: found is not None
+        )
         assert obj is not None
         return f"{object_name(obj)} condition met"
     predicate = parse_condition(wanted)
@@ -119,12 +121,12 @@ async def _wait_for_object(session: Session, kind: Kind, namespace: str, name: s
                 raise OrchestraError(outcome)
         return False
 
-    await until(session.client, kind, scope(kind, namespace), name, is_met)
+    await watch_object_until(session.client, kind, scope(kind, namespace), name, is_met)
     return f"{typed_name(kind, name)} condition met"
 
 
 async def _wait_for_deletion(session: Session, obj: ApiObject) -> str:
-    await gone(session.client, obj)
+    await wait_until_deleted(session.client, obj)
     return f"{object_name(obj)} condition met"
 
 

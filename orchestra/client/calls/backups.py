@@ -33,7 +33,7 @@ class BackupCalls:
         """
         endpoint = await self._connection.endpoint(self._connection.attempts())
         call = _backups(endpoint).Read(pb.ReadRequest(images=images, volumes=volumes))
-        endpoint.began()
+        endpoint.call_began()
         try:
             async for part in call:
                 yield part
@@ -41,7 +41,7 @@ class BackupCalls:
             raise self._connection.api_error(error) from None
         finally:
             call.cancel()
-            endpoint.ended()
+            endpoint.call_ended()
 
     async def has_volume(self, volume: str) -> bool:
         """Whether a PersistentVolume's data exists. Raises: Unavailable if its node is disconnected."""
@@ -78,12 +78,12 @@ class BackupCalls:
                 raise self._connection.api_error(error) from None
 
         tasks = [asyncio.create_task(send()), asyncio.create_task(receive())]
-        endpoint.began()
+        endpoint.call_began()
         try:
             await asyncio.gather(*tasks)
         finally:
             call.cancel()
-            endpoint.ended()
+            endpoint.call_ended()
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)

@@ -73,7 +73,7 @@ class ImageCalls:
         while True:
             endpoint = await self._connection.endpoint(attempts)
             call = _images(endpoint).Pull(request, timeout=attempts.seconds_left())
-            endpoint.began()
+            endpoint.call_began()
             try:
                 while True:
                     answer = await call.read()
@@ -87,9 +87,9 @@ class ImageCalls:
                 failed = self._connection.api_error(error)
                 if error.sent and not failed.not_done:
                     raise failed from None
-                self._connection.leave(endpoint)
-                if not await attempts.again(answered=error.sent):
+                self._connection.fail_over(endpoint)
+                if not await attempts.wait_for_retry(answered=error.sent):
                     raise failed from None
             finally:
                 call.cancel()
-                endpoint.ended()
+                endpoint.call_ended()

@@ -44,18 +44,18 @@ async def summary(connection: Connection, namespace: str, problems: int, timeout
     while True:
         endpoint = await connection.endpoint(attempts)
         call = _insight(endpoint).Overview(request, timeout=attempts.seconds_left())
-        endpoint.began()
+        endpoint.call_began()
         try:
             updates = [update async for update in call]
         except CallError as failure:
             error = connection.api_error(failure)
             if not isinstance(error, Unavailable):
                 raise error from None
-            connection.leave(endpoint)
-            if not await attempts.again(answered=failure.sent):
+            connection.fail_over(endpoint)
+            if not await attempts.wait_for_retry(answered=failure.sent):
                 raise error from None
         else:
             return updates[0].summary
         finally:
             call.cancel()
-            endpoint.ended()
+            endpoint.call_ended()

@@ -69,9 +69,9 @@ class KindCalls:
         try:
             return await self._connection.unary(method, request, write=write, timeout=timeout)
         except BadRequest as error:
-            raise explained(error) from None
+            raise explain_old_master_error(error) from None
 
-    def _note(self, written: ObjectOrAnyT, dry_run: bool) -> ObjectOrAnyT:
+    def _remember_if_definition(self, written: ObjectOrAnyT, dry_run: bool) -> ObjectOrAnyT:
         """Remembers the written object if it is a CRD, for `_await_definition`. Returns that object."""
         if type(written).__name__ == CUSTOM_RESOURCE_DEFINITION.kind and not dry_run:
             # `isinstance` would load the class at every write.
@@ -104,13 +104,13 @@ class KindCalls:
                 if now() > deadline:
                     problem = f"it is not served after {DEFINITION_SECONDS:g} s"
                 else:
-                    problem = await self._obstacle(name)
+                    problem = await self._naming_conflict(name)
                 await asyncio.sleep(backoff.next_ms() / 1000)
         self._definitions.pop((api_version, kind), None)
         if problem:
             raise NotFound(f'the definition "{name}" is not established: {problem}', kind=name)
 
-    async def _obstacle(self, name: str) -> str:
+    async def _naming_conflict(self, name: str) -> str:
         """Returns the message of a CRD's condition NamesAccepted if that is False, and otherwise ""."""
         request = api.GetRequest(kind=api.CUSTOM_RESOURCE_DEFINITION, name=name)
         found = await self._call(lambda endpoint: endpoint.objects.Get, request, write=False, timeout=None)
@@ -118,8 +118,12 @@ class KindCalls:
         return next((c.message for c in conditions if (c.type, c.status) == ("NamesAccepted", "False")), "")
 
 
-def explained(error: Exception) -> Exception:
+def explain_old_master_error(error: Exception) -> Exception:
     """Replaces an old master's rejection of a custom resource by a clear error. Returns others unchanged."""
     if isinstance(error, BadRequest) and error.message.startswith(_NOT_UNDERSTOOD):
         return NotFound(f"the server doesn't have this resource type: {OLD_MASTER}")
     return error
+
+
+# An alias for programs that use the name of an earlier release.
+explained = explain_old_master_error

@@ -112,7 +112,7 @@ class MastersCalls:
         best_error: ApiError | None = None
         while True:
             endpoint = await self._connection.endpoint(attempts)
-            endpoint.began()
+            endpoint.call_began()
             call = endpoint.cluster.Snapshot(api.SnapshotRequest(), timeout=attempts.seconds_left())
             started = False
             try:
@@ -127,10 +127,10 @@ class MastersCalls:
                     raise api_error from None
             finally:
                 call.cancel()
-                endpoint.ended()
+                endpoint.call_ended()
             # An error that a master has sent is more useful than a failure to reach another master.
             if best_error is None or was_sent:
                 best_error = api_error
-            self._connection.leave(endpoint)
-            if not await attempts.again(answered=was_sent):
+            self._connection.fail_over(endpoint)
+            if not await attempts.wait_for_retry(answered=was_sent):
                 raise best_error from None

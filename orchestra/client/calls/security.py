@@ -33,7 +33,7 @@ class SecurityCalls:
 
     _connection: Connection
 
-    async def _ask(
+    async def _call_method(
         self, name: str, request: Any, *, write: bool = False, timeout: float | None = None
     ) -> Any:
         """Calls the unary method `name`, which is SERVICE/METHOD. `write` means unsafe to repeat."""
@@ -46,7 +46,7 @@ class SecurityCalls:
 
     async def whoami(self) -> pb.UserInfo:
         """Returns the user that this client is authenticated as, and its groups."""
-        answer: pb.UserInfo = await self._ask("Reviews/WhoAmI", pb.WhoAmIRequest())
+        answer: pb.UserInfo = await self._call_method("Reviews/WhoAmI", pb.WhoAmIRequest())
         return answer
 
     async def create_session(self, ttl_seconds: int = 0) -> pb.CreateSessionResponse:
@@ -55,19 +55,21 @@ class SecurityCalls:
         ttl_seconds: the session's lifetime. 0 means 12 hours.
         """
         request = pb.CreateSessionRequest(ttl_seconds=ttl_seconds)
-        answer: pb.CreateSessionResponse = await self._ask("Reviews/CreateSession", request, write=True)
+        answer: pb.CreateSessionResponse = await self._call_method(
+            "Reviews/CreateSession", request, write=True
+        )
         return answer
 
     async def end_session(self, id_: str, *, timeout: float | None = None) -> None:
         """Ends one of this user's dashboard sessions. It is no error if the session has already ended."""
-        await self._ask("Reviews/EndSession", pb.EndSessionRequest(id=id_), timeout=timeout)
+        await self._call_method("Reviews/EndSession", pb.EndSessionRequest(id=id_), timeout=timeout)
 
     async def can_i(
         self, verb: str, resource: str, namespace: str = "", name: str = "", *, subresource: str = ""
     ) -> bool:
         """Whether this client may use `verb` on a resource: `pods`, `deployments.apps` or a URL path."""
         request = _action(verb, resource, namespace, name, subresource)
-        return bool((await self._ask("Reviews/CanI", request)).allowed)
+        return bool((await self._call_method("Reviews/CanI", request)).allowed)
 
     async def review_access(
         self,
@@ -91,22 +93,22 @@ class SecurityCalls:
             action=_action(verb, resource, namespace, name, subresource),
             local=local,
         )
-        return bool((await self._ask("Reviews/ReviewAccess", request)).allowed)
+        return bool((await self._call_method("Reviews/ReviewAccess", request)).allowed)
 
     async def rules(self, namespace: str = "") -> list[pb.RulesResponse.Rule]:
         """Returns the RBAC rules that apply to this client."""
-        return list((await self._ask("Reviews/Rules", pb.RulesRequest(namespace=namespace))).rules)
+        return list((await self._call_method("Reviews/Rules", pb.RulesRequest(namespace=namespace))).rules)
 
     async def review_token(self, token: str, audience: str = "") -> pb.UserInfo:
         """Returns the user that a token authenticates. Raises: Unauthorized."""
-        answer: pb.UserInfo = await self._ask(
+        answer: pb.UserInfo = await self._call_method(
             "Reviews/ReviewToken", pb.ReviewTokenRequest(token=token, audience=audience)
         )
         return answer
 
     async def authorities(self) -> bytes:
         """Returns the cluster's CA certificates, as PEM."""
-        return bytes((await self._ask("Reviews/Authorities", pb.AuthoritiesRequest())).authorities)
+        return bytes((await self._call_method("Reviews/Authorities", pb.AuthoritiesRequest())).authorities)
 
     async def create_token(
         self,
@@ -128,7 +130,7 @@ class SecurityCalls:
             expiration_seconds=seconds,
             pod=pod,
         )
-        return str((await self._ask("Identity/CreateToken", request)).token)
+        return str((await self._call_method("Identity/CreateToken", request)).token)
 
     async def create_join_token(
         self, *, master: bool = False, ttl_seconds: int = 86400, uses: int = 0, description: str = ""
@@ -140,7 +142,9 @@ class SecurityCalls:
         request = pb.CreateJoinTokenRequest(
             master=master, ttl_seconds=ttl_seconds, uses=uses, description=description
         )
-        answer: pb.CreateJoinTokenResponse = await self._ask("Access/CreateJoinToken", request, write=True)
+        answer: pb.CreateJoinTokenResponse = await self._call_method(
+            "Access/CreateJoinToken", request, write=True
+        )
         return answer
 
     async def create_user(
@@ -150,23 +154,25 @@ class SecurityCalls:
         request = pb.CreateUserRequest(
             name=name, groups=groups, ttl_seconds=ttl_seconds, public_key=public_key
         )
-        answer: pb.CreateUserResponse = await self._ask("Access/CreateUser", request, write=True)
+        answer: pb.CreateUserResponse = await self._call_method("Access/CreateUser", request, write=True)
         return answer
 
     async def list_credentials(self) -> list[trust.Credential]:
         """Returns the join tokens, users and nodes, without their secrets."""
-        return list((await self._ask("Access/ListCredentials", pb.ListCredentialsRequest())).items)
+        return list((await self._call_method("Access/ListCredentials", pb.ListCredentialsRequest())).items)
 
     async def revoke(
         self, holder: Literal["token", "user", "node", "master"], name: str
     ) -> list[trust.Credential]:
         """Revokes and returns the credentials of a join token, user, node or master. Raises: NotFound."""
         return list(
-            (await self._ask("Access/Revoke", pb.RevokeRequest(**{str(holder): name}), write=True)).items
+            (
+                await self._call_method("Access/Revoke", pb.RevokeRequest(**{str(holder): name}), write=True)
+            ).items
         )
 
     async def _status(self, method: str, request: Any, *, write: bool = False) -> pb.SecurityStatus:
-        answer: pb.SecurityStatus = await self._ask(f"Access/{method}", request, write=write)
+        answer: pb.SecurityStatus = await self._call_method(f"Access/{method}", request, write=write)
         return answer
 
     async def security_status(self) -> pb.SecurityStatus:
@@ -201,12 +207,12 @@ class SecurityCalls:
 
     async def export_keyring(self) -> trust.Keyring:
         """Returns the keys that decrypt the cluster's backups."""
-        answer: trust.Keyring = await self._ask("Access/ExportKeyring", pb.ExportKeyringRequest())
+        answer: trust.Keyring = await self._call_method("Access/ExportKeyring", pb.ExportKeyringRequest())
         return answer
 
     async def join_master(self, name: str, public_key: bytes, *, timeout: float | None = None) -> trust.Trust:
         """Fetches the cluster's keys for a new master, for `orchestra master --join`."""
-        answer: trust.Trust = await self._ask(
+        answer: trust.Trust = await self._call_method(
             "Access/JoinMaster", identity.JoinRequest(name=name, public_key=public_key), timeout=timeout
         )
         return answer

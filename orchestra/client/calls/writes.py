@@ -7,7 +7,7 @@ from typing import Any
 from orchestra.base.errors import BadRequest, InternalError
 from orchestra.client.calls.kinds import KindCalls
 from orchestra.client.custom_forms import manifest_of
-from orchestra.client.requests import naming, received, sent
+from orchestra.client.requests import from_envelope, kind_fields, to_envelope
 from orchestra.client.types import Outcome, kind_of_argument
 from orchestra.objects.kinds import ApiObject, ObjectOrAnyT
 from orchestra.objects.kinds.served import ParsedObject, is_custom
@@ -45,15 +45,15 @@ class WriteCalls(KindCalls):
         Raises: AlreadyExists, Invalid.
         """
         request = api.CreateRequest(
-            object=await self._sent(obj),
+            object=await self._to_envelope_when_served(obj),
             dry_run=dry_run,
             field_manager=self._field_manager,
-            planned=map(sent, planned),
+            planned=map(to_envelope, planned),
         )
         answer = await self._call(
             lambda endpoint: endpoint.objects.Create, request, write=True, timeout=timeout
         )
-        return self._note(received(answer, obj), dry_run)
+        return self._remember_if_definition(from_envelope(answer, obj), dry_run)
 
     async def update(
         self,
@@ -69,7 +69,7 @@ class WriteCalls(KindCalls):
         Raises: Conflict, NotFound (also for the subresource), Invalid.
         """
         request = api.UpdateRequest(
-            object=await self._sent(obj),
+            object=await self._to_envelope_when_served(obj),
             dry_run=dry_run,
             field_manager=self._field_manager,
             subresource=subresource,
@@ -77,7 +77,7 @@ class WriteCalls(KindCalls):
         answer = await self._call(
             lambda endpoint: endpoint.objects.Update, request, write=True, timeout=timeout
         )
-        return self._note(received(answer, obj), dry_run)
+        return self._remember_if_definition(from_envelope(answer, obj), dry_run)
 
     async def apply(
         self,
@@ -92,10 +92,10 @@ class WriteCalls(KindCalls):
         planned: as for `create`. Raises: Invalid.
         """
         request = api.ApplyRequest(
-            object=await self._sent(obj),
+            object=await self._to_envelope_when_served(obj),
             dry_run=dry_run,
             field_manager=self._field_manager,
-            planned=map(sent, planned),
+            planned=map(to_envelope, planned),
         )
         answer = await self._call(
             lambda endpoint: endpoint.objects.Apply, request, write=True, timeout=timeout
@@ -103,11 +103,11 @@ class WriteCalls(KindCalls):
         outcome = _OUTCOMES.get(answer.outcome)
         if outcome is None:
             raise InternalError("the response to an apply has no outcome")
-        return self._note(received(answer.object, obj), dry_run), outcome
+        return self._remember_if_definition(from_envelope(answer.object, obj), dry_run), outcome
 
-    async def _sent(self, obj: ApiObject | Mapping[str, Any]) -> api.Object:
+    async def _to_envelope_when_served(self, obj: ApiObject | Mapping[str, Any]) -> api.Object:
         """Wraps an object for a request. For a custom resource, waits until a just written CRD is served."""
-        envelope = sent(obj)
+        envelope = to_envelope(obj)
         if envelope.HasField("custom"):
             await self._await_definition(envelope.custom.api_version, envelope.custom.kind)
         return envelope
@@ -131,7 +131,7 @@ class WriteCalls(KindCalls):
         planned: as for `create`.
         Raises: Conflict, with a violation for each field that another manager owns; BadRequest, Invalid.
         """
-        given = manifest
+        original = manifest
         if isinstance(manifest, ParsedObject):
             manifest = manifest_of(manifest)
         elif not isinstance(manifest, Mapping):
@@ -145,13 +145,13 @@ class WriteCalls(KindCalls):
         if is_custom(manifest):
             await self._await_definition(manifest["apiVersion"], manifest["kind"])
             group, _, version = manifest["apiVersion"].partition("/")
-            named: dict[str, Any] = {"resource": f"{manifest['kind']}.{version}.{group}"}
+            kind_arguments: dict[str, Any] = {"resource": f"{manifest['kind']}.{version}.{group}"}
         else:
             kind = kind_of_argument(manifest["kind"])
-            named = naming(kind)
+            kind_arguments = kind_fields(kind)
             namespace = namespace if kind.namespaced else ""
         request = api.PatchRequest(
-            **named,
+            **kind_arguments,
             namespace=namespace,
             name=metadata["name"],
             type=api.PatchRequest.APPLY,
@@ -160,9 +160,9 @@ class WriteCalls(KindCalls):
             dry_run=dry_run,
             field_manager=field_manager or self._field_manager,
             force=force,
-            planned=map(sent, planned),
+            planned=map(to_envelope, planned),
         )
         answer = await self._call(
             lambda endpoint: endpoint.objects.Patch, request, write=True, timeout=timeout
         )
-        return self._note(received(answer, given), dry_run)
+        return self._remember_if_definition(from_envelope(answer, original), dry_run)

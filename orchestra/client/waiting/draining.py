@@ -26,9 +26,9 @@ from orchestra.base.errors import (
 )
 from orchestra.base.records import dataclass
 from orchestra.client.client import Client
-from orchestra.client.waiting.last_copies import last_copies
+from orchestra.client.waiting.last_copies import wait_for_last_copies
 from orchestra.client.waiting.replacements import UNANSWERED_MAX, WorkloadReader
-from orchestra.client.waiting.watches import gone
+from orchestra.client.waiting.watches import wait_until_deleted
 from orchestra.objects.kinds import POD, name_of
 from orchestra.objects.pods.fencing import is_fenced
 from orchestra.objects.pods.phases import FINISHED
@@ -41,11 +41,11 @@ from orchestra.pb import core
 # A callback that prints one line for the user.
 Say = Callable[[str], None]
 
-_AT_ONCE: Final = 16
+_CONCURRENT_REQUESTS_MAX: Final = 16
 # The minimum and the maximum of the back-off between attempts to evict a pod.
 _RETRY_MS: Final = (100, 2000)
 # The reason to wait for a workload, until it has been read.
-_UNKNOWN: Final = "its new pods may not be ready yet"
+_NOT_CHECKED_YET: Final = "its new pods may not be ready yet"
 # kubectl's reasons for refusing a drain.
 DAEMONS: Final = "DaemonSet-managed Pods (use --ignore-daemonsets to ignore)"
 UNMANAGED: Final = "Pods declare no controller (use --force to override)"
@@ -73,7 +73,7 @@ class DrainOptions:
     patience_seconds: float | None = 0
 
 
-def objection(pod: core.Pod, options: DrainOptions) -> str:
+def drain_blocker(pod: core.Pod, options: DrainOptions) -> str:
     """Returns why a pod prevents a drain with these options, in kubectl's words; "" if it does not."""
     if pod.status.phase in FINISHED:
         return ""
@@ -85,11 +85,11 @@ def objection(pod: core.Pod, options: DrainOptions) -> str:
     return LOCAL_DATA if local and not options.delete_emptydir_data else ""
 
 
-def refused(pods: Sequence[core.Pod], options: DrainOptions) -> list[str]:
+def drain_blocker_lines(pods: Sequence[core.Pod], options: DrainOptions) -> list[str]:
     """Returns a line for each reason that prevents the drain, with the pods that it applies to."""
     pods_by_reason: dict[str, list[str]] = {}
     for pod in pods:
-        if reason := objection(pod, options):
+        if reason := drain_blocker(pod, options):
             pods_by_reason.setdefault(reason, []).append(name_of(pod))
     return [f"cannot delete {reason}: {', '.join(names)}" for reason, names in pods_by_reason.items()]
 
@@ -106,7 +106,7 @@ async def drain(client: Client, node: str, options: DrainOptions, say: Say, warn
     # Skip mirror pods, because the node would start a static pod again.
     pods = [pod for pod in answer.items if not mirrored_hash(pod)]
     pods = [p for p in pods if not 0 < ns_of(p.metadata.deletionTimestamp) < options.skip_deleted_before_ns]
-    problems = refused(pods, options)
+    problems = drain_blocker_lines(pods, options)
     if not problems:
         if daemons := [name_of(pod) for pod in pods if is_daemon(pod)]:
             warn(f"Warning: ignoring DaemonSet-managed Pods: {', '.join(daemons)}")
@@ -118,7 +118,7 @@ async def drain(client: Client, node: str, options: DrainOptions, say: Say, warn
 
 
 @dataclass(slots=True)
-class _Followed:
+class _TrackedWorkload:
     """A workload that has pods on the node, and whose replacement pods the drain waits for."""
 
     reader: WorkloadReader
@@ -138,50 +138,54 @@ class _Evictions:
         self._options = options
         self._print_progress = say
         self._warn = warn
-        self._request_slots = asyncio.Semaphore(_AT_ONCE)
+        self._request_slots = asyncio.Semaphore(_CONCURRENT_REQUESTS_MAX)
         # Each pod, workload or volume copy that the drain still waits for, with the reason. It is the text of
         # the error after a timeout.
-        self._left: dict[str, str] = {}
-        self._followed: dict[Owner | None, _Followed] = {}
+        self._pending: dict[str, str] = {}
+        self._tracked: dict[Owner | None, _TrackedWorkload] = {}
         patience = options.patience_seconds
         # The event loop's time at which waiting for replacements ends, or None for never.
-        self._patient_until = None if patience is None else asyncio.get_running_loop().time() + patience
+        self._replacements_deadline = (
+            None if patience is None else asyncio.get_running_loop().time() + patience
+        )
 
     async def run(self, node: str, pods: Sequence[core.Pod]) -> list[str]:
         """Evicts the pods. After a timeout, returns a line for everything that is unfinished."""
-        self._left = {f"pod {name_of(pod)}": "no master has answered" for pod in pods}
+        self._pending = {f"pod {name_of(pod)}": "no master has answered" for pod in pods}
         try:
             async with asyncio.timeout(self._options.timeout_seconds):
-                await self._take_all_off(pods)
+                await self._evict_all(pods)
                 if not self._options.dry_run:
-                    await last_copies(self._client, node, self._left, self._warn)
+                    await wait_for_last_copies(self._client, node, self._pending, self._warn)
         except TimeoutError:
-            return [f"timed out waiting for {name}: {why}" for name, why in self._left.items()]
+            return [f"timed out waiting for {name}: {why}" for name, why in self._pending.items()]
         except ExceptionGroup as errors:
             raise errors.exceptions[0] from None
         return []
 
-    async def _take_all_off(self, pods: Sequence[core.Pod]) -> None:
+    async def _evict_all(self, pods: Sequence[core.Pod]) -> None:
         async with asyncio.TaskGroup() as group:
-            leaving: dict[Owner | None, list[asyncio.Task[None]]] = {}
+            evictions: dict[Owner | None, list[asyncio.Task[None]]] = {}
             for pod in pods:
-                self._follow(pod)
-                leaving.setdefault(owner_of(pod), []).append(group.create_task(self._take_off(pod)))
-            for owner, tasks in leaving.items():
-                if owner is not None and owner in self._followed:
+                self._track_workload(pod)
+                evictions.setdefault(owner_of(pod), []).append(group.create_task(self._evict_and_wait(pod)))
+            for owner, tasks in evictions.items():
+                if owner is not None and owner in self._tracked:
                     group.create_task(self._await_replacements(owner, tasks))
 
-    def _follow(self, pod: core.Pod) -> None:
+    def _track_workload(self, pod: core.Pod) -> None:
         owner = owner_of(pod)
         scalable = scalable_controller(pod)
         if owner and scalable and self._options.patience_seconds != 0 and not self._options.dry_run:
-            self._followed.setdefault(owner, _Followed(WorkloadReader(self._client, scalable[0], owner)))
+            self._tracked.setdefault(
+                owner, _TrackedWorkload(WorkloadReader(self._client, scalable[0], owner))
+            )
 
-    async def _await_replacements(self, owner: Owner, leaving: Sequence[asyncio.Task[None]]) -> None:
-        await asyncio.wait(leaving)
-        followed = self._followed[owner]
+    async def _await_replacements(self, owner: Owner, evictions: Sequence[asyncio.Task[None]]) -> None:
+        await asyncio.wait(evictions)
+        tracked = self._tracked[owner]
         name = f"{owner.kind.lower()} {owner.namespace}/{owner.name}"
-        before = followed.ready_before
+        before = tracked.ready_before
         if not before:
             return
 
@@ -189,38 +193,41 @@ class _Evictions:
             # Stop if as many pods are ready as before, or if no pod is starting or about to be created.
             if not workload.lacks(before) or not workload.coming:
                 return True
-            if self._left[name] == _UNKNOWN:
+            if self._pending[name] == _NOT_CHECKED_YET:
                 self._warn(f"waiting for the new pods of {name}")
-            self._left[name] = workload.coming
+            self._pending[name] = workload.coming
             return False
 
-        self._left[name] = _UNKNOWN
+        self._pending[name] = _NOT_CHECKED_YET
         try:
-            async with asyncio.timeout_at(self._patient_until):
-                workload = await followed.reader.until(is_over)
+            async with asyncio.timeout_at(self._replacements_deadline):
+                workload = await tracked.reader.until(is_over)
             why = workload.stuck if workload is not None and workload.lacks(before) else ""
         except TimeoutError:
-            why = self._left[name]
+            why = self._pending[name]
         if why:
             self._warn(f"Warning: not waiting for {name}: {why}")
-        del self._left[name]
+        del self._pending[name]
 
-    def _is_patient(self) -> bool:
-        return self._patient_until is None or asyncio.get_running_loop().time() < self._patient_until
+    def _waits_for_replacements(self) -> bool:
+        return (
+            self._replacements_deadline is None
+            or asyncio.get_running_loop().time() < self._replacements_deadline
+        )
 
-    async def _take_off(self, pod: core.Pod) -> None:
+    async def _evict_and_wait(self, pod: core.Pod) -> None:
         deletes = self._options.disable_eviction
         dry_run = self._options.dry_run
         self._print_progress(f"{'deleting' if deletes else 'evicting'} pod {name_of(pod)}")
         if dry_run != "client":
-            await self._insist(pod)
+            await self._evict_with_retries(pod)
         if not dry_run:
-            self._left[f"pod {name_of(pod)}"] = "it is still stopping"
-            await gone(self._client, pod)
+            self._pending[f"pod {name_of(pod)}"] = "it is still stopping"
+            await wait_until_deleted(self._client, pod)
             self._print_progress(f"pod/{pod.metadata.name} {'deleted' if deletes else 'evicted'}")
-        del self._left[f"pod {name_of(pod)}"]
+        del self._pending[f"pod {name_of(pod)}"]
 
-    async def _insist(self, pod: core.Pod) -> None:
+    async def _evict_with_retries(self, pod: core.Pod) -> None:
         """Retries until the pod's budgets allow the eviction. The uid precondition makes retries safe."""
         name = f"pod {name_of(pod)}"
         backoff = Backoff(*_RETRY_MS)
@@ -235,8 +242,8 @@ class _Evictions:
                 if unanswered > UNANSWERED_MAX:
                     raise
             except (TooManyRequests, Conflict) as error:
-                if self._left[name] != error.message:
-                    self._left[name] = error.message
+                if self._pending[name] != error.message:
+                    self._pending[name] = error.message
                     self._warn(f"{name} has to wait: {error.message}")
                 if self._options.dry_run:
                     return None
@@ -244,34 +251,34 @@ class _Evictions:
 
     async def _attempt(self, pod: core.Pod) -> None:
         """Tries once to evict a pod. Raises: TooManyRequests to wait for a budget or a replacement."""
-        followed = self._followed.get(owner_of(pod))
-        lock = followed.eviction_lock if followed else contextlib.nullcontext()
+        tracked = self._tracked.get(owner_of(pod))
+        lock = tracked.eviction_lock if tracked else contextlib.nullcontext()
         async with lock, self._request_slots:
-            workload = await self._read(followed) if followed else None
-            if followed and workload:
-                if followed.ready_before is None:
-                    followed.ready_before = len(workload.ready)
-                reason_to_wait = workload.why_kept(pod) if self._is_patient() else ""
+            workload = await self._read(tracked) if tracked else None
+            if tracked and workload:
+                if tracked.ready_before is None:
+                    tracked.ready_before = len(workload.ready)
+                reason_to_wait = workload.why_kept(pod) if self._waits_for_replacements() else ""
                 if reason_to_wait:
                     raise TooManyRequests(reason_to_wait)
-            await self._request(pod)
+            await self._evict_or_delete(pod)
 
-    async def _read(self, followed: _Followed) -> Workload | None:
+    async def _read(self, tracked: _TrackedWorkload) -> Workload | None:
         try:
-            return await followed.reader.read()
+            return await tracked.reader.read()
         except Forbidden as error:
-            if self._patient_until is None:
+            if self._replacements_deadline is None:
                 raise
-            if followed.ready_before is None:
+            if tracked.ready_before is None:
                 self._warn(f"Warning: not waiting for replacements: {error.message}")
-            followed.ready_before = 0
+            tracked.ready_before = 0
             return None
 
-    async def _request(self, pod: core.Pod) -> None:
+    async def _evict_or_delete(self, pod: core.Pod) -> None:
         options = self._options
         metadata = pod.metadata
 
-        async def ask(call: Callable[..., Awaitable[object]]) -> None:
+        async def remove_with(call: Callable[..., Awaitable[object]]) -> None:
             grace = options.grace_seconds
             dry_run = bool(options.dry_run)
             if grace == 0 and is_fenced(pod):
@@ -284,7 +291,12 @@ class _Evictions:
 
         if not options.disable_eviction:
             try:
-                return await ask(self._client.evict)
+                return await remove_with(self._client.evict)
             except NotSupported:
                 self._warn(f"Warning: the master is too old for budgets: deleting pod {name_of(pod)}")
-        return await ask(partial(self._client.delete, POD))
+        return await remove_with(partial(self._client.delete, POD))
+
+
+# Aliases for programs that use the names of earlier releases.
+objection = drain_blocker
+refused = drain_blocker_lines

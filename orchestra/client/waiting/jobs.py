@@ -11,7 +11,7 @@ from orchestra.aio.waiting import first_of
 from orchestra.base.errors import OrchestraError
 from orchestra.client.selecting import pods_of
 from orchestra.client.waiting.unready import outcome_of, unready_reasons
-from orchestra.client.waiting.watches import follow, until
+from orchestra.client.waiting.watches import watch_object_until, watch_objects_until
 from orchestra.objects.kinds import JOB, POD, ObjectT
 from orchestra.objects.workloads import jobs
 from orchestra.pb import batch, core
@@ -26,7 +26,7 @@ _START_SECONDS = 20.0
 _END_SECONDS = 10.0
 
 
-def _rests(job: batch.Job | None) -> bool:
+def _starts_no_pods(job: batch.Job | None) -> bool:
     """Whether a Job starts no more pods: it is deleted, suspended, or finished."""
     return job is None or job.spec.suspend or not jobs.is_open(job)
 
@@ -53,12 +53,12 @@ async def pods_with_logs(client: "Client", job: batch.Job) -> list[core.Pod]:
         )
 
     pods = await pods_of(client, job)
-    if not _rests(job) and not any(map(_has_run, pods)):
+    if not _starts_no_pods(job) and not any(map(_has_run, pods)):
         # After a timeout, the caller's request for the log fails with the reason why the pod is waiting.
         with suppress(TimeoutError):
             await first_of(
-                follow(client, POD, namespace, started, _START_SECONDS),
-                until(client, JOB, namespace, job.metadata.name, _rests),
+                watch_objects_until(client, POD, namespace, started, _START_SECONDS),
+                watch_object_until(client, JOB, namespace, job.metadata.name, _starts_no_pods),
             )
         pods = await pods_of(client, job)
     return sorted(_newest_first(pods), key=lambda pod: not _has_run(pod))
@@ -90,10 +90,10 @@ async def wait_for_job(
         nonlocal job
         job = found.get(f"{namespace}/{name}", job)
         show(f"job/{name}: {job.status.succeeded} of {job.spec.completions or 1} complete")
-        return _rests(found.get(f"{namespace}/{name}"))
+        return _starts_no_pods(found.get(f"{namespace}/{name}"))
 
     try:
-        await follow(client, JOB, namespace, is_finished, _END_SECONDS)
+        await watch_objects_until(client, JOB, namespace, is_finished, _END_SECONDS)
     except TimeoutError:
         say("\n".join([f"job/{name} has not finished yet", *await unready_reasons(client, job)]))
     if outcome := outcome_of(job):

@@ -24,7 +24,7 @@ from orchestra.objects.volumes.failover_readiness import (
 _POLL_SECONDS: Final = (0.05, 2.0)
 
 
-async def last_copies(
+async def wait_for_last_copies(
     client: Client, node: str, waiting: dict[str, str], warn: Callable[[str], None]
 ) -> None:
     """Returns when no last copy is under way, and warns of each that has failed. Raises: ApiError.
@@ -35,7 +35,7 @@ async def last_copies(
     pause, pause_max = _POLL_SECONDS
     reported = set[str]()
     while True:
-        problems = await _left(client, node)
+        problems = await _claims_without_last_copy(client, node)
         waiting.clear()
         for name, problem in problems.items():
             if not problem:
@@ -51,7 +51,7 @@ async def last_copies(
         warn(f"Warning: claim {name} has no last copy, so its pods wait for node {node}: {problem}")
 
 
-async def _left(client: Client, node: str) -> dict[str, str]:
+async def _claims_without_last_copy(client: Client, node: str) -> dict[str, str]:
     """Returns the PersistentVolumeClaims (namespace/name) on the node that lack their last copy.
 
     Each is mapped to the reason why no copy will be made, or to "" if the copy is under way.
@@ -69,3 +69,7 @@ async def _left(client: Client, node: str) -> dict[str, str]:
         "/".join(claim_of(each)): why_no_last_copy(each) or node_problem
         for each in left_uncopied(found, node, pods)
     }
+
+
+# An alias for programs that use the name of an earlier release.
+last_copies = wait_for_last_copies

@@ -18,11 +18,11 @@ if TYPE_CHECKING:
     from orchestra.client.client import Client
 
 log = get_logger("cli")
-_LINE_S: Final = 1.0
-_RETRY_S: Final = 1.0
+_PROGRESS_INTERVAL_SECONDS: Final = 1.0
+_RETRY_SECONDS: Final = 1.0
 
 
-class Pulls:
+class PullReporter:
     """Watches the image pulls of pods, and reports them to three callbacks.
 
     `show` gets the progress once a second, `failed` gets each cause of a failure once, and `advanced` is
@@ -40,11 +40,11 @@ class Pulls:
         self._advanced = advanced
         # The most megabytes seen so far, by node and by the message's text before the progress, which names
         # the image. It is the maximum, so that a pull that keeps restarting does not count as progress.
-        self._arrived: dict[tuple[str, str], float] = {}
+        self._megabytes_max: dict[tuple[str, str], float] = {}
         # The failure messages that have been reported.
-        self._causes: set[str] = set()
+        self._reported_failures: set[str] = set()
         # The monotonic time from which `show` may be called again.
-        self._next_line = 0.0
+        self._next_progress_at = 0.0
 
     async def watch(self, client: "Client", namespace: str, labels: str = "") -> None:
         """Watches the pods until it is cancelled. It raises no ApiError, since this is only a display."""
@@ -53,16 +53,16 @@ class Pulls:
                 async with client.watch("pods", namespace, labels=labels) as events:
                     async for event in events:
                         if event.obj is not None and event.type != "DELETED":
-                            self.take(event.obj, time.monotonic())
+                            self.observe(event.obj, time.monotonic())
             except ApiError as error:
                 log.debug("cannot follow the pulls of pods", error=error)
                 if isinstance(error, Forbidden):
                     # Retrying is useless, but returning would end the caller's wait. So sleep until
                     # cancelled.
                     await asyncio.Event().wait()
-            await asyncio.sleep(_RETRY_S)
+            await asyncio.sleep(_RETRY_SECONDS)
 
-    def take(self, pod: core.Pod, now: float) -> None:
+    def observe(self, pod: core.Pod, now: float) -> None:
         """Reports what is new in a pod's status. `now` is the monotonic time in seconds."""
         if pod.metadata.HasField("deletionTimestamp"):
             return
@@ -71,12 +71,19 @@ class Pulls:
             reason = container.state.waiting.reason
             message = container.state.waiting.message
             key = pod.spec.nodeName, message.rpartition(": ")[0]
-            if reason in PULL_FAILURES and message not in self._causes:
-                self._causes.add(message)
+            if reason in PULL_FAILURES and message not in self._reported_failures:
+                self._reported_failures.add(message)
                 self._failed(f"{where}: {reason}: {message}")
-            elif (arrived := megabytes_pulled(message)) > self._arrived.get(key, 0):
-                self._arrived[key] = arrived
+            elif (arrived := megabytes_pulled(message)) > self._megabytes_max.get(key, 0):
+                self._megabytes_max[key] = arrived
                 self._advanced()
-                if now >= self._next_line:
-                    self._next_line = now + _LINE_S
+                if now >= self._next_progress_at:
+                    self._next_progress_at = now + _PROGRESS_INTERVAL_SECONDS
                     self._show(f"{where}: {message}")
+
+    # An alias for programs that use the name of an earlier release.
+    take = observe
+
+
+# An alias for programs that use the name of an earlier release.
+Pulls = PullReporter

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, TypeAlias, cast
 
 from orchestra.aio.waiting import first_of
 from orchestra.base.errors import OrchestraError
-from orchestra.client.waiting.pulls import Pulls
-from orchestra.client.waiting.watches import follow
+from orchestra.client.waiting.pulls import PullReporter
+from orchestra.client.waiting.watches import watch_objects_until
 from orchestra.objects.kinds import (
     ENDPOINT_SLICE,
     JOB,
@@ -83,8 +83,8 @@ async def wait_for_object(
 
         async with asyncio.timeout(seconds) as limit:
             # Watch the pulls of all pods in the namespace, because this object's pods may depend on others.
-            pulls = Pulls(show, say or show, extend_timeout).watch(client, namespace)
-            await first_of(follow(client, watched, namespace, is_done, None), pulls)
+            pulls = PullReporter(show, say or show, extend_timeout).watch(client, namespace)
+            await first_of(watch_objects_until(client, watched, namespace, is_done, None), pulls)
 
     try:
         if keeps_pods(kind):

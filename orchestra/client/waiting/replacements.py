@@ -16,7 +16,7 @@ from orchestra.objects.workloads.replacements import Owner, Workload
 
 # Only the pods are watched. The controller is read again at this interval, to notice changes such as fewer
 # replicas.
-_OWNER_SECONDS: Final = 2.0
+_OWNER_POLL_SECONDS: Final = 2.0
 # How many requests in a row may fail without an answer, as when an API server crashes.
 UNANSWERED_MAX: Final = 3
 
@@ -56,18 +56,18 @@ class WorkloadReader:
                 workload = await self.read()
                 if workload is None or holds(workload):
                     return workload
-                await self._changed()
+                await self._wait_for_pod_change()
                 unanswered = 0
             except (Unavailable, DeadlineExceeded):
                 unanswered += 1
                 if unanswered > UNANSWERED_MAX:
                     raise
 
-    async def _changed(self) -> None:
+    async def _wait_for_pod_change(self) -> None:
         """Waits until a pod has changed since the last `read`, but for at most _OWNER_POLL_SECONDS."""
         watch = self._client.watch(POD, self._owner.namespace, labels=self._labels, revision=self._revision)
         with contextlib.suppress(TimeoutError, Expired):
-            async with asyncio.timeout(_OWNER_SECONDS), watch:
+            async with asyncio.timeout(_OWNER_POLL_SECONDS), watch:
                 async for event in watch:
                     if event.obj is not None:
                         return

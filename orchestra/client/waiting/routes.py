@@ -28,23 +28,23 @@ from orchestra.pb import networking
 if TYPE_CHECKING:
     from orchestra.client.client import Client
 
-_CONNECT_S = 2.0
-_ANSWER_S = 5.0
+_CONNECT_TIMEOUT_SECONDS = 2.0
+_RESPONSE_TIMEOUT_SECONDS = 5.0
 # The proxy returns 404 until it has loaded a new route. After this time, a 404 is taken to come from the
 # application.
-_APPLIED_S: Final = 0.5
+_ROUTE_LOAD_SECONDS: Final = 0.5
 # The statuses that the proxy generates itself, with their likely causes.
-_MEANINGS: Final = {
+_PROXY_ERRORS: Final = {
     502: "the application does not answer in HTTP",
     503: "no pod is ready, or none accepts the proxy's connections at that port",
     504: "the application does not answer in time",
 }
 NO_CONTROLLER: Final = "no ingress controller has given it an address"
-NO_ANSWER: Final = f"no answer has come in {_ANSWER_S:g} s"
+NO_ANSWER: Final = f"no answer has come in {_RESPONSE_TIMEOUT_SECONDS:g} s"
 NO_CERTIFICATE: Final = "the proxy has no certificate for the name yet"
 
 
-class Outcome(NamedTuple):
+class RouteCheck(NamedTuple):
     """The result of the last request for a route."""
 
     # The addresses in the Ingress's status. There are none if no controller serves it.
@@ -58,17 +58,17 @@ class Outcome(NamedTuple):
 
 async def wait_for_route(
     client: "Client", ingress: networking.Ingress, route: Route, seconds: float, address: str = ""
-) -> Outcome:
+) -> RouteCheck:
     """Requests a route until it answers, until waiting cannot help, or for `seconds`.
 
     It connects to `address`, by default the first address in the Ingress's status. Raises: ApiError.
     """
     now = asyncio.get_running_loop().time
     backoff = Backoff(10, 250)
-    its = ingress.metadata
+    metadata = ingress.metadata
     began = now()
     while True:
-        ingress = await client.get(INGRESS, its.namespace, its.name)
+        ingress = await client.get(INGRESS, metadata.namespace, metadata.name)
         addresses = addresses_of(ingress)
         port = port_of(ingress, has_tls=route.has_tls)
         status = 0
@@ -77,7 +77,7 @@ async def wait_for_route(
         if addresses:
             status, why_not, may_change = await _request(address or addresses[0], port, route)
         if status == 404:
-            may_change = now() < began + _APPLIED_S
+            may_change = now() < began + _ROUTE_LOAD_SECONDS
         if why_not == NO_CERTIFICATE and failed_certificate(ingress, route.host):
             may_change = False
         if not may_change or now() >= began + seconds:
@@ -85,14 +85,14 @@ async def wait_for_route(
         await asyncio.sleep(backoff.next_ms() / 1000)
     if not addresses:
         why_not = "; ".join(await _warnings_of(client, ingress)) or NO_CONTROLLER
-    return Outcome(addresses, port, why_not, status)
+    return RouteCheck(addresses, port, why_not, status)
 
 
 async def _warnings_of(client: "Client", ingress: networking.Ingress) -> list[str]:
     """Returns the messages of an Ingress's current warning Events, if the caller may read Events."""
-    its = ingress.metadata
+    metadata = ingress.metadata
     try:
-        events = await client.list(EVENT, its.namespace, fields=f"involvedObject.uid={its.uid}")
+        events = await client.list(EVENT, metadata.namespace, fields=f"involvedObject.uid={metadata.uid}")
     except Forbidden:
         return []
     # An Event with the reason Served cancels all earlier warnings.
@@ -104,15 +104,15 @@ async def _warnings_of(client: "Client", ingress: networking.Ingress) -> list[st
 async def why_unreached(address: str, port: int) -> str:
     """Returns why this computer cannot connect to a port, or "" if it can."""
     try:
-        async with asyncio.timeout(_CONNECT_S):
+        async with asyncio.timeout(_CONNECT_TIMEOUT_SECONDS):
             _, writer = await asyncio.open_connection(address, port)
     except OSError as error:
-        return _failure(address, port, error)
+        return _connect_error_message(address, port, error)
     writer.close()
     return ""
 
 
-def _failure(address: str, port: int, error: OSError) -> str:
+def _connect_error_message(address: str, port: int, error: OSError) -> str:
     cause = socket_error_message(error) or "timed out"
     return f"this computer does not reach {host_port(address, port)} ({cause})"
 
@@ -124,12 +124,12 @@ async def _request(address: str, port: int, route: Route) -> tuple[int, str, boo
     may have another result.
     """
     try:
-        async with asyncio.timeout(_CONNECT_S):
+        async with asyncio.timeout(_CONNECT_TIMEOUT_SECONDS):
             reader, writer = await asyncio.open_connection(address, port)
     except OSError as error:
-        return 0, _failure(address, port, error), isinstance(error, ConnectionRefusedError)
+        return 0, _connect_error_message(address, port, error), isinstance(error, ConnectionRefusedError)
     try:
-        async with asyncio.timeout(_ANSWER_S):
+        async with asyncio.timeout(_RESPONSE_TIMEOUT_SECONDS):
             if route.has_tls and not await _has_certificate(writer, route.host):
                 return 0, NO_CERTIFICATE, True
             path = quote(route.path, safe="/%:@!$&'()*+,;=")
@@ -142,7 +142,7 @@ async def _request(address: str, port: int, route: Route) -> tuple[int, str, boo
     finally:
         writer.close()
     status = int(found[1]) if found else 502
-    problem = f"{_MEANINGS[status]} ({status})" if status in _MEANINGS else ""
+    problem = f"{_PROXY_ERRORS[status]} ({status})" if status in _PROXY_ERRORS else ""
     return status, problem, status in (404, 503)
 
 
@@ -162,3 +162,7 @@ async def _has_certificate(writer: asyncio.StreamWriter, host: str) -> bool:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         return not {host, f"*.{host.partition('.')[2]}"}.isdisjoint(names.get_values_for_type(x509.DNSName))
     return False
+
+
+# An alias for programs that use the name of an earlier release.
+Outcome = RouteCheck

@@ -45,7 +45,7 @@ def unready_reason(pod: core.Pod, probe: str = "") -> str:
     if scheduled.status != "True":
         return _joined(scheduled.reason or "waits for the scheduler", scheduled.message)
     for container in (*status.initContainerStatuses, *status.containerStatuses):
-        why = "" if container.ready else _unready(container, pod.metadata.name, probe)
+        why = "" if container.ready else _container_unready_reason(container, pod.metadata.name, probe)
         if why:
             return f"container {container.name}: {why}"
     if status.phase in ("Succeeded", "Failed"):
@@ -53,7 +53,7 @@ def unready_reason(pod: core.Pod, probe: str = "") -> str:
     return _joined(ready.reason or "is not ready", ready.message)
 
 
-def _unready(container: core.ContainerStatus, pod: str, probe: str) -> str:
+def _container_unready_reason(container: core.ContainerStatus, pod: str, probe: str) -> str:
     """Returns why a container is not ready; "" for a completed init container."""
     state = container.state
     last = container.lastState
@@ -120,7 +120,7 @@ async def unready_reasons(client: "Client", obj: ApiObject) -> list[str]:
         live = cast("WorkloadObject | core.Pod", await client.get(kind, metadata.namespace, metadata.name))
         pods = await _pods(client, live)
         waiting = {pod.metadata.name: unready_reason(pod) for pod in pods}
-        probes = await _probes(client, obj.metadata.namespace) if any(waiting.values()) else {}
+        probes = await _probe_failures(client, obj.metadata.namespace) if any(waiting.values()) else {}
     except OrchestraError:
         return []
     reasons = {pod.metadata.name: unready_reason(pod, probes.get(pod.metadata.uid, "")) for pod in pods}
@@ -150,7 +150,7 @@ async def _pods(client: "Client", obj: "WorkloadObject | core.Pod") -> Sequence[
     return [pod for pod in pods if any(o.uid == newest.metadata.uid for o in pod.metadata.ownerReferences)]
 
 
-async def _probes(client: "Client", namespace: str) -> dict[str, str]:
+async def _probe_failures(client: "Client", namespace: str) -> dict[str, str]:
     """Returns the message of each pod's last failed probe, by the pod's uid."""
     answer = await client.list(EVENT, namespace, fields="reason=Unhealthy,involvedObject.kind=Pod")
     events = sorted(answer.items, key=lambda event: time_ns(event.lastTimestamp))

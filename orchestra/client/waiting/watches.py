@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 log = get_logger("up")
 
 
-async def changes(
+async def object_changes(
     client: "Client", kind: Kind[ObjectT], namespace: str, name: str
 ) -> AsyncIterator[ObjectT | None]:
     """Yields the object as it is now and after each change, without end. None means that it is absent."""
@@ -37,22 +37,22 @@ async def changes(
             continue
 
 
-async def until(
+async def watch_object_until(
     client: "Client", kind: Kind[ObjectT], namespace: str, name: str, holds: Callable[[ObjectT | None], bool]
 ) -> ObjectT | None:
     """Waits until `holds` is true for the object, and returns it."""
-    async for obj in changes(client, kind, namespace, name):
+    async for obj in object_changes(client, kind, namespace, name):
         if holds(obj):
             return obj
     raise NotFound(f'{kind.resource} "{name}" can no longer be watched', kind=kind.resource, name=name)
 
 
-async def gone(client: "Client", obj: ApiObject) -> None:
+async def wait_until_deleted(client: "Client", obj: ApiObject) -> None:
     """Waits until the object with this uid is gone. A new one of the same name does not count."""
     kind = kind_of(obj)
     uid = obj.metadata.uid
     try:
-        await until(
+        await watch_object_until(
             client,
             kind,
             obj.metadata.namespace,
@@ -66,7 +66,7 @@ async def gone(client: "Client", obj: ApiObject) -> None:
             raise
 
 
-async def follow(
+async def watch_objects_until(
     client: "Client",
     kind: Kind[ObjectT],
     namespace: str,
@@ -101,3 +101,10 @@ async def follow(
             except (Unavailable, DeadlineExceeded, Expired) as error:
                 log.debug("restarting a watch", kind=kind.kind, error=error)
             await asyncio.sleep(backoff.next_ms() / 1000)
+
+
+# Aliases for programs that use the names of earlier releases.
+changes = object_changes
+until = watch_object_until
+gone = wait_until_deleted
+follow = watch_objects_until

@@ -16,7 +16,7 @@ from orchestra.aio.waiting import first_of, in_thread
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.haproxy import BUNDLE_LINK, NoHAProxy, download_folder, find_haproxy
 from orchestra.base.system.portability import cpu_architecture
-from orchestra.client.waiting.watches import follow
+from orchestra.client.waiting.watches import watch_objects_until
 from orchestra.images.workplace import workplace
 from orchestra.objects.kinds import EVENT, POD
 from orchestra.objects.traffic.peers import PROXY_LABELS
@@ -62,8 +62,8 @@ class HAProxyProvider:
             # Wait for the first Event of a node whose proxy cannot start, or for the first proxy pod. The
             # condition `bool` holds as soon as any object matches.
             await first_of(
-                follow(client, EVENT, "", bool, None, fields="reason=ProxyFailed"),
-                follow(client, POD, "kube-system", bool, None, labels=proxy_selector),
+                watch_objects_until(client, EVENT, "", bool, None, fields="reason=ProxyFailed"),
+                watch_objects_until(client, POD, "kube-system", bool, None, labels=proxy_selector),
             )
             self.awaits_route = False
             if await self.provide() and await self._lacks_system_haproxy():

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from orchestra.base.system import rootless
-from orchestra.client.waiting.watches import follow
+from orchestra.client.waiting.watches import watch_objects_until
 from orchestra.objects.kinds import NODE
 from orchestra.objects.pods.isolation import IDS_LABEL, USER_LABEL
 from orchestra.objects.pods.network import NO_RANGE, NOT_ROOT, POD_NETWORK
@@ -103,6 +103,6 @@ async def find_node_limitations(client: "Client", data_dir: Path | None = None) 
 
     # After a timeout, the warnings include the message of a node that still has no pod CIDR.
     with contextlib.suppress(TimeoutError):
-        await follow(client, NODE, "", have_tried, _NETWORK_SETUP_SECONDS)
+        await watch_objects_until(client, NODE, "", have_tried, _NETWORK_SETUP_SECONDS)
     why_no_ids = rootless.why_no_ids() or rootless.why_no_namespaces()
     return limitation_warnings((await client.list(NODE)).items, why_no_ids)

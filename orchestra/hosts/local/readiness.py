@@ -12,7 +12,7 @@ from orchestra.aio.backoff import Backoff
 from orchestra.aio.waiting import first_of
 from orchestra.base.errors import OrchestraError
 from orchestra.client.waiting.readiness import ROLLOUT_SECONDS, Show
-from orchestra.client.waiting.watches import follow
+from orchestra.client.waiting.watches import watch_objects_until
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.kinds import (
     ENDPOINT_SLICE,
@@ -42,7 +42,7 @@ async def wait_for_nodes(client: "Client", cluster: LocalCluster, show: Show) ->
 
     show("waiting for the master" if len(cluster.masters) == 1 else "waiting for the masters")
     try:
-        await first_of(follow(client, NODE, "", ready, READY_SECONDS), cluster.failed.wait())
+        await first_of(watch_objects_until(client, NODE, "", ready, READY_SECONDS), cluster.failed.wait())
         if cluster.failed.is_set():
             raise cluster.start_error()
     except TimeoutError:

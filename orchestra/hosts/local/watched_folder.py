@@ -20,7 +20,7 @@ from orchestra.aio.waiting import first_of
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.client import Client
 from orchestra.client.waiting.unready import unready_reason
-from orchestra.client.waiting.watches import follow
+from orchestra.client.waiting.watches import watch_objects_until
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.hosts.local.localhost_ingresses import LocalhostIngresses
 from orchestra.images.building.build import Recipe, build_and_check
@@ -121,7 +121,7 @@ class WatchedFolder:
                 self._watch_files(),
                 self._run_versions(),
                 self._announce(ingresses, service),
-                follow(self._client, POD, _NAMESPACE, self._report, None),
+                watch_objects_until(self._client, POD, _NAMESPACE, self._report, None),
             )
         finally:
             for task in self._outputs.values():
@@ -223,7 +223,7 @@ class WatchedFolder:
     def _report(self, pods: "Mapping[str, core.Pod]") -> bool:
         """Prints the state of the newest version's pods, and starts to print their logs.
 
-        It returns False, which makes `follow` keep watching.
+        It returns False, which makes `watch_objects_until` keep watching.
         """
         # The containers that have logs, each as its pod's name and its restart count.
         runs = set()

@@ -97,12 +97,12 @@ def test_every_byte_is_yielded_once_wherever_the_stream_breaks(calls: list[list[
     stream = LogStream(Connected(), api.LogRequest())  # type: ignore[arg-type]
     given_out = b""
     for pieces in calls:
-        stream._received = 0
+        stream._received_since_position = 0
         at = int(stream._request.options.position or 0)
-        given_out += stream._take(api.LogChunk(position=str(at)))
+        given_out += stream._consume(api.LogChunk(position=str(at)))
         for size, positioned in pieces:
             data = text[at : at + size]
             at += len(data)
-            given_out += stream._take(api.LogChunk(data=data, position=str(at) if positioned else ""))
+            given_out += stream._consume(api.LogChunk(data=data, position=str(at) if positioned else ""))
         assert text.startswith(given_out)
         assert len(given_out) >= at

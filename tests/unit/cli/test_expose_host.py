@@ -9,7 +9,7 @@ from orchestra.cli.resources.typed_hosts import host_and_path
 from orchestra.cli.verbs.create_ingress import build_ingress
 from orchestra.cli.verbs.expose_advice import advice_lines, problem_line
 from orchestra.cli.verbs.expose_host import choose_http_port, parse_hosts_and_paths, with_routes
-from orchestra.client.waiting.routes import NO_ANSWER, NO_CERTIFICATE, Outcome
+from orchestra.client.waiting.routes import NO_ANSWER, NO_CERTIFICATE, RouteCheck
 from orchestra.hosts.local.localhost_ingresses import local_ingresses, shown_routes
 from orchestra.objects import names
 from orchestra.objects.codec import to_json
@@ -140,7 +140,7 @@ def test_a_host_keeps_the_certificate_that_its_user_has_brought():
 def test_what_is_left_to_do(host, address, why_not, words):
     made = stored("web", f"{host}/*=web:80,tls=a")
     made.metadata.annotations[CERTIFICATE] = "auto"
-    said = "\n".join(advice_lines(made, next(routes_of(made)), 80, Outcome([address], 443, why_not)))
+    said = "\n".join(advice_lines(made, next(routes_of(made)), 80, RouteCheck([address], 443, why_not)))
     assert [word for word in words if word not in said] == []
 
 
@@ -165,7 +165,7 @@ def test_what_is_left_to_do(host, address, why_not, words):
     ],
 )
 def test_a_certificate_that_has_failed_is_not_promised(host, standing, first, said):
-    made, outcome = stored("web", f"{host}/*=web:80,tls=a"), Outcome(["192.0.2.1"], 443, NO_CERTIFICATE)
+    made, outcome = stored("web", f"{host}/*=web:80,tls=a"), RouteCheck(["192.0.2.1"], 443, NO_CERTIFICATE)
     made.metadata.annotations.update({CERTIFICATE: "auto", STANDINGS: standings_text([standing])})
     route = next(routes_of(made))
     assert next(advice_lines(made, route, 80, outcome)) == f"web {first}"
