@@ -389,6 +389,10 @@ class Attempts:
         """Returns the time until the deadline, or None if there is no deadline."""
         return None if self._deadline is None else max(0.001, self._deadline - self._loop.time())
 
+    def give_up(self) -> None:
+        """Moves the deadline to now, so that the current attempt is the last."""
+        self._deadline = self._loop.time()
+
     async def wait_after_rate_limit(self, wait_ms: int) -> bool:
         """Waits after a TooManyRequests error. Returns False at once if the deadline is too near."""
         self._backoff = self._backoff or Backoff(BACKOFF_MS_MIN, BACKOFF_MS_MAX)

@@ -56,6 +56,18 @@ class Stream:
         self._closed = True
         if self._call is not None:
             self._call.cancel()
+        if self._attempts is not None:
+            self._attempts.give_up()
+
+    async def _wait_for_master(self, attempts: Attempts) -> Endpoint | None:
+        """Returns the endpoint for the next call, or None if the stream was closed during the wait."""
+        try:
+            endpoint = await self._connection.endpoint(attempts)
+        except Unavailable:
+            if self._closed:
+                return None
+            raise
+        return None if self._closed else endpoint
 
     def __del__(self) -> None:
         # For callers that break out of an `async for` without a context manager. The garbage collector may
@@ -117,7 +129,9 @@ class Watch(Stream, Generic[ObjectT_co]):
         if self._attempts is None:
             self._attempts = self._connection.attempts(limited=not self._connected_once)
         if self._call is None:
-            endpoint = await self._connection.endpoint(self._attempts)
+            endpoint = await self._wait_for_master(self._attempts)
+            if endpoint is None:
+                return
             self._begin(endpoint, endpoint.objects.Watch(self._request))
         assert self._call is not None
         try:
@@ -221,7 +235,9 @@ class LogStream(Stream):
             if self._attempts is None:
                 self._attempts = self._connection.attempts(limited=not self._request.options.position)
             if self._call is None:
-                endpoint = await self._connection.endpoint(self._attempts)
+                endpoint = await self._wait_for_master(self._attempts)
+                if endpoint is None:
+                    break
                 self._begin(endpoint, endpoint.logs.Read(self._request))
             assert self._call is not None
             assert self._endpoint is not None

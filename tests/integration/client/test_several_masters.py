@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import socket
 from collections.abc import AsyncGenerator, AsyncIterator
 from typing import Any
 
@@ -175,3 +176,18 @@ async def test_a_call_ends_in_time_while_every_master_is_silent() -> None:
     async with silent() as one, silent() as two, Client(f"{one},{two}") as client:
         with pytest.raises(Unavailable, match="cannot reach any master"):
             await client.get("pods", "default", "web", timeout=0.3)
+
+
+@pytest.mark.parametrize("method", ["watch", "logs"])
+async def test_closing_a_stream_ends_an_iteration_that_waits_for_a_master(method: str) -> None:
+    with socket.socket() as first, socket.socket() as second:
+        # Their ports refuse connections, because the sockets do not listen.
+        first.bind(("127.0.0.1", 0))
+        second.bind(("127.0.0.1", 0))
+        target = ",".join(f"127.0.0.1:{each.getsockname()[1]}" for each in (first, second))
+        async with Client(target, retry_seconds=SECONDS) as client:
+            stream = client.watch("pods") if method == "watch" else client.logs("default", "web")
+            reading = asyncio.ensure_future(anext(stream, None))
+            await asyncio.sleep(0)
+            stream.close()
+            assert await asyncio.wait_for(reading, SECONDS / 6) is None
