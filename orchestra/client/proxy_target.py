@@ -18,7 +18,7 @@ from orchestra.objects.network.proxy_targets import (
     port_of_pod,
     ready_places,
 )
-from orchestra.objects.workloads.scale_to_zero import wakes
+from orchestra.objects.workloads.scale_to_zero import service_may_sleep
 from orchestra.pb import discovery
 
 __all__ = ["Target", "keep_awake", "parse_target", "pod_port", "service_endpoint"]
@@ -40,7 +40,7 @@ async def keep_awake(client: Client, namespace: str, name: str, stack: AsyncExit
 
     Raises: ApiError.
     """
-    if wakes(await service_slices(client, namespace, name)):
+    if service_may_sleep(await service_slices(client, namespace, name)):
         await stack.enter_async_context(client.use_service(namespace, name))
 
 

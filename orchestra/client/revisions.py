@@ -18,7 +18,7 @@ from orchestra.objects.kinds import (
 )
 from orchestra.objects.selectors import selector_from
 from orchestra.objects.workloads.controller_revisions import owned_revisions, template_in
-from orchestra.objects.workloads.revisions import CHANGE_CAUSE, REVISION, owned_sets, revision_of
+from orchestra.objects.workloads.revisions import CHANGE_CAUSE, REVISION, owned_replica_sets, revision_of
 from orchestra.pb import core
 
 if TYPE_CHECKING:
@@ -61,7 +61,7 @@ async def revisions_of(client: Lister, obj: "RevisionedObject") -> list[Revision
     namespace = obj.metadata.namespace
     labels = str(selector_from(obj.spec.selector))
     if isinstance(obj, DEPLOYMENT.message):
-        sets = owned_sets(obj, (await client.list(REPLICA_SET, namespace, labels=labels)).items)
+        sets = owned_replica_sets(obj, (await client.list(REPLICA_SET, namespace, labels=labels)).items)
         return [Revision(revision_of(each), each.spec.template, each) for each in sets]
     owned = owned_revisions(obj, (await client.list(CONTROLLER_REVISION, namespace, labels=labels)).items)
     revisions = []

@@ -1,4 +1,10 @@
-"""APIServices: which of them lead to another server, their priorities, and what such a server says it has."""
+"""Shared rules of API aggregation, by which an APIService hands an API group version to another server.
+
+An APIService is named VERSION.GROUP. It is aggregated if it names a Service, to which the masters then proxy
+the requests; otherwise it is local. This module tells the two apart, gives the priorities that order groups
+and versions in discovery, and parses an aggregated server's discovery document. The REST API and the
+aggregation controllers use it.
+"""
 
 import json
 from collections.abc import Iterable, Mapping
@@ -10,10 +16,10 @@ if TYPE_CHECKING:
     from orchestra.pb import apiregistration
 
 AVAILABLE: Final = "Available"
-# The reason and the message of an APIService that names no Service.
-LOCAL: Final = "Local", "Local APIServices are always available"
+# The reason and the message of the Available condition of a local APIService.
+LOCAL_REASON_AND_MESSAGE: Final = "Local", "Local APIServices are always available"
 # The APIServices of the built-in groups, with the priority of the group and that of the version.
-BUILT_IN: Final[Mapping[str, tuple[int, int]]] = {
+BUILT_IN_PRIORITIES: Final[Mapping[str, tuple[int, int]]] = {
     "v1.": (18000, 1),
     "v1.admissionregistration.k8s.io": (16700, 15),
     "v1.apiextensions.k8s.io": (16700, 15),
@@ -36,83 +42,101 @@ BUILT_IN: Final[Mapping[str, tuple[int, int]]] = {
     "v1.storage.k8s.io": (16800, 15),
     "v2.autoscaling": (17500, 30),
 }
+# The group priority and the version priority of an API that a CustomResourceDefinition defines.
 CUSTOM_PRIORITIES: Final = 1000, 100
-# The masters serve this API while no other server does. It has no APIService, which would stop helm.
-METRICS: Final = "v1beta1.metrics.k8s.io"
-# The front proxy's certificate has this name, and its requests these headers.
-FRONT_PROXY: Final = "front-proxy-client"
+# The masters serve the metrics API themselves while no other server does. They create no APIService for it,
+# because helm would then refuse to install metrics-server, whose chart has one of the same name.
+METRICS_API_SERVICE: Final = "v1beta1.metrics.k8s.io"
+# The common name of the client certificate with which a master calls aggregated servers.
+FRONT_PROXY_NAME: Final = "front-proxy-client"
+# The headers in which a proxied request carries the identity of the original caller.
 USER_HEADER = "X-Remote-User"
 UID_HEADER = "X-Remote-Uid"
 GROUP_HEADER = "X-Remote-Group"
 EXTRA_PREFIX: Final = "X-Remote-Extra-"
-# An adapter for custom metrics lists a resource for each metric.
+# The limit for one discovery document. It is high because a custom metrics adapter lists a resource for each
+# metric.
 RESOURCES_MAX: Final = 30_000
 
-_WITHOUT_SERVICE: Final = {"v1.apiregistration.k8s.io": (18000, 15), METRICS: (100, 100)}
+# The priorities of the APIs that the masters serve without an APIService object.
+_PRIORITIES_WITHOUT_API_SERVICE: Final = {
+    "v1.apiregistration.k8s.io": (18000, 15),
+    METRICS_API_SERVICE: (100, 100),
+}
 _PLURAL: Final = lazy_pattern(r"[a-z0-9][-a-z0-9.]*")
 
 
-class Listed(NamedTuple):
-    """A resource or a subresource, as an aggregated server lists it."""
+class DiscoveredResource(NamedTuple):
+    """An entry of an aggregated server's discovery document (Kubernetes' APIResource)."""
 
+    # The plural, such as `pods`, or `pods/log` for a subresource.
     name: str
     singular: str
     namespaced: bool
     kind: str
-    # The group and the version of the kind, if they are not those of the list.
+    # The group and the version of the kind. They are "" if they are those of the discovery document.
     group: str
     version: str
     verbs: tuple[str, ...]
     short_names: tuple[str, ...]
     categories: tuple[str, ...]
 
-    def has(self, *verbs: str) -> bool:
-        """Whether it is a whole resource with all these verbs."""
+    def supports(self, *verbs: str) -> bool:
+        """Whether this is a resource, not a subresource, and supports all these verbs."""
         return bool(_PLURAL.fullmatch(self.name)) and all(verb in self.verbs for verb in verbs)
 
 
 def is_built_in(name: str) -> bool:
     """Whether the masters serve this VERSION.GROUP themselves, whatever an APIService says."""
-    return name in BUILT_IN or name == "v1.apiregistration.k8s.io"
+    return name in BUILT_IN_PRIORITIES or name == "v1.apiregistration.k8s.io"
 
 
 def is_aggregated(service: "apiregistration.APIService") -> bool:
-    """Whether an APIService leads to another server."""
+    """Whether an APIService names a Service for an API that is not built in."""
     return bool(service.spec.HasField("service")) and not is_built_in(service.metadata.name)
 
 
-def availability(service: "apiregistration.APIService") -> "apiregistration.APIServiceCondition | None":
+def available_condition(
+    service: "apiregistration.APIService",
+) -> "apiregistration.APIServiceCondition | None":
     """Returns the condition Available, or None."""
     return next((each for each in service.status.conditions if each.type == AVAILABLE), None)
 
 
 def is_available(service: "apiregistration.APIService") -> bool:
-    """Whether the server has passed its last check."""
-    return (found := availability(service)) is not None and found.status == "True"
+    """Whether the APIService's server has passed its last availability check."""
+    condition = available_condition(service)
+    return condition is not None and condition.status == "True"
 
 
-def takes_over(service: "apiregistration.APIService") -> bool:
-    """Whether requests go to another server. The masters' own metrics stand in for one that is down."""
-    return is_aggregated(service) and (service.metadata.name != METRICS or is_available(service))
+def is_proxied(service: "apiregistration.APIService") -> bool:
+    """Whether the masters proxy this API's requests to the aggregated server now.
+
+    While an aggregated metrics server is unavailable, the masters serve the metrics API themselves.
+    """
+    return is_aggregated(service) and (service.metadata.name != METRICS_API_SERVICE or is_available(service))
 
 
 def why_unavailable(service: "apiregistration.APIService") -> str:
-    """Returns the sentence that names an APIService which is not available, and the cause."""
-    found = availability(service)
+    """Returns a message that names an unavailable APIService and the cause."""
+    found = available_condition(service)
     why = "it has not been checked yet" if found is None else f"{found.reason}: {found.message}"
     return f"the APIService {service.metadata.name} is not available ({why})"
 
 
 def priorities(name: str, services: "Mapping[str, apiregistration.APIService]") -> tuple[int, int]:
-    """Returns the priority of a group and of a version. `services` are the APIServices by name."""
+    """Returns the group priority and the version priority of the API with this VERSION.GROUP name.
+
+    `services` are the APIServices by name.
+    """
     found = services.get(name)
     if found is not None and not is_built_in(name):
         return found.spec.groupPriorityMinimum, found.spec.versionPriority
-    return BUILT_IN.get(name) or _WITHOUT_SERVICE.get(name, CUSTOM_PRIORITIES)
+    return BUILT_IN_PRIORITIES.get(name) or _PRIORITIES_WITHOUT_API_SERVICE.get(name, CUSTOM_PRIORITIES)
 
 
-def json_object(text: bytes) -> dict[str, Any]:
-    """Parses a server's JSON object. Raises: ValueError."""
+def parse_json_object(text: bytes) -> dict[str, Any]:
+    """Parses an aggregated server's response, which must be a JSON object. Raises: ValueError."""
     try:
         found = json.loads(text)
     except RecursionError:
@@ -122,38 +146,38 @@ def json_object(text: bytes) -> dict[str, Any]:
     return found
 
 
-def parse_resources(text: bytes) -> tuple[Listed, ...]:
+def parse_resources(text: bytes) -> tuple[DiscoveredResource, ...]:
     """Reads an APIResourceList. Raises: ValueError."""
-    resources = _typed(json_object(text), "resources", list)
+    resources = _typed_field(parse_json_object(text), "resources", list)
     if len(resources) > RESOURCES_MAX:
         raise ValueError(f"it has more than {RESOURCES_MAX} resources")
     return tuple(
-        Listed(
-            _typed(each, "name", str),
-            _typed(each, "singularName", str),
-            _typed(each, "namespaced", bool),
-            _typed(each, "kind", str),
-            _typed(each, "group", str),
-            _typed(each, "version", str),
-            _texts(_typed(each, "verbs", list)),
-            _texts(_typed(each, "shortNames", list)),
-            _texts(_typed(each, "categories", list)),
+        DiscoveredResource(
+            _typed_field(each, "name", str),
+            _typed_field(each, "singularName", str),
+            _typed_field(each, "namespaced", bool),
+            _typed_field(each, "kind", str),
+            _typed_field(each, "group", str),
+            _typed_field(each, "version", str),
+            _valid_strings(_typed_field(each, "verbs", list)),
+            _valid_strings(_typed_field(each, "shortNames", list)),
+            _valid_strings(_typed_field(each, "categories", list)),
         )
         for each in resources
     )
 
 
-def _typed(holder: object, key: str, type_: type) -> Any:
-    """Returns a field, or the zero of its type if it is missing. Raises: ValueError."""
-    if not isinstance(holder, dict):
+def _typed_field(parent: object, key: str, type_: type) -> Any:
+    """Returns a field of a JSON object, or the zero value of `type_` if it is missing. Raises: ValueError."""
+    if not isinstance(parent, dict):
         raise ValueError("a resource is no JSON object")
-    if (value := holder.get(key)) is None:
+    if (value := parent.get(key)) is None:
         return type_()
     if not isinstance(value, type_):
         raise ValueError(f"the field {key} has the wrong type")
-    return _texts([value])[0] if type_ is str else value
+    return _valid_strings([value])[0] if type_ is str else value
 
 
-def _texts(values: Iterable[object]) -> tuple[str, ...]:
-    """Leaves out what is no text, and replaces what has no UTF-8 form."""
+def _valid_strings(values: Iterable[object]) -> tuple[str, ...]:
+    """Returns the values that are strings, with "?" for each character that UTF-8 cannot encode."""
     return tuple(each.encode(errors="replace").decode() for each in values if isinstance(each, str))

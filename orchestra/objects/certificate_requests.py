@@ -1,4 +1,8 @@
-"""Reads the PEM in CertificateSigningRequests and ClusterTrustBundles, and says what the masters sign."""
+"""Parses the PEM data in CertificateSigningRequests and ClusterTrustBundles.
+
+It also decides which requests for a client certificate the masters' built-in signer accepts. The validation
+of these two kinds and the admission and authorization checks of signing requests use it.
+"""
 
 from collections.abc import Sequence
 from typing import Final, NamedTuple
@@ -12,8 +16,10 @@ from cryptography.x509.oid import NameOID
 from orchestra.objects.pods.trust_bundles import certificates_in
 
 _CLIENT_USAGES: Final = frozenset(("client auth", "digital signature", "key encipherment"))
+# The limit for the name of a user or a group. X.509 allows 64 characters in a common name or an organization.
 _NAME_BYTES_MAX: Final = 64
-_UNREADABLE: Final = (
+# The exceptions that the `cryptography` package raises for malformed input.
+_PARSE_ERRORS: Final = (
     ValueError,
     TypeError,
     KeyError,
@@ -24,7 +30,7 @@ _UNREADABLE: Final = (
 )
 
 
-class Applicant(NamedTuple):
+class CertificateRequest(NamedTuple):
     """The subject and the public key that a certificate request asks to have certified."""
 
     # The subject's common names, which stand for the user.
@@ -36,7 +42,7 @@ class Applicant(NamedTuple):
     key: CertificatePublicKeyTypes
 
 
-def applicant_of(pem: bytes) -> Applicant:
+def parse_certificate_request(pem: bytes) -> CertificateRequest:
     """Parses a certificate request, and checks by its signature that its author has the private key.
 
     Raises: ValueError with a message for the user.
@@ -54,8 +60,8 @@ def applicant_of(pem: bytes) -> Applicant:
             for name in each.value
         )
         if request.is_signature_valid:
-            return Applicant(names, groups, hosts, request.public_key())
-    except _UNREADABLE:
+            return CertificateRequest(names, groups, hosts, request.public_key())
+    except _PARSE_ERRORS:
         raise ValueError("must be a PEM block CERTIFICATE REQUEST, as `openssl req -new` writes it") from None
     raise ValueError("must be signed with its own key")
 
@@ -64,42 +70,42 @@ def are_certificates(pem: bytes) -> bool:
     """Whether the PEM text holds one or more readable certificates."""
     try:
         return bool(x509.load_pem_x509_certificates(pem))
-    except _UNREADABLE:
+    except _PARSE_ERRORS:
         return False
 
 
 def bundle_problem(pem: str) -> str:
-    """Returns why the PEM text is not a bundle of CA certificates, or "" if it is one."""
+    """Returns why the PEM text is not a bundle of CA certificates, or "" if it is valid."""
     blocks = certificates_in(pem)
     if not blocks or len(blocks) != pem.count("-----BEGIN"):
         return "must be one or more PEM blocks CERTIFICATE, and no others"
     for number, block in enumerate(blocks, 1):
         try:
             extensions = x509.load_pem_x509_certificate(block.encode()).extensions
-        except _UNREADABLE:
+        except _PARSE_ERRORS:
             return f"certificate {number} cannot be read"
         if not any(isinstance(each.value, x509.BasicConstraints) and each.value.ca for each in extensions):
             return f"certificate {number} is not that of an authority"
     return ""
 
 
-def client_refusal(applicant: Applicant, usages: Sequence[str]) -> str:
-    """Returns why the masters refuse the applicant a client certificate, or "" if they issue one."""
+def client_refusal(request: CertificateRequest, usages: Sequence[str]) -> str:
+    """Returns why the masters refuse to issue a client certificate for a request, or "" if they issue it."""
     if "client auth" not in usages or not _CLIENT_USAGES.issuperset(usages):
         return 'the usages must have "client auth", and may have "digital signature" and "key encipherment"'
-    if len(applicant.names) != 1:
+    if len(request.names) != 1:
         return "the subject must have one common name (CN), which names the user"
-    for name in (*applicant.names, *applicant.groups):
+    for name in (*request.names, *request.groups):
         if not name.isprintable() or not 0 < len(name.encode()) <= _NAME_BYTES_MAX:
             return f"a user or a group has 1 to {_NAME_BYTES_MAX} bytes of printable text, got {name[:70]!r}"
         if name.startswith("system:"):
             return f'"{name}" begins with "system:", and such users and groups are the cluster\'s own'
-    if not _is_accepted(applicant.key):
+    if not _is_accepted_key(request.key):
         return "the key must be RSA of 2048 to 8192 bits, P-256, P-384, P-521 or Ed25519"
     return ""
 
 
-def _is_accepted(key: CertificatePublicKeyTypes) -> bool:
+def _is_accepted_key(key: CertificatePublicKeyTypes) -> bool:
     if isinstance(key, rsa.RSAPublicKey):
         return 2048 <= key.key_size <= 8192
     if isinstance(key, ec.EllipticCurvePublicKey):

@@ -1,4 +1,4 @@
-"""Copies objects and their fields, for code that may not change the object that it is given."""
+"""Copies protobuf messages and single fields, for code that must not change a shared or cached object."""
 
 from typing import TYPE_CHECKING, TypeVar
 
@@ -9,14 +9,14 @@ MessageT = TypeVar("MessageT", bound="Message")
 
 
 def copy_of(obj: MessageT) -> MessageT:
-    """A copy that shares nothing with `obj`."""
+    """Returns a deep copy of the message."""
     copy = type(obj)()
     copy.CopyFrom(obj)
     return copy
 
 
 def copy_field(field: str, target: MessageT, source: MessageT) -> None:
-    """Makes `target.field` what it is in `source`, and absent if it is absent there."""
+    """Copies a singular field from `source` to `target`. Clears it in `target` if `source` lacks it."""
     if not source.HasField(field):
         target.ClearField(field)
     elif source.DESCRIPTOR.fields_by_name[field].message_type is not None:

@@ -1,7 +1,9 @@
-"""Kubernetes' defaults, which are stored in the object so that every reader sees the same ones.
+"""Kubernetes' defaults for pods, and for other parts of objects that several kinds share.
 
-The defaults of a kind are in its strategy. Here are those of pods and of other parts that several kinds
-share. A default never replaces a given value; "" counts as absent, and so does 0 where Kubernetes has no
+Defaults are stored in the object, so that every reader sees the same values. Each kind sets its defaults in
+its module in `orchestra.objects.strategies`, which calls these functions. All of them work in place.
+
+A default never replaces a given value. "" counts as absent, and so does 0 where Kubernetes' Go type has no
 pointer. Source: Kubernetes' pkg/apis/*/v1/defaults.go.
 """
 
@@ -19,12 +21,16 @@ if TYPE_CHECKING:
     from orchestra.pb import resource, storage
 
 _FILE_MODE_DEFAULT = 0o644
-_PART = r"[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*"
-# A valid reference has a much shorter name and tag. Matching a megabyte would be a long pause.
+# One component of an image's repository path.
+_PATH_COMPONENT = r"[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*"
+# A valid image reference has a much shorter name and tag. Matching a megabyte would block the event loop.
 _IMAGE_NAME_CHARS_MAX = 1024
+# An image name without tag or digest: an optional registry and a path. It must not be a bare image ID.
 _REPOSITORY = lazy_pattern(
-    rf"(?![a-f0-9]{{64}}$)(?:(?:[-.\w]+|\[[\w:]+\])(?::\d+)?/)?{_PART}(?:/{_PART})*", re.ASCII
+    rf"(?![a-f0-9]{{64}}$)(?:(?:[-.\w]+|\[[\w:]+\])(?::\d+)?/)?{_PATH_COMPONENT}(?:/{_PATH_COMPONENT})*",
+    re.ASCII,
 )
+# The defaults of text fields, by the type of volume source and the field's name.
 _SOURCE_DEFAULTS: Mapping[str, Mapping[str, str]] = {
     "azureDisk": {"cachingMode": "ReadWrite", "fsType": "ext4", "kind": "Shared"},
     "hostPath": {"type": ""},
@@ -35,15 +41,15 @@ _SOURCE_DEFAULTS: Mapping[str, Mapping[str, str]] = {
 
 
 def set_pod_defaults(pod: core.Pod) -> None:
-    """The defaults of a pod: those of its spec, and some that templates do not get."""
+    """Sets the defaults of a pod: those of its spec, and some that pod templates do not get."""
     set_pod_spec_defaults(pod.spec)
     default_number(pod.spec, "enableServiceLinks", True)
     if pod.spec.terminationGracePeriodSeconds < 0:
         pod.spec.terminationGracePeriodSeconds = 1
     for container in (*pod.spec.containers, *pod.spec.initContainers):
-        _requests(container)
+        _set_request_defaults(container)
     if pod.spec.resources.limits or pod.spec.resources.requests:
-        _pod_resources(pod.spec)
+        _set_pod_resource_defaults(pod.spec)
     if pod.spec.hostNetwork:
         for container in (*pod.spec.containers, *pod.spec.initContainers):
             for port in container.ports:
@@ -51,41 +57,46 @@ def set_pod_defaults(pod: core.Pod) -> None:
                     port.hostPort = port.containerPort
 
 
-def _requests(container: core.Container) -> None:
+def _set_request_defaults(container: core.Container) -> None:
     """Sets missing requests to the limits.
 
-    Not in templates: the copied request would keep the limit from being lowered later.
+    Templates do not get this default: the copied request would prevent lowering the limit later.
     """
     for name, limit in container.resources.limits.items():
         if name not in container.resources.requests:
             container.resources.requests[name].CopyFrom(limit)
 
 
-def _pod_resources(spec: core.PodSpec) -> None:
-    """Completes the resources of the pod as a whole with the sums of its containers, or else its limits."""
+def _set_pod_resource_defaults(spec: core.PodSpec) -> None:
+    """Fills in missing pod-level requests and limits (`spec.resources`).
+
+    A missing request is the sum of the containers' requests, or else the pod-level limit. A missing limit for
+    huge pages is the sum of the containers' limits.
+    """
     from orchestra.objects.pods.resources import containers_amounts, is_pod_level
     from orchestra.objects.quantity import quantity_of_bytes, quantity_of_milli
 
     try:
-        asked, most = containers_amounts(spec, "requests"), containers_amounts(spec, "limits")
+        request_sums = containers_amounts(spec, "requests")
+        limit_sums = containers_amounts(spec, "limits")
     except ValueError:
-        # Validation reports the amount.
+        # Validation will report the malformed quantity.
         return
     requests = spec.resources.requests
     limits = spec.resources.limits
-    for name, amount in most.items():
+    for name, amount in limit_sums.items():
         if name.startswith("hugepages-") and name not in requests and name not in limits:
             limits[name].string = str(quantity_of_bytes(amount))
     for name, quantity in (("cpu", quantity_of_milli), ("memory", quantity_of_bytes)):
-        if limits and name in asked and name not in requests:
-            requests[name].string = str(quantity(asked[name]))
+        if limits and name in request_sums and name not in requests:
+            requests[name].string = str(quantity(request_sums[name]))
     for name, limit in limits.items():
         if name not in requests and is_pod_level(name):
             requests[name].CopyFrom(limit)
 
 
 def set_pod_spec_defaults(spec: core.PodSpec) -> None:
-    """The defaults of the spec of a pod or a template."""
+    """Sets the defaults that the specs of pods and of pod templates share."""
     default_text(spec, "restartPolicy", "Always")
     default_text(spec, "dnsPolicy", "ClusterFirst")
     default_text(spec, "schedulerName", "default-scheduler")
@@ -95,18 +106,18 @@ def set_pod_spec_defaults(spec: core.PodSpec) -> None:
         # serviceAccount is the deprecated name of serviceAccountName.
         spec.serviceAccountName = spec.serviceAccount = spec.serviceAccountName or spec.serviceAccount
     for volume in spec.volumes:
-        _volume(volume.volumeSource)
+        _set_volume_defaults(volume.volumeSource)
     for container in (*spec.containers, *spec.initContainers):
-        _container(container)
+        _set_container_defaults(container)
     for ephemeral in spec.ephemeralContainers:
-        _container(ephemeral.ephemeralContainerCommon)
+        _set_container_defaults(ephemeral.ephemeralContainerCommon)
 
 
-def _container(container: core.Container | core.EphemeralContainerCommon) -> None:
+def _set_container_defaults(container: core.Container | core.EphemeralContainerCommon) -> None:
     default_text(container, "terminationMessagePath", "/dev/termination-log")
     default_text(container, "terminationMessagePolicy", "File")
     if container.image:
-        default_text(container, "imagePullPolicy", _pull_policy(container.image))
+        default_text(container, "imagePullPolicy", _default_pull_policy(container.image))
     for port in container.ports:
         default_text(port, "protocol", "TCP")
     for variable in container.env:
@@ -114,14 +125,17 @@ def _container(container: core.Container | core.EphemeralContainerCommon) -> Non
             default_text(variable.valueFrom.fieldRef, "apiVersion", "v1")
     for probe in ("livenessProbe", "readinessProbe", "startupProbe"):
         if container.HasField(probe):
-            _probe(getattr(container, probe))
+            _set_probe_defaults(getattr(container, probe))
     for handler in ("postStart", "preStop"):
         if container.lifecycle.HasField(handler):
-            _http_get(getattr(container.lifecycle, handler))
+            _set_http_get_defaults(getattr(container.lifecycle, handler))
 
 
-def _pull_policy(image: str) -> str:
-    """Always for a valid reference with the tag `latest`, or with neither a tag nor a digest."""
+def _default_pull_policy(image: str) -> str:
+    """Returns the default pull policy of an image.
+
+    It is Always for a valid reference with the tag `latest`, or with neither a tag nor a digest.
+    """
     name, at, _ = image.partition("@")
     if len(name) > _IMAGE_NAME_CHARS_MAX:
         return "IfNotPresent"
@@ -130,7 +144,7 @@ def _pull_policy(image: str) -> str:
     return "Always" if is_latest and _REPOSITORY.fullmatch(name.removesuffix(":latest")) else "IfNotPresent"
 
 
-def _probe(probe: core.Probe) -> None:
+def _set_probe_defaults(probe: core.Probe) -> None:
     for field, value in (
         ("timeoutSeconds", 1),
         ("periodSeconds", 10),
@@ -139,25 +153,25 @@ def _probe(probe: core.Probe) -> None:
     ):
         if not getattr(probe, field):
             setattr(probe, field, value)
-    _http_get(probe.handler)
+    _set_http_get_defaults(probe.handler)
     if probe.handler.HasField("grpc") and not probe.handler.grpc.HasField("service"):
         probe.handler.grpc.service = ""
 
 
-def _http_get(handler: core.ProbeHandler | core.LifecycleHandler) -> None:
+def _set_http_get_defaults(handler: core.ProbeHandler | core.LifecycleHandler) -> None:
     if handler.HasField("httpGet"):
         default_text(handler.httpGet, "path", "/")
         default_text(handler.httpGet, "scheme", "HTTP")
 
 
-def _volume(source: core.VolumeSource) -> None:
+def _set_volume_defaults(source: core.VolumeSource) -> None:
     if not source.ListFields():
         source.emptyDir.SetInParent()
     set_source_defaults(source)
     if source.ephemeral.HasField("volumeClaimTemplate"):
         default_text(source.ephemeral.volumeClaimTemplate.spec, "volumeMode", "Filesystem")
     if source.HasField("image"):
-        default_text(source.image, "pullPolicy", _pull_policy(source.image.reference))
+        default_text(source.image, "pullPolicy", _default_pull_policy(source.image.reference))
     for name in ("secret", "configMap", "downwardAPI", "projected"):
         if source.HasField(name):
             default_number(getattr(source, name), "defaultMode", _FILE_MODE_DEFAULT)
@@ -172,34 +186,38 @@ def _volume(source: core.VolumeSource) -> None:
 
 
 def set_source_defaults(source: "core.VolumeSource | storage.PersistentVolumeSource") -> None:
-    """The defaults of the types of storage that pods and PersistentVolumes share."""
-    for field, given in source.ListFields():
+    """Sets the defaults of the volume sources that pods and PersistentVolumes share."""
+    for field, settings in source.ListFields():
         for name, value in _SOURCE_DEFAULTS.get(field.name, {}).items():
-            # For a disk of Azure, "" is a value.
-            if field.name != "azureDisk" or not given.HasField(name):
-                default_text(given, name, value)
+            # In azureDisk these fields are pointers in Go, so an explicit "" stays.
+            if field.name != "azureDisk" or not settings.HasField(name):
+                default_text(settings, name, value)
         if field.name == "azureDisk":
-            default_number(given, "readOnly", False)
+            default_number(settings, "readOnly", False)
 
 
 def set_device_claim_defaults(claim: "resource.DeviceClaim") -> None:
-    """The defaults of a claim on devices."""
+    """Sets the defaults of the device requests of a ResourceClaim or a ResourceClaimTemplate."""
     for request in claim.requests:
-        for wanted in (*([request.exactly] if request.HasField("exactly") else ()), *request.firstAvailable):
-            default_text(wanted, "allocationMode", "ExactCount")
-            if wanted.allocationMode == "ExactCount" and not wanted.count:
-                wanted.count = 1
-            for toleration in wanted.tolerations:
+        device_requests: list[resource.ExactDeviceRequest | resource.DeviceSubRequest] = []
+        if request.HasField("exactly"):
+            device_requests.append(request.exactly)
+        device_requests.extend(request.firstAvailable)
+        for device_request in device_requests:
+            default_text(device_request, "allocationMode", "ExactCount")
+            if device_request.allocationMode == "ExactCount" and not device_request.count:
+                device_request.count = 1
+            for toleration in device_request.tolerations:
                 default_text(toleration, "operator", "Equal")
 
 
 def default_text(message: Message, field: str, value: str) -> None:
-    """Sets a text that is absent or empty."""
+    """Sets a string field to `value` if it is absent or empty."""
     if not getattr(message, field):
         setattr(message, field, value)
 
 
 def default_number(message: Message, field: str, value: int) -> None:
-    """Sets a number that is absent."""
+    """Sets an integer or boolean field to `value` if it is absent. An explicit 0 or false stays."""
     if not message.HasField(field):
         setattr(message, field, value)

@@ -1,4 +1,8 @@
-"""The conditions of a CustomResourceDefinition, which its strategy, its controllers and every master read."""
+"""Reads and sets the status conditions of a CustomResourceDefinition.
+
+The kind's create and delete rules and the custom resource controllers set them. Each master reads Established
+to decide whether it serves the custom kind.
+"""
 
 from typing import Final, NamedTuple
 
@@ -8,15 +12,16 @@ from orchestra.pb.apiextensions import CustomResourceDefinition
 NAMES_ACCEPTED: Final = "NamesAccepted"
 ESTABLISHED: Final = "Established"
 TERMINATING: Final = "Terminating"
-# Holds a deleted definition until all objects of its kind are gone.
-CLEANUP: Final = "customresourcecleanup.apiextensions.k8s.io"
+# The finalizer that keeps a deleted definition until all objects of its kind are gone.
+CLEANUP_FINALIZER: Final = "customresourcecleanup.apiextensions.k8s.io"
 
 
 class Condition(NamedTuple):
-    """A condition without its time."""
+    """A status condition without its lastTransitionTime."""
 
     type: str
-    holds: bool
+    # Whether the condition's status is "True" rather than "False".
+    is_true: bool
     reason: str
     message: str
 
@@ -29,19 +34,19 @@ DELETION_PENDING: Final = Condition(
 )
 
 
-def holds(definition: CustomResourceDefinition, type_: str) -> bool:
-    """Whether the definition has a condition with the status True."""
+def is_condition_true(definition: CustomResourceDefinition, type_: str) -> bool:
+    """Whether the definition has the condition of this type with the status "True"."""
     return any(each.type == type_ and each.status == "True" for each in definition.status.conditions)
 
 
 def set_condition(definition: CustomResourceDefinition, condition: Condition, now_ns: int) -> None:
-    """Sets a condition in place. Its time changes only with its status."""
+    """Adds or replaces a condition in place. lastTransitionTime changes only if the status does."""
     conditions = definition.status.conditions
     found = next((each for each in conditions if each.type == condition.type), None)
     if found is None:
         found = conditions.add(type=condition.type)
-    if found.status != str(condition.holds):
+    if found.status != str(condition.is_true):
         found.lastTransitionTime.CopyFrom(time_from_ns(now_ns))
-    found.status = str(condition.holds)
+    found.status = str(condition.is_true)
     found.reason = condition.reason
     found.message = condition.message

@@ -1,4 +1,8 @@
-"""Puts an object into the API's oneof `api.Object` without decoding it and encoding it again.
+"""Wraps an encoded object in the gRPC message `api.Object`, without decoding and encoding it again.
+
+`api.Object`, the envelope, is a protobuf oneof with a field for each kind. Its wire format is that field's
+tag, the length and the object's bytes. The gRPC API and the masters' streams to the node agents use these
+functions to send stored objects as they are.
 
 Source: https://protobuf.dev/programming-guides/encoding
 """
@@ -8,14 +12,16 @@ from typing import Final
 from orchestra.base.varint import varint
 from orchestra.objects.kinds import KINDS, ApiObject, Kind, kind_of
 
+# Protobuf's wire type for embedded messages.
 _LENGTH_DELIMITED: Final = 2
 # The tag of each kind's field in api.Object. It has one or two bytes.
 _TAGS: Final = {kind: varint(kind.number << 3 | _LENGTH_DELIMITED) for kind in KINDS}
+# Field 1000 holds the objects of all custom kinds.
 _CUSTOM_TAG: Final = varint(1000 << 3 | _LENGTH_DELIMITED)
 
 
 def tag_of(kind: Kind) -> bytes:
-    """Returns the tag of the field of api.Object that holds a kind. All custom kinds share one."""
+    """Returns the tag of the field of api.Object that holds a kind. All custom kinds share one field."""
     return _TAGS.get(kind, _CUSTOM_TAG)
 
 

@@ -1,4 +1,8 @@
-"""Field selectors: `spec.nodeName=n1,status.phase!=Running`. Any field with one value can be selected."""
+"""Parses and evaluates field selectors, such as `spec.nodeName=n1,status.phase!=Running`.
+
+Lists and watches filter objects with them. Unlike in Kubernetes, any field with a single value can be
+selected here; `selectable_fields` restricts the REST API to the fields that Kubernetes supports.
+"""
 
 from collections.abc import Callable, Iterable
 from dataclasses import field as dataclass_field
@@ -18,22 +22,24 @@ SELECTOR_LENGTH_MAX: Final = 32_768
 _CACHED_LENGTH_MAX: Final = 1024
 
 
-class _Reader(NamedTuple):
-    # Returns the texts which the field's value is equal to.
+class _FieldReader(NamedTuple):
+    """How to read one selectable field from an object."""
+
+    # Returns the selector values that match the object. An unset number, for example, matches "" and "0".
     read: Callable[[Any], tuple[str, ...]]
-    # Whether the value is a string that the stored object contains as it is.
-    is_stored: bool = False
-    # The one field of the stored object on which the value depends, if there is such a field.
+    # Whether the value is a string that appears verbatim in the object's stored protobuf bytes.
+    is_stored_verbatim: bool = False
+    # The path of protobuf fields to the stored value. It is empty if no single stored field has the value.
     steps: tuple[str, ...] = ()
 
 
-# What Kubernetes selects by a name that is not the path of one value, by kind and name.
+# Kubernetes' selector names that are not the path of a single value, by kind and name.
 _DERIVED: Final = {
-    ("Event", "source"): _Reader(lambda event: (event.source.component or event.reportingComponent,)),
-    ("Job", "status.successful"): _Reader(lambda job: (str(job.status.succeeded),)),
-    ("Pod", "spec.host"): _Reader(lambda pod: (pod.spec.nodeName,), True, ("spec", "nodeName")),
+    ("Event", "source"): _FieldReader(lambda event: (event.source.component or event.reportingComponent,)),
+    ("Job", "status.successful"): _FieldReader(lambda job: (str(job.status.succeeded),)),
+    ("Pod", "spec.host"): _FieldReader(lambda pod: (pod.spec.nodeName,), True, ("spec", "nodeName")),
     # Kubernetes accepts this name, and gives it no value.
-    ("Pod", "status.podIPs"): _Reader(lambda _: ("",)),
+    ("Pod", "status.podIPs"): _FieldReader(lambda _: ("",)),
 }
 
 
@@ -48,27 +54,31 @@ class FieldRequirement:
     def matches(self, obj: Message) -> bool:
         """Whether the object meets the requirement.
 
-        Raises: BadRequest for a path that its kind does not have.
+        Raises: BadRequest if the object's kind has no such field.
         """
-        kind: Any = type(obj)
-        return (self.value in _reader(kind, self.path).read(obj)) is not self.negated
+        # `Any`, because mypy does not accept a message class as the key of a cache.
+        object_type: Any = type(obj)
+        return (self.value in _field_reader(object_type, self.path).read(obj)) is not self.negated
 
     def __str__(self) -> str:
         return f"{self.path}{'!=' if self.negated else '='}{_escaped(self.value)}"
 
 
 @dataclass(frozen=True, slots=True)
-class NameWindow(FieldRequirement):
-    """Requires a name that contains `value`, and a key in a range. No selector's text has this form.
+class NameRangeRequirement(FieldRequirement):
+    """Requires that the name contains `value`, and that the object's key is in a range.
 
-    A key is NAMESPACE/NAME, or the name alone. It counts as negated, because it gives the name no one value.
+    A key is NAMESPACE/NAME, or only the name for a cluster-scoped object. The selector syntax cannot express
+    this requirement: it comes from Orchestra's own list parameters nameContains, keyAfter and keyUpTo.
     """
 
     path: str = "metadata.name"
     value: str = ""
+    # True, so that `FieldSelector.exact` does not take `value` for the whole name.
     negated: bool = True
+    # The exclusive start of the range of keys.
     after: str = ""
-    # "" stands for no end.
+    # The inclusive end of the range, or "" for no end.
     up_to: str = ""
 
     def matches(self, obj: Any) -> bool:
@@ -86,15 +96,15 @@ def _group_exclusions(
 ) -> tuple[list[FieldRequirement], dict[str, set[str]]]:
     """Returns the requirements other than `!=`, and the values that `!=` excludes for each path.
 
-    An object can meet thousands of `!=` for one path, and a set tests them all at once.
+    A selector may have thousands of `!=` for one path, and a set tests them all at once.
     """
     others: list[FieldRequirement] = []
     excluded: dict[str, set[str]] = {}
-    for one in dict.fromkeys(requirements):
-        if one.negated and not isinstance(one, NameWindow):
-            excluded.setdefault(one.path, set()).add(one.value)
+    for requirement in dict.fromkeys(requirements):
+        if requirement.negated and not isinstance(requirement, NameRangeRequirement):
+            excluded.setdefault(requirement.path, set()).add(requirement.value)
         else:
-            others.append(one)
+            others.append(requirement)
     return others, excluded
 
 
@@ -103,7 +113,7 @@ class FieldSelector:
     """Matches objects that meet every requirement. str() is the canonical text."""
 
     requirements: tuple[FieldRequirement, ...] = ()
-    # What `_group_exclusions` returns for them.
+    # The requirements other than `!=`, and the values that `!=` excludes for each path.
     grouped: tuple[list[FieldRequirement], dict[str, set[str]]] = dataclass_field(
         init=False, compare=False, repr=False
     )
@@ -114,48 +124,59 @@ class FieldSelector:
     def matches(self, obj: Message) -> bool:
         """Whether the object meets every requirement.
 
-        Raises: BadRequest for a path that its kind does not have.
+        Raises: BadRequest if the object's kind lacks one of the fields.
         """
-        kind: Any = type(obj)
+        object_type: Any = type(obj)
         others, excluded = self.grouped
-        for one in others:
-            if not one.matches(obj):
+        for requirement in others:
+            if not requirement.matches(obj):
                 return False
-        return all(values.isdisjoint(_reader(kind, path).read(obj)) for path, values in excluded.items())
+        return all(
+            values.isdisjoint(_field_reader(object_type, path).read(obj)) for path, values in excluded.items()
+        )
 
     @property
     def everything(self) -> bool:
-        """Whether it matches every object."""
+        """Whether the selector matches every object."""
         return not self.requirements
 
     def check(self, message_type: type[Message]) -> None:
-        """Checks that the kind has the fields.
-
-        Raises: BadRequest for a path that it does not have.
-        """
-        kind: Any = message_type
-        for one in self.requirements:
-            _reader(kind, one.path)
+        """Raises BadRequest if objects of this type lack one of the selected fields."""
+        object_type: Any = message_type
+        for requirement in self.requirements:
+            _field_reader(object_type, requirement.path)
 
     def exact(self, path: str) -> str | None:
-        """The value that a field must have, None if it can have several. Indexes are looked up by it."""
-        for one in self.requirements:
-            if one.path == path and not one.negated:
-                return one.value
+        """Returns the value that a field must equal, or None. Callers look that value up in an index."""
+        for requirement in self.requirements:
+            if requirement.path == path and not requirement.negated:
+                return requirement.value
         return None
 
-    def texts(self, message_type: type[Message]) -> list[str]:
-        """Strings that every matching object has stored. Raises: BadRequest as check() does."""
-        kind: Any = message_type
+    def required_substrings(self, message_type: type[Message]) -> list[str]:
+        """Returns strings that appear verbatim in the stored bytes of every matching object.
+
+        A list can skip objects that lack them without decoding. Raises: BadRequest as check() does.
+        """
+        object_type: Any = message_type
         return [
-            one.value for one in self.requirements if _reader(kind, one.path).is_stored and not one.negated
+            requirement.value
+            for requirement in self.requirements
+            if _field_reader(object_type, requirement.path).is_stored_verbatim and not requirement.negated
         ]
 
     def stored_fields(self, message_type: type[Message]) -> list[tuple[str, ...]] | None:
-        """The paths of the stored fields that decide a match, or None if something else does too."""
-        kind: Any = message_type
-        paths = [_reader(kind, one.path).steps for one in self.requirements]
-        paths += [("metadata", "namespace") for one in self.requirements if isinstance(one, NameWindow)]
+        """Returns the paths of the protobuf fields that suffice to evaluate the selector.
+
+        Returns None if a selected value is computed, or is not in the stored bytes.
+        """
+        object_type: Any = message_type
+        paths = [_field_reader(object_type, requirement.path).steps for requirement in self.requirements]
+        paths += [
+            ("metadata", "namespace")
+            for requirement in self.requirements
+            if isinstance(requirement, NameRangeRequirement)
+        ]
         return paths if all(paths) else None
 
     def __str__(self) -> str:
@@ -163,11 +184,13 @@ class FieldSelector:
 
 
 def parse_field_selector(text: str, message_type: type[Message] | None = None) -> FieldSelector:
-    """The selector of `metadata.name=web,status.phase!=Running`; "" matches everything.
+    """Parses a selector such as `metadata.name=web,status.phase!=Running`. "" matches everything.
 
-    An unset field equals "" (a flag also false, a number also 0). In values \\\\, \\, and \\= stand for
-    themselves. message_type: check() against it.
-    Raises: BadRequest with what is wrong and where. Bound: 32768 characters.
+    An unset field equals "". An unset boolean also equals false, and an unset number 0. In a value, a
+    backslash escapes a backslash, a comma or an equals sign. With `message_type`, the fields must exist in
+    that type.
+
+    Raises: BadRequest that says what is wrong and where, also beyond SELECTOR_LENGTH_MAX characters.
     """
     if len(text) > SELECTOR_LENGTH_MAX:
         raise BadRequest(f"the field selector is longer than {SELECTOR_LENGTH_MAX} characters")
@@ -178,7 +201,7 @@ def parse_field_selector(text: str, message_type: type[Message] | None = None) -
 
 
 def _parse_selector(text: str, message_type: type[Message] | None) -> FieldSelector:
-    selector = FieldSelector(tuple(_parse(term, text) for term in _split(text) if term.strip()))
+    selector = FieldSelector(tuple(_parse_requirement(term, text) for term in _split(text) if term.strip()))
     if message_type is not None:
         selector.check(message_type)
     return selector
@@ -201,7 +224,8 @@ def _split(text: str) -> Iterable[str]:
     yield term
 
 
-def _parse(term: str, text: str) -> FieldRequirement:
+def _parse_requirement(term: str, text: str) -> FieldRequirement:
+    """Parses one requirement. `text` is the whole selector, for error messages."""
     path, equals, value = term.partition("=")
     negated = path.endswith("!")
     path = path.removesuffix("!").strip()
@@ -238,7 +262,8 @@ def _escaped(value: str) -> str:
 
 
 @lru_cache(maxsize=1024)
-def _reader(message_type: type[Message], path: str) -> _Reader:
+def _field_reader(message_type: type[Message], path: str) -> _FieldReader:
+    """Returns the reader of the field at a JSON path. Raises: BadRequest unless that is a single value."""
     if derived := _DERIVED.get((message_type.DESCRIPTOR.name, path)):
         return derived
     schema = schema_of(message_type)
@@ -248,23 +273,24 @@ def _reader(message_type: type[Message], path: str) -> _Reader:
     for name in names:
         if field is not None:
             if field.schema is None:
-                raise _no_field(message_type, path, f'"{field.name}" has no fields')
+                raise _no_such_field(message_type, path, f'"{field.name}" has no fields')
             schema = field.schema
         found = schema.by_name.get(name)
         if found is None:
-            meant = nearest(name, list(schema.by_name))
-            hint = f', did you mean "{meant}"?' if meant else ""
-            raise _no_field(message_type, path, f'there is no "{name[:64]}"{hint}')
-        if found.many or found.mapping:
-            raise _no_field(message_type, path, f'"{name}" is not a single value')
+            suggestion = nearest(name, list(schema.by_name))
+            hint = f', did you mean "{suggestion}"?' if suggestion else ""
+            raise _no_such_field(message_type, path, f'there is no "{name[:64]}"{hint}')
+        if found.is_list or found.is_map:
+            raise _no_such_field(message_type, path, f'"{name}" is not a single value')
         field = found
-        steps.extend((*field.via, name))
+        steps.extend((*field.inline_path, name))
     if field is None or field.schema is not None or field.shape in (Shape.RAW, Shape.JSON_SCHEMA):
-        raise _no_field(message_type, path, f'"{names[-1]}" is an object: name one of its fields')
-    return _reading(tuple(steps), field)
+        raise _no_such_field(message_type, path, f'"{names[-1]}" is an object: name one of its fields')
+    return _new_field_reader(tuple(steps), field)
 
 
-def _reading(steps: tuple[str, ...], field: Field) -> _Reader:
+def _new_field_reader(steps: tuple[str, ...], field: Field) -> _FieldReader:
+    """Builds the reader of `field`, to which the protobuf fields `steps` lead."""
     *parents, last = steps
     unset: tuple[str, ...] = ("",)
     if field.shape is Shape.BOOL:
@@ -284,12 +310,15 @@ def _reading(steps: tuple[str, ...], field: Field) -> _Reader:
         value = value_to_json(shape, value)
         if value is None:
             return unset
-        return (("true" if value else "false") if isinstance(value, bool) else str(value),)
+        if isinstance(value, bool):
+            return ("true" if value else "false",)
+        return (str(value),)
 
     if steps == ("metadata", "resourceVersion"):
-        return _Reader(read)
-    return _Reader(read, shape is Shape.STRING, steps)
+        # The resourceVersion is the store's revision of the key. It is not in the stored bytes.
+        return _FieldReader(read)
+    return _FieldReader(read, shape is Shape.STRING, steps)
 
 
-def _no_field(message_type: type[Message], path: str, why: str) -> BadRequest:
+def _no_such_field(message_type: type[Message], path: str, why: str) -> BadRequest:
     return BadRequest(f'field selector: {message_type.DESCRIPTOR.name} has no field "{path[:200]}": {why}')

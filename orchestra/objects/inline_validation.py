@@ -1,6 +1,9 @@
-"""Lets an event loop try a validation itself, and learn early that it belongs into a thread.
+"""Runs a validation on the event loop, and aborts it early if it is so expensive that it needs a thread.
 
-Most validations take microseconds, and a thread would cost more. With a schema, a few take seconds.
+Most validations take microseconds, less than a handover to a thread. But a few take seconds: those against a
+custom resource's schema, and those that compile CEL expressions. So the write path first calls `run_inline`.
+The schema validator and the CEL compiler read IS_INLINE, and raise TooSlowForInline when they exceed a small
+budget. The write path then repeats the validation in a thread.
 """
 
 from collections.abc import Callable
@@ -9,17 +12,18 @@ from typing import Final, TypeVar
 
 T = TypeVar("T")
 
-IS_HURRIED: Final = ContextVar("is_hurried", default=False)
+# True during a call of `run_inline`.
+IS_INLINE: Final = ContextVar("is_inline", default=False)
 
 
-class NeedsTime(Exception):
-    """A validation inside quickly() has given up. It has changed nothing."""
+class TooSlowForInline(Exception):
+    """A validation inside `run_inline` has exceeded its budget. It has changed nothing."""
 
 
-def quickly(validate: Callable[..., T], *arguments: object) -> T:
-    """Calls a function in which schemas get some ten milliseconds. Raises: NeedsTime."""
-    token = IS_HURRIED.set(True)
+def run_inline(validate: Callable[..., T], *arguments: object) -> T:
+    """Calls `validate` with a budget of some tens of milliseconds. Raises: TooSlowForInline."""
+    token = IS_INLINE.set(True)
     try:
         return validate(*arguments)
     finally:
-        IS_HURRIED.reset(token)
+        IS_INLINE.reset(token)

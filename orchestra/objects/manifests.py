@@ -1,6 +1,8 @@
-"""Reads manifests: YAML or JSON text to objects, and all mistakes with their lines.
+"""Loads manifests: decodes YAML or JSON text into objects, and reports every problem with its line number.
 
-Works on bytes, from a file, standard input or the network.
+Objects of built-in kinds are validated here as the API server would validate a create, so that a user sees
+all problems of a file before anything is sent. The command line, the watched folder of `orchestra up` and the
+loader of static pods call `load_documents`. It takes bytes, and does no I/O.
 """
 
 import json
@@ -24,15 +26,16 @@ from orchestra.objects.syntax.documents import BYTES_MAX, read_documents
 from orchestra.objects.syntax.tree import Budget, Document, Node, TreePath, Unreadable, unreadable_document
 from orchestra.pb import meta
 
-__all__ = ["BYTES_MAX", "ManifestObject", "ManifestResult", "Problem", "load_documents"]
+__all__ = ["BYTES_MAX", "ManifestObject", "ManifestProblem", "ManifestResult", "load_documents"]
 
 PROBLEMS_MAX = 200
 PATH_LENGTH_MAX = 512
 MESSAGE_LENGTH_MAX = 1024
 
+# One step of a field path: a name, or an index or a map key in brackets.
 _STEP = re.compile(r"([^.\[\]]+)|\[([^\]]*)\]")
 _QUOTES_HINT = "put it in quotes"
-# Only a master compiles the expressions of these kinds.
+# These kinds contain CEL expressions, which only a master compiles and checks.
 _WITH_CEL = (
     kinds.CUSTOM_RESOURCE_DEFINITION,
     kinds.MUTATING_WEBHOOK_CONFIGURATION,
@@ -42,11 +45,13 @@ _WITH_CEL = (
 
 
 @dataclass(frozen=True, slots=True)
-class Problem:
-    """One mistake in a manifest. str() is `web.yaml:14: spec.replicas: must be …`."""
+class ManifestProblem:
+    """An error or a warning about a manifest. str() is `web.yaml:14: spec.replicas: must be …`."""
 
+    # The name of the file or other input.
     source: str
     line: int
+    # The field's path, or "" if the problem is not about a field.
     path: str
     message: str
 
@@ -57,44 +62,46 @@ class Problem:
 
 @dataclass(frozen=True, slots=True)
 class ManifestObject:
-    """An object as it is written, without defaults, and its position."""
+    """An object as the manifest has it, without defaults, and its position in the text."""
 
-    # A message, or the JSON value of a custom object.
+    # A protobuf message, or the JSON value of a custom object.
     obj: Any
     source: str
     line: int
-    # Its JSON form.
+    # The object's JSON form.
     data: Any = field(default=None, compare=False, repr=False)
-    # For an object that only a master can check wholly: its values with their lines, and its place in a list.
+    # The object's syntax tree, with line numbers. It is kept only for objects that a master may still find
+    # invalid (custom objects and those with CEL), so that the master's errors can be given lines.
     node: Node | None = field(default=None, compare=False, repr=False)
+    # Where the object is in its document, such as ("items", 2) in a List. It is empty at the top level.
     path: TreePath = field(default=(), compare=False, repr=False)
 
-    def problem(self, path: TreePath, message: str) -> Problem:
-        """A mistake in one of the object's fields."""
+    def problem(self, path: TreePath, message: str) -> ManifestProblem:
+        """Returns a problem that is located at one of the object's fields."""
         line = self.line if self.node is None else self.node.line_at(path)
         return _problem(self.source, line, render_path((*self.path, *path)), message)
 
 
 @dataclass(frozen=True, slots=True)
 class ManifestResult:
-    """The correct objects, and the mistakes of the others, both in the order of the text.
-
-    warnings: fields of correct objects that do not work as they look.
-    is_whole: False if reading stopped early, so that more objects may follow.
-    """
+    """The valid objects, and the errors of the invalid ones, both in the order of the text."""
 
     objects: tuple[ManifestObject, ...] = ()
-    problems: tuple[Problem, ...] = ()
-    warnings: tuple[Problem, ...] = ()
+    problems: tuple[ManifestProblem, ...] = ()
+    # Findings that do not make an object invalid, such as a field that has no effect.
+    warnings: tuple[ManifestProblem, ...] = ()
+    # False if loading stopped early, so that the text may have more objects.
     is_whole: bool = True
 
 
 @dataclass(frozen=True, slots=True)
 class _Item:
-    """One object in a document. data: its value, with apiVersion and kind from the list around it."""
+    """One object in a document: the document itself, or an item of a list in it."""
 
     node: Node
+    # The object's JSON value. An item of a typed list inherits apiVersion and kind from the list.
     data: Any
+    # The path from the document's root to the object.
     path: TreePath
 
 
@@ -107,25 +114,28 @@ def load_documents(
     partial: bool = False,
     custom: bool = False,
 ) -> ManifestResult:
-    """Reads all objects of a text, with any number of documents. Mistakes are returned, never raised.
+    """Loads all objects of a text with any number of documents. Problems are returned, never raised.
 
-    by_name: the caller needs only kinds, namespaces and names; mistakes elsewhere are not reported.
-    Without `strict`, an unknown field is left out with a warning, and is no mistake.
-    partial: an object may be a part of one, for server-side apply. The rules of its kind do not apply.
-    custom: a kind in another API group is no mistake. Its `obj` is a plain JSON value, which `Client` takes,
-    and of which only the metadata is checked.
-    Bound: 16 MiB of text, 64 levels, 250,000 values in a document, 100,000 more by aliases, 200 mistakes.
+    source: the name of the input, for messages.
+    by_name: the caller needs only kinds, namespaces and names, so problems elsewhere are not reported.
+    strict: an unknown field is an error. Otherwise the field is left out, with a warning.
+    partial: an object may be incomplete, as for server-side apply. The rules of its kind are not checked.
+    custom: a kind of an API group that is not built in is accepted. Its `obj` is a plain JSON value, which
+    the API client takes as it is. Only its metadata is checked.
+
+    Limits: 16 MiB of text, 64 levels, 250,000 values in a document, 100,000 more through YAML aliases, and
+    200 problems.
     """
     loader = _Loader(source, by_name, strict, partial, custom)
     budget = Budget()
     is_whole = True
     try:
         for document in read_documents(data, budget):
-            is_whole = loader.take(document)
+            is_whole = loader.add_document(document)
             if not is_whole:
                 break
     except Unreadable as unreadable:
-        loader.take(unreadable_document(unreadable))
+        loader.add_document(unreadable_document(unreadable))
     return ManifestResult(
         tuple(loader.objects),
         tuple(loader.problems),
@@ -135,36 +145,37 @@ def load_documents(
 
 
 class _Loader:
-    """Collects the objects and mistakes of one source."""
+    """Collects the objects, errors and warnings of one input. `load_documents` explains the options."""
 
     def __init__(self, source: str, by_name: bool, strict: bool, partial: bool, custom: bool) -> None:
         self.objects: list[ManifestObject] = []
-        self.problems: list[Problem] = []
-        self.warnings: list[Problem] = []
+        self.problems: list[ManifestProblem] = []
+        self.warnings: list[ManifestProblem] = []
         self._source = source
         self._by_name = by_name
         self._strict = strict
         self._custom = custom
-        self._is_whole = not (by_name or partial)
+        self._expects_complete_objects = not (by_name or partial)
 
-    def take(self, document: Document) -> bool:
-        """Adds one document. Returns False when there are too many mistakes to go on."""
+    def add_document(self, document: Document) -> bool:
+        """Adds the objects of one document. Returns False if there are too many problems to continue."""
         first = len(self.problems)
         # Paths with syntax errors.
         invalid = set[TreePath]()
         for problem in document.problems:
-            # A second `kind` shows that a separator is missing, and with it a whole object.
+            # A duplicate key is only a warning. But a second `kind` shows that a `---` is missing, so that a
+            # whole object would be lost.
             if problem.is_duplicate and not (self._strict and problem.path == ("kind",)):
                 if len(self.warnings) < PROBLEMS_MAX:
                     message = f"{problem.message}; the last value counts"
                     self.warnings.append(self._problem(problem.line, render_path(problem.path), message))
                 continue
-            self._add(problem.line, render_path(problem.path), problem.message)
+            self._add_problem(problem.line, render_path(problem.path), problem.message)
             invalid.add(problem.path)
         if document.root is not None:
             for item in self._items(document.root):
                 is_valid = not any(path[: len(item.path)] == item.path for path in invalid)
-                self._take_item(document.root, item, is_valid)
+                self._add_item(document.root, item, is_valid)
                 if len(self.problems) >= PROBLEMS_MAX:
                     break
         self.problems[first:] = sorted(self.problems[first:], key=lambda problem: problem.line)
@@ -172,17 +183,17 @@ class _Loader:
             return True
         del self.problems[PROBLEMS_MAX:]
         last = self.problems[-1].line
-        self._add(last, "", f"{PROBLEMS_MAX} mistakes or more: the rest was not checked")
+        self._add_problem(last, "", f"{PROBLEMS_MAX} mistakes or more: the rest was not checked")
         return False
 
-    def _add(self, line: int, path: str, message: str) -> None:
+    def _add_problem(self, line: int, path: str, message: str) -> None:
         self.problems.append(self._problem(line, path, message))
 
-    def _problem(self, line: int, path: str, message: str) -> Problem:
+    def _problem(self, line: int, path: str, message: str) -> ManifestProblem:
         return _problem(self._source, line, path, message)
 
     def _items(self, root: Node) -> Iterator[_Item]:
-        """The object of a document, or all objects of a list, also of lists inside it."""
+        """Yields the document's object, or all items if it is a list, including those of nested lists."""
         pending = [_Item(root, root.value, ())]
         while pending:
             item = pending.pop()
@@ -193,24 +204,26 @@ class _Loader:
                 pending.extend(reversed(members))
 
     def _list_items(self, item: _Item) -> list[_Item] | None:
-        """The items of a List or a typed list, as DeploymentList; None for any other object."""
+        """Returns the items of a List or of a typed list such as DeploymentList, otherwise None."""
         name = item.data.get("kind") if isinstance(item.data, dict) else None
         if not isinstance(name, str) or not name.endswith("List"):
             return None
         is_custom_list = self._custom and is_custom({**item.data, "kind": name.removesuffix("List")})
         kind = None if is_custom_list else kinds.BY_NAME.get(name.removesuffix("List"))
         # The name of a custom kind may itself end with "List".
-        if name != "List" and kind is None and not (is_custom_list and _has_only_items(item.data)):
+        if name != "List" and kind is None and not (is_custom_list and _looks_like_list(item.data)):
             return None
         members = item.node.members.get("items")
         if members is None or members.value is None:
             return []
         path = (*item.path, "items")
         if not isinstance(members.value, list):
-            self._add(item.node.line_at(("items",)), render_path(path), "expected a list of objects")
+            self._add_problem(item.node.line_at(("items",)), render_path(path), "expected a list of objects")
             return []
-        form = kind and (view_for(item.data.get("apiVersion"), kind.kind) or kind)
-        implied = {"apiVersion": form.api_version, "kind": form.kind} if form else {}
+        # The items may leave out apiVersion and kind. A list may have another apiVersion than the stored kind
+        # (a view, such as autoscaling/v1), and its items then have that version too.
+        resource = kind and (view_for(item.data.get("apiVersion"), kind.kind) or kind)
+        implied = {"apiVersion": resource.api_version, "kind": resource.kind} if resource else {}
         if is_custom_list:
             implied = {"apiVersion": item.data["apiVersion"], "kind": name.removesuffix("List")}
         return [
@@ -222,75 +235,93 @@ class _Loader:
             for index, node in enumerate(members.items)
         ]
 
-    def _take_item(self, root: Node, item: _Item, is_valid: bool) -> None:
+    def _add_item(self, root: Node, item: _Item, is_valid: bool) -> None:
+        """Decodes and validates one object. `is_valid` is False if it has a syntax error."""
         data = item.data
-        is_plain = self._custom and isinstance(data, dict) and is_custom(data)
-        decoder = _decode_custom if is_plain else decode_manifest
+        is_custom_object = self._custom and isinstance(data, dict) and is_custom(data)
+        decoder = _decode_custom if is_custom_object else decode_manifest
         obj, problems = decoder(data)
         if problems and not self._strict:
-            every = problems
-            (obj, problems) = decoder(item.data, strict=False)
-            for unknown in [one for one in every if one not in problems][: PROBLEMS_MAX - len(self.warnings)]:
+            # Unknown fields are the problems that only the strict decoding has.
+            strict_problems = problems
+            obj, problems = decoder(item.data, strict=False)
+            for unknown in [one for one in strict_problems if one not in problems][
+                : PROBLEMS_MAX - len(self.warnings)
+            ]:
                 path = (*item.path, *unknown.path)
                 self.warnings.append(self._problem(root.line_at(path), render_path(path), unknown.message))
-                data = without(data, unknown.path)
+                data = without_field(data, unknown.path)
         if self._by_name:
-            # Mistakes in metadata and at the top level count: they may hide the namespace, and the name would
-            # then refer to another object.
+            # Problems in the metadata and at the top level still count: they may hide the namespace, and the
+            # name would then refer to another object.
             problems = tuple(one for one in problems if len(one.path) < 2 or one.path[0] == "metadata")
         for problem in problems:
             path = (*item.path, *problem.path)
-            message = problem.message if problem.sensitive else with_quotes(problem.message, root.at(path))
-            self._add(root.line_at(path), render_path(path), message)
+            message = (
+                problem.message if problem.sensitive else with_quoting_hint(problem.message, root.at(path))
+            )
+            self._add_problem(root.line_at(path), render_path(path), message)
         if obj is None:
             return
-        if is_plain:
-            found_custom = ManifestObject(data, self._source, item.node.line, data, item.node, item.path)
+        if is_custom_object:
+            custom_object = ManifestObject(data, self._source, item.node.line, data, item.node, item.path)
             # Of a custom object, only the metadata has been decoded.
             metadata = cast("meta.ObjectMeta", obj)
-            if not problems and not (metadata.name or (metadata.generateName and self._is_whole)):
-                self.problems.append(found_custom.problem(("metadata", "name"), "is missing"))
+            if not problems and not (
+                metadata.name or (metadata.generateName and self._expects_complete_objects)
+            ):
+                self.problems.append(custom_object.problem(("metadata", "name"), "is missing"))
             elif not problems and is_valid:
-                self.objects.append(found_custom)
+                self.objects.append(custom_object)
             return
         undecoded = [(*item.path, *problem.path) for problem in problems]
-        found = validate_create(_as_created(obj), compiles=False) if self._is_whole else _check_name(obj)
+        if self._expects_complete_objects:
+            found = validate_create(_as_created(obj), compiles=False)
+        else:
+            found = _check_name(obj)
+        # A lenient violation breaks a rule that earlier releases did not enforce. It is only a warning.
         violations = [each for each in found if not each.lenient]
         for violation in violations:
-            path = (*item.path, *_steps(violation.path))
+            path = (*item.path, *_parse_path(violation.path))
             if not undecoded or _is_independent(root, path, violation, undecoded):
-                self._add(root.line_at(path), render_path(path), violation.message)
+                self._add_problem(root.line_at(path), render_path(path), violation.message)
         if not violations and not problems and is_valid:
             node = item.node if kinds.kind_of(obj) in _WITH_CEL else None
             self.objects.append(ManifestObject(obj, self._source, item.node.line, data, node, item.path))
-            warnings = found + warnings_of(obj) if self._is_whole else []
+            warnings = found + warnings_of(obj) if self._expects_complete_objects else []
             for warning in warnings[: PROBLEMS_MAX - len(self.warnings)]:
-                path = (*item.path, *_steps(warning.path))
+                path = (*item.path, *_parse_path(warning.path))
                 self.warnings.append(self._problem(root.line_at(path), render_path(path), warning.message))
 
 
-def _problem(source: str, line: int, path: str, message: str) -> Problem:
-    # A key or an anchor can be as long as the text itself.
-    return Problem(source, line, _cut(path, PATH_LENGTH_MAX), _cut(message, MESSAGE_LENGTH_MAX))
+def _problem(source: str, line: int, path: str, message: str) -> ManifestProblem:
+    # The path and the message quote keys and YAML anchors, which can be as long as the whole text.
+    return ManifestProblem(
+        source, line, _truncate(path, PATH_LENGTH_MAX), _truncate(message, MESSAGE_LENGTH_MAX)
+    )
 
 
 def _decode_custom(data: Any, *, strict: bool = True) -> tuple[Any, tuple[FieldProblem, ...]]:
-    """As `decode_manifest`, for a custom object. It decodes only the metadata."""
+    """The counterpart of `decode_manifest` for a custom object. It decodes and returns only the metadata."""
     decoded = decode(meta.ObjectMeta, data.get("metadata") or {}, strict=strict)
     return decoded.message, tuple(replace(one, path=("metadata", *one.path)) for one in decoded.problems)
 
 
-def without(data: Any, path: TreePath) -> Any:
-    """An object's JSON form without one field. Aliases may share its parts, so that these are copied."""
+def without_field(data: Any, path: TreePath) -> Any:
+    """Returns a JSON value without the field at `path`.
+
+    The containers along the path are copied, because YAML aliases may share them with other objects.
+    """
     rest = data.copy()
     if len(path) == 1:
         del rest[path[0]]
     else:
-        rest[path[0]] = without(data[path[0]], path[1:])
+        rest[path[0]] = without_field(data[path[0]], path[1:])
     return rest
 
 
-def _has_only_items(data: dict[str, Any]) -> bool:
+def _looks_like_list(data: dict[str, Any]) -> bool:
+    """Whether a manifest looks like a list: it has `items`, and no name."""
     metadata = data.get("metadata")
     return "items" in data and not (isinstance(metadata, dict) and {"name", "generateName"} & set(metadata))
 
@@ -300,9 +331,9 @@ def _check_name(obj: kinds.ApiObject) -> list[Violation]:
 
 
 def _is_independent(root: Node, path: TreePath, violation: Violation, undecoded: list[TreePath]) -> bool:
-    """Whether a violation is no consequence of fields that could not be decoded.
+    """Whether a violation is not merely a consequence of the `undecoded` fields, which failed to decode.
 
-    For a misspelt `comand`, that `command` is missing is not reported too.
+    For a misspelt `comand`, this avoids a second error that `command` is missing.
     """
     if violation.reason == "FieldValueNotFound" or root.at(path) is None:
         return False
@@ -310,18 +341,21 @@ def _is_independent(root: Node, path: TreePath, violation: Violation, undecoded:
 
 
 def _as_created(obj: kinds.ApiObject) -> kinds.ApiObject:
-    """The object as a create would store it, for validation."""
+    """Returns a copy of the object as a create would store it, for validation."""
     trial = copy_of(obj)
     set_defaults(trial)
     return prepare_create(trial, now_ns=0, uid="0", name_suffix="00000")
 
 
-def _cut(text: str, length_max: int) -> str:
+def _truncate(text: str, length_max: int) -> str:
     return text if len(text) <= length_max else text[: length_max - 1] + "…"
 
 
-def with_quotes(message: str, node: Node | None) -> str:
-    """Adds to "put it in quotes" the word to write, as it stands in the text and not as YAML reads it."""
+def with_quoting_hint(message: str, node: Node | None) -> str:
+    """Completes a message that ends with "put it in quotes" with the quoted value to write.
+
+    The value is spelt as in the manifest, which may differ from what YAML reads it as: `1.10` is read as 1.1.
+    """
     if node is None or not node.text or not message.endswith(_QUOTES_HINT):
         return message
     read_as = json.dumps(node.value)
@@ -331,8 +365,8 @@ def with_quotes(message: str, node: Node | None) -> str:
     return f"expected a string, got {node.text[:64]}, which YAML reads as {read_as}: {_QUOTES_HINT}: {quoted}"
 
 
-def _steps(path: str) -> TreePath:
-    """Parses a violation's path, as `spec.containers[0].limits[cpu]`."""
+def _parse_path(path: str) -> TreePath:
+    """Parses a violation's path, such as `spec.containers[0].limits[cpu]`."""
     steps: list[str | int] = []
     for found in _STEP.finditer(path):
         name, bracket = found.groups()

@@ -1,4 +1,7 @@
-"""Checks the syntax of names. Each function returns what is wrong, in Kubernetes' words, or None.
+"""Checks the syntax of names, label keys and values, paths and ports.
+
+Each check is named after the syntax that it checks. It returns an error message in Kubernetes' wording, or
+None if the value is valid. Validation and the command line's flags use these checks.
 
 Source: Kubernetes, apimachinery/pkg/util/validation and api/validate/content.
 """
@@ -7,7 +10,8 @@ import re
 
 from orchestra.base.lazy_patterns import lazy_pattern
 
-# If any node has this label with "true", only such nodes run the proxy. One with "false" never does.
+# The node label that selects where the Ingress and Gateway proxy runs. If any node has it with "true", only
+# such nodes run the proxy. A node with "false" never does.
 PROXY_LABEL = "orchestra.dev/proxy"
 LABEL_LENGTH_MAX = 63
 SUBDOMAIN_LENGTH_MAX = 253
@@ -31,32 +35,33 @@ def _too_long(limit: int) -> str:
     return f"must be no more than {limit} characters"
 
 
-def _syntax(rule: str, pattern: re.Pattern[str], *examples: str) -> str:
+def _regex_error(rule: str, pattern: re.Pattern[str], *examples: str) -> str:
+    """Formats an error as Kubernetes' RegexError does, including its double space."""
     quoted = ",  or ".join(f"'{example}'" for example in examples)
     return f"{rule} (e.g. {quoted}, regex used for validation is '{pattern.pattern}')"
 
 
-_DNS_LABEL_ERROR = _syntax(
+_DNS_LABEL_ERROR = _regex_error(
     "a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', "
     "and must start and end with an alphanumeric character",
     _DNS_LABEL,
     "my-name",
     "123-abc",
 )
-_DNS_1035_LABEL_ERROR = _syntax(
+_DNS_1035_LABEL_ERROR = _regex_error(
     "a DNS-1035 label must consist of lower case alphanumeric characters or '-', "
     "start with an alphabetic character, and end with an alphanumeric character",
     _DNS_1035_LABEL,
     "my-name",
     "abc-123",
 )
-_DNS_SUBDOMAIN_ERROR = _syntax(
+_DNS_SUBDOMAIN_ERROR = _regex_error(
     "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', "
     "and must start and end with an alphanumeric character",
     _DNS_SUBDOMAIN,
     "example.com",
 )
-_NAME_PART_ERROR = _syntax(
+_NAME_PART_ERROR = _regex_error(
     "must consist of alphanumeric characters, '-', '_' or '.', "
     "and must start and end with an alphanumeric character",
     _QUALIFIED,
@@ -64,7 +69,7 @@ _NAME_PART_ERROR = _syntax(
     "my.name",
     "123-abc",
 )
-_LABEL_VALUE_ERROR = _syntax(
+_LABEL_VALUE_ERROR = _regex_error(
     "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', "
     "and must start and end with an alphanumeric character",
     _LABEL_VALUE,
@@ -74,7 +79,7 @@ _LABEL_VALUE_ERROR = _syntax(
 )
 
 
-_CONFIG_KEY_ERROR = _syntax(
+_CONFIG_KEY_ERROR = _regex_error(
     "a valid config key must consist of alphanumeric characters, '-', '_' or '.'",
     _CONFIG_KEY,
     "key.name",
@@ -84,7 +89,7 @@ _CONFIG_KEY_ERROR = _syntax(
 
 
 def config_key(text: str) -> str | None:
-    """A key of a ConfigMap or a Secret, which can become a file's name."""
+    """Checks a key of a ConfigMap or a Secret, which can become a file's name."""
     if len(text) > SUBDOMAIN_LENGTH_MAX:
         return _too_long(SUBDOMAIN_LENGTH_MAX)
     if text == "." or text.startswith(".."):
@@ -93,56 +98,56 @@ def config_key(text: str) -> str | None:
 
 
 def dns_label(text: str) -> str | None:
-    """The name of a namespace, a container or a volume: `my-name`."""
+    """Checks the name of a namespace, a container or a volume, such as `my-name`."""
     if len(text) > LABEL_LENGTH_MAX:
         return _too_long(LABEL_LENGTH_MAX)
     return None if _DNS_LABEL.fullmatch(text) else _DNS_LABEL_ERROR
 
 
 def dns_1035_label(text: str) -> str | None:
-    """The name of a Service: a DNS label that begins with a letter."""
+    """Checks the name of a Service: a DNS label that begins with a letter."""
     if len(text) > LABEL_LENGTH_MAX:
         return _too_long(LABEL_LENGTH_MAX)
     return None if _DNS_1035_LABEL.fullmatch(text) else _DNS_1035_LABEL_ERROR
 
 
 def dns_subdomain(text: str) -> str | None:
-    """The name of most other objects: `my-name` or `example.com`."""
+    """Checks the name of most kinds of objects, such as `my-name` or `example.com`."""
     if len(text) > SUBDOMAIN_LENGTH_MAX:
         return _too_long(SUBDOMAIN_LENGTH_MAX)
     return None if _DNS_SUBDOMAIN.fullmatch(text) else _DNS_SUBDOMAIN_ERROR
 
 
 def search_domain(text: str) -> str | None:
-    """A search domain of a resolver. It may have underscores, and end in a dot."""
+    """Checks a search domain of a DNS resolver. It may have underscores, and end in a dot."""
     labels = (label.removeprefix("_") for label in text.removesuffix(".").split("."))
     plain = ".".join(re.sub(r"(?<=.)_(?=.)", "-", label) for label in labels)
     return None if text == "." else dns_subdomain(plain)
 
 
 def driver_name(text: str) -> str | None:
-    """The name of a driver of volumes or devices: a short domain in any case."""
+    """Checks the name of a volume or device driver: a domain of up to 63 characters, in any letter case."""
     return _too_long(LABEL_LENGTH_MAX) if len(text) > LABEL_LENGTH_MAX else dns_subdomain(text.lower())
 
 
 def header_name(text: str) -> str | None:
-    """The name of an HTTP header."""
+    """Checks the name of an HTTP header."""
     rule = "a valid HTTP header must consist of alphanumeric characters or '-'"
-    return None if _HEADER_NAME.fullmatch(text) else _syntax(rule, _HEADER_NAME, "X-Header-Name")
+    return None if _HEADER_NAME.fullmatch(text) else _regex_error(rule, _HEADER_NAME, "X-Header-Name")
 
 
 def local_path(text: str) -> str | None:
-    """A path that stays inside a folder."""
+    """Checks that a path stays inside its directory: it is relative, and has no `..`."""
     return "must be a relative path" if text.startswith("/") else no_backsteps(text)
 
 
 def no_backsteps(text: str) -> str | None:
-    """A path without the step `..`."""
+    """Checks that no component of a path is `..`."""
     return "must not contain '..'" if ".." in text.split("/") else None
 
 
 def path_segment(text: str) -> str | None:
-    """The name of a role or a binding: `system:discovery`."""
+    """Checks a name that only has to fit into a URL path, such as the role `system:discovery`."""
     if len(text) > SUBDOMAIN_LENGTH_MAX:
         return _too_long(SUBDOMAIN_LENGTH_MAX)
     if text in (".", ".."):
@@ -151,7 +156,7 @@ def path_segment(text: str) -> str | None:
 
 
 def signer_name(text: str) -> str | None:
-    """The name of a signer: `example.com/signer`."""
+    """Checks the name of a certificate signer, such as `example.com/signer`."""
     domain, _, path = text.partition("/")
     labels = f"{domain}.{path}".split(".")
     if len(text) > _SIGNER_LENGTH_MAX or "." not in domain or any(map(dns_subdomain, labels)):
@@ -160,7 +165,7 @@ def signer_name(text: str) -> str | None:
 
 
 def qualified_name(text: str) -> str | None:
-    """The key of a label, an annotation or a taint: `name` or `example.com/name`."""
+    """Checks the key of a label, an annotation or a taint: `name` or `example.com/name`."""
     prefix, slash, name = text.rpartition("/")
     if slash:
         if "/" in prefix:
@@ -181,13 +186,14 @@ def qualified_name(text: str) -> str | None:
 
 
 def label_value(text: str) -> str | None:
-    """The value of a label, which may be empty."""
+    """Checks the value of a label, which may be empty."""
     if len(text) > LABEL_LENGTH_MAX:
         return _too_long(LABEL_LENGTH_MAX)
     return None if _LABEL_VALUE.fullmatch(text) else _LABEL_VALUE_ERROR
 
 
-# The labels in Kubernetes' domains that a kubelet may set, beside those of two whole subdomains.
+# The labels in Kubernetes' domains that a kubelet may set on its node. It may also set any label under
+# kubelet.kubernetes.io and node.kubernetes.io.
 _KUBELET_LABELS = frozenset(
     (
         *("kubernetes.io/arch", "kubernetes.io/hostname", "kubernetes.io/os"),
@@ -201,7 +207,7 @@ _KUBELET_LABELS = frozenset(
 def is_restricted_node_label(key: str) -> bool:
     """Whether only an administrator may add, change or remove this label of a node.
 
-    These are Kubernetes' own labels other than those of a kubelet, and the label that selects proxy nodes.
+    These are the labels in Kubernetes' domains that a kubelet may not set, and PROXY_LABEL.
     """
     domain = f".{key.rpartition('/')[0]}"
     if key in _KUBELET_LABELS or domain.endswith((".kubelet.kubernetes.io", ".node.kubernetes.io")):
@@ -209,10 +215,12 @@ def is_restricted_node_label(key: str) -> bool:
     return key == PROXY_LABEL or domain.endswith((".kubernetes.io", ".k8s.io"))
 
 
-def own_node_label(key: str) -> str | None:
-    """A label that an agent registers with. Some labels keep pods or TLS keys off a stolen node.
+def self_assigned_node_label(key: str) -> str | None:
+    """Checks the key of a label that a node's agent (our kubelet) gives its own node when it registers.
 
-    Earlier releases accepted the other restricted labels, so a master ignores those and keeps the agent.
+    Labels under node-restriction.kubernetes.io keep sensitive pods off a compromised node, and PROXY_LABEL
+    keeps the proxy's TLS keys off it, so these are errors. Earlier releases accepted the other restricted
+    labels. A master therefore ignores those, and still accepts the agent.
     """
     if key == PROXY_LABEL or f".{key.rpartition('/')[0]}".endswith(".node-restriction.kubernetes.io"):
         return f'a node cannot give itself the label "{key[:128]}": set it with `orchestra label node`'
@@ -220,7 +228,7 @@ def own_node_label(key: str) -> str | None:
 
 
 def env_var_name(text: str) -> str | None:
-    """The name of an environment variable."""
+    """Checks the name of an environment variable."""
     if not text:
         return "environment variable name must not be empty"
     if _ENV_VAR_NAME.fullmatch(text):
@@ -229,14 +237,14 @@ def env_var_name(text: str) -> str | None:
 
 
 def sysctl_name(text: str) -> str | None:
-    """A kernel parameter: `kernel.shm_rmid_forced` or `kernel/shm_rmid_forced`."""
+    """Checks the name of a kernel parameter: `kernel.shm_rmid_forced` or `kernel/shm_rmid_forced`."""
     if len(text) > SUBDOMAIN_LENGTH_MAX:
         return _too_long(SUBDOMAIN_LENGTH_MAX)
     return None if _SYSCTL.fullmatch(text) else f"must match the regex {_SYSCTL.pattern}"
 
 
 def port_name(text: str) -> str | None:
-    """The name of a container's port: `http`, `https-alt`."""
+    """Checks the name of a container's port, such as `http` or `https-alt`."""
     if len(text) > PORT_NAME_LENGTH_MAX:
         return _too_long(PORT_NAME_LENGTH_MAX)
     if not _PORT_NAME_CHARACTERS.fullmatch(text):
@@ -251,5 +259,5 @@ def port_name(text: str) -> str | None:
 
 
 def port_number(number: int) -> str | None:
-    """A TCP or UDP port."""
+    """Checks the number of a TCP or UDP port."""
     return None if 1 <= number <= 65535 else "must be between 1 and 65535, inclusive"

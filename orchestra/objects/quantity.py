@@ -1,7 +1,7 @@
-"""Quantities: exact amounts with Kubernetes' suffixes (`500m`, `1.5`, `128Mi`, `2e3`).
+"""Parses and formats Kubernetes' resource quantities, such as `500m`, `1.5`, `128Mi` and `2e3`.
 
-As in Kubernetes, amounts are whole numbers of nano-units. Smaller parts are rounded away from zero, so that
-no request becomes 0.
+As in Kubernetes, an amount is exact: a whole number of nano-units. A smaller fraction is rounded away from
+zero, so that no resource request becomes 0.
 """
 
 import re
@@ -11,11 +11,14 @@ from typing import Final
 from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.base.records import dataclass
 
+# The nano-units in one unit, and in one thousandth of a unit.
 NANO: Final = 1_000_000_000
 MILLI_IN_NANOS: Final = 1_000_000
+# The limits for the text of a quantity: its characters, and the exponent after `e`.
 LENGTH_MAX: Final = 64
 EXPONENT_MAX: Final = 27
 
+# Kubernetes' three formats, as in `2k`, `2e3` and `2Ki`.
 DECIMAL: Final = "DecimalSI"
 EXPONENT: Final = "DecimalExponent"
 BINARY: Final = "BinarySI"
@@ -33,21 +36,20 @@ _GRAMMAR = lazy_pattern(
 @total_ordering
 @dataclass(frozen=True, slots=True, eq=False)
 class Quantity:
-    """An exact amount. Quantities are equal if their amounts are, in any format.
-
-    format: of str(): DECIMAL, EXPONENT or BINARY. Sums and differences have the left operand's.
-    """
+    """An exact amount. Quantities are equal if their amounts are, whatever their formats."""
 
     nanos: int
+    # How str() writes the amount: DECIMAL, EXPONENT or BINARY. A sum or a difference has the format of the
+    # left operand, unless that is zero.
     format: str = DECIMAL
 
     def value(self) -> int:
-        """Whole units, rounded away from zero."""
-        return _divide_up(self.nanos, NANO)
+        """Returns the amount in whole units, rounded away from zero."""
+        return _divide_away_from_zero(self.nanos, NANO)
 
     def milli(self) -> int:
-        """Thousandths (millicores), rounded away from zero."""
-        return _divide_up(self.nanos, MILLI_IN_NANOS)
+        """Returns the amount in thousandths (millicores), rounded away from zero."""
+        return _divide_away_from_zero(self.nanos, MILLI_IN_NANOS)
 
     def __add__(self, other: "Quantity") -> "Quantity":
         return Quantity(self.nanos + other.nanos, self.format if self.nanos else other.format)
@@ -81,8 +83,7 @@ ZERO: Final = Quantity(0)
 def parse_quantity(text: str) -> Quantity:
     """Parses a quantity.
 
-    Raises: ValueError with a message for the user. Bound: LENGTH_MAX characters, exponents up to
-    EXPONENT_MAX.
+    Raises: ValueError with a message for the user, also beyond LENGTH_MAX or EXPONENT_MAX.
     """
     found = _GRAMMAR.fullmatch(text) if len(text) <= LENGTH_MAX else None
     if found is None:
@@ -110,51 +111,53 @@ def parse_quantity(text: str) -> Quantity:
             raise ValueError(
                 f'the quantity "{text}" is too large: its exponent may be at most {EXPONENT_MAX}'
             )
-        # Even LENGTH_MAX digits with a smaller exponent are less than a nano-unit, and round to one.
+        # With a still smaller exponent, even LENGTH_MAX digits are less than a nano-unit, and round to 1n.
+        # The lower bound thus changes no result, and avoids computing a huge power of ten.
         power = max(power, -2 * LENGTH_MAX)
+    # The power of ten that converts `amount` to nano-units.
     shift = power + 9 - len(fraction)
-    nanos = amount * 10**shift if shift >= 0 else _divide_up(amount, 10**-shift)
+    nanos = amount * 10**shift if shift >= 0 else _divide_away_from_zero(amount, 10**-shift)
     return Quantity(-nanos if sign == "-" else nanos, form)
 
 
 def quantity_of(units: int) -> Quantity:
-    """A number of whole units."""
+    """Returns the quantity of a number of whole units."""
     return Quantity(units * NANO)
 
 
 def quantity_of_milli(milli: int) -> Quantity:
-    """A number of thousandths, as millicores."""
+    """Returns the quantity of a number of thousandths, such as millicores."""
     return Quantity(milli * MILLI_IN_NANOS)
 
 
 def quantity_of_bytes(count: int) -> Quantity:
-    """A number of bytes, written with binary suffixes."""
+    """Returns the quantity of a number of bytes. It is written with binary suffixes."""
     return Quantity(count * NANO, BINARY)
 
 
 def milli(quantity: Quantity) -> int:
-    """Thousandths (millicores), rounded away from zero."""
+    """Returns the amount in thousandths (millicores), rounded away from zero."""
     return quantity.milli()
 
 
 def as_int(quantity: Quantity) -> int:
-    """Whole units, rounded away from zero."""
+    """Returns the amount in whole units, rounded away from zero."""
     return quantity.value()
 
 
 @lru_cache(maxsize=4096)
 def canonical(text: str) -> str:
-    """The quantity in canonical form: `500m` for `0.5`, `1Gi` for `1024Mi`. Raises: ValueError."""
+    """Returns the canonical form: `500m` for `0.5`, `1Gi` for `1024Mi`. Raises: ValueError."""
     return str(parse_quantity(text))
 
 
-def _divide_up(amount: int, by: int) -> int:
-    """Division that rounds away from zero."""
+def _divide_away_from_zero(amount: int, by: int) -> int:
+    """Divides, and rounds away from zero."""
     return -(-amount // by) if amount >= 0 else amount // by
 
 
 def _format(nanos: int, form: str) -> str:
-    # Binary suffixes only for whole amounts from 1024 on. Source: Kubernetes,
+    # Binary suffixes are used only for whole amounts of 1024 or more. Source: Kubernetes,
     # apimachinery/pkg/api/resource/quantity.go, CanonicalizeBytes.
     if form == BINARY and abs(nanos) >= 1024 * NANO and nanos % NANO == 0:
         units = nanos // NANO

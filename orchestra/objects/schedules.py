@@ -1,7 +1,10 @@
-"""Cron schedules in a time zone. Times are whole seconds since the epoch.
+"""Parses cron schedules as Kubernetes does, and finds their next times in a time zone.
 
-cronsim finds the matching times on a calendar without zones, and this module places them in the zone. So
-every shift of a clock is treated alike, whatever its hour and its size.
+CronJobs, scheduled backups and nodes' maintenance windows use them. Times are whole seconds since the epoch.
+
+The cronsim library finds the matching wall-clock times without regard to zones, and this module converts them
+to points in time. So all clock changes (daylight saving time) are treated alike, whatever their hour and
+size.
 """
 
 import re
@@ -14,7 +17,7 @@ from cronsim import CronSim, CronSimError
 from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.base.records import dataclass
 
-_NAMED = {
+_PREDEFINED_SCHEDULES = {
     "@yearly": "0 0 1 1 *",
     "@annually": "0 0 1 1 *",
     "@monthly": "0 0 1 * *",
@@ -33,8 +36,9 @@ _UNIT_NS = {
     "m": 60 * 10**9,
     "h": 3600 * 10**9,
 }
-_AMOUNT = lazy_pattern(r"(\d++\.?\d*+|\.\d++)(ns|us|µs|μs|ms|s|m|h)", re.ASCII)
-_EVERY = lazy_pattern(rf"@every ([-+]?)(0|(?:{_AMOUNT.pattern})+)", re.ASCII)
+# One number with its unit in a Go duration, such as `30m` in `1h30m`.
+_DURATION_PART = lazy_pattern(r"(\d++\.?\d*+|\.\d++)(ns|us|µs|μs|ms|s|m|h)", re.ASCII)
+_EVERY = lazy_pattern(rf"@every ([-+]?)(0|(?:{_DURATION_PART.pattern})+)", re.ASCII)
 _ZONE = lazy_pattern(r"[A-Z][\w+-]{0,30}(/[\w+-]{1,30}){0,2}", re.ASCII)
 _LENGTH_MAX = 512
 _EPOCH = datetime(1970, 1, 1)
@@ -46,32 +50,37 @@ _SEARCH_YEARS = 28
 
 @dataclass(frozen=True, slots=True)
 class Schedule:
-    """The times that five cron fields match, or the multiples of `interval` seconds.
+    """The times that five cron fields match, or the multiples of an interval.
 
-    A schedule with neither has no times at all.
+    A schedule with neither fields nor an interval never fires.
 
-    A fixed time of day comes once a day: right after the shift if the clock skips it, and the first time if
-    the clock repeats it. With `*` for the minute or the hour, a time comes whenever the clock shows it.
+    A fixed time of day fires once a day, also when the clock changes: right after the change if the clock
+    skips that time, and at the first occurrence if the clock repeats it. With `*` for the minute or the hour,
+    the schedule fires whenever the clock shows a matching time.
     """
 
+    # The five fields in cronsim's syntax, separated by spaces.
     fields: str = ""
     zone: tzinfo = UTC
+    # The seconds of an `@every` schedule, otherwise 0.
     interval: int = 0
 
     def next_after(self, after: int) -> int | None:
-        """The first time later than `after`, None if none ever comes."""
+        """Returns the first scheduled time later than `after`, or None if there is none."""
         if self.interval:
             return (after // self.interval + 1) * self.interval
         if not self.fields or after > _SECONDS_MAX:
             return None
-        fixed = not any(field.startswith("*") for field in self.fields.split()[:2])
-        found = [self._search(max(after, 0), fold, fixed) for fold in ((0,) if fixed else (0, 1))]
+        is_fixed_time = not any(field.startswith("*") for field in self.fields.split()[:2])
+        found = [
+            self._search(max(after, 0), fold, is_fixed_time) for fold in ((0,) if is_fixed_time else (0, 1))
+        ]
         return min((time for time in found if time is not None), default=None)
 
     def latest(self, after: int, until: int) -> int | None:
-        """The last time later than `after` and no later than `until`, None if there is none.
+        """Returns the last scheduled time later than `after` and no later than `until`, or None.
 
-        It bisects: years of missed times cost about 30 searches.
+        It bisects, so that even years of missed times cost only about 30 calls of `next_after`.
         """
         found = None
         probe = after
@@ -84,34 +93,37 @@ class Schedule:
             probe = (after + until) // 2
         return found
 
-    def _search(self, after: int, fold: int, fixed: bool) -> int | None:
+    def _search(self, after: int, fold: int, is_fixed_time: bool) -> int | None:
         """Returns the first matching time after `after`.
 
-        Where the clock repeats a time, `fold` chooses its first pass (0) or its second (1). With `fixed`, a
-        time that the clock skips moves to right after the shift.
+        Where the clock repeats a time, `fold` chooses the first occurrence (0) or the second (1). If the
+        schedule has a fixed time of day, a time that the clock skips moves to right after the clock change.
         """
-        # Within a repeated hour, readings earlier than the present one are still to come.
+        # If `after` is in the first pass of a repeated hour, earlier wall-clock times will occur again. The
+        # offset of the second pass starts the search early enough to find them.
         offset = datetime.fromtimestamp(after, self.zone).replace(fold=1).utcoffset() or timedelta()
         start = _EPOCH + timedelta(seconds=after) + offset
-        for reading in CronSim(self.fields, start):
-            if reading.year > start.year + _SEARCH_YEARS:
+        for wall_time in CronSim(self.fields, start):
+            if wall_time.year > start.year + _SEARCH_YEARS:
                 break
-            while (time := self._shown_at(reading, fold)) is None and fixed:
-                reading += timedelta(minutes=1)
+            time = self._timestamp_of(wall_time, fold)
+            while time is None and is_fixed_time:
+                wall_time += timedelta(minutes=1)
+                time = self._timestamp_of(wall_time, fold)
             if time is not None and time > after:
                 return time
         return None
 
-    def _shown_at(self, reading: datetime, fold: int) -> int | None:
-        """When the zone's clock shows a reading, None if it skips it."""
-        time = int(reading.replace(tzinfo=self.zone, fold=fold).timestamp())
-        return time if datetime.fromtimestamp(time, self.zone).replace(tzinfo=None) == reading else None
+    def _timestamp_of(self, wall_time: datetime, fold: int) -> int | None:
+        """Returns when the zone's clock shows this wall-clock time, or None if the clock skips it."""
+        time = int(wall_time.replace(tzinfo=self.zone, fold=fold).timestamp())
+        return time if datetime.fromtimestamp(time, self.zone).replace(tzinfo=None) == wall_time else None
 
 
 def parse_zone(name: str) -> tzinfo:
-    """The zone with a name of the tz database. Raises: ValueError with a message for the user."""
+    """Returns the time zone with this tz database name. Raises: ValueError with a message for the user."""
     unknown = ValueError("unknown time zone: use a name of the tz database, such as Europe/Berlin or Etc/UTC")
-    # The pattern also keeps out `localtime`, which may differ between masters.
+    # The pattern also rejects `localtime`, which may differ between masters.
     if not _ZONE.fullmatch(name):
         raise unknown
     try:
@@ -129,55 +141,66 @@ def parse_schedule(text: str, zone: str = "") -> Schedule:
     if len(text) > _LENGTH_MAX:
         raise ValueError(f"must be no more than {_LENGTH_MAX} characters")
     text = " ".join(text.split())
-    place = parse_zone(zone) if zone else UTC
+    time_zone = parse_zone(zone) if zone else UTC
     if text.startswith("@every"):
-        return Schedule(interval=_interval(text))
-    if text.startswith("@") and text not in _NAMED:
-        raise ValueError(f"unknown name of a schedule: use {', '.join(_NAMED)} or @every DURATION")
-    fields = _NAMED.get(text, text).replace("?", "*").split()
+        return Schedule(interval=_parse_interval(text))
+    if text.startswith("@") and text not in _PREDEFINED_SCHEDULES:
+        raise ValueError(
+            f"unknown name of a schedule: use {', '.join(_PREDEFINED_SCHEDULES)} or @every DURATION"
+        )
+    fields = _PREDEFINED_SCHEDULES.get(text, text).replace("?", "*").split()
     if len(fields) != 5:
         raise ValueError(
             f"expected 5 fields (minute hour day-of-month month day-of-week), found {len(fields)}"
         )
-    return Schedule(_checked(*fields), place)
+    return Schedule(_normalize_fields(*fields), time_zone)
 
 
-def _interval(text: str) -> int:
-    """Reads one of Go's durations. As in Kubernetes, it is cut to whole seconds, and is at least one."""
+def _parse_interval(text: str) -> int:
+    """Returns the seconds of `@every DURATION`. As in Kubernetes, they are truncated, and at least 1."""
     from fractions import Fraction
 
     found = _EVERY.fullmatch(text)
-    ns = sum(Fraction(number) * _UNIT_NS[unit] for number, unit in _AMOUNT.findall(found[2])) if found else 0
+    ns = (
+        sum(Fraction(number) * _UNIT_NS[unit] for number, unit in _DURATION_PART.findall(found[2]))
+        if found
+        else 0
+    )
     if not found or ns >= 1 << 63:
         raise ValueError("@every needs a duration of less than 292 years, such as 90s, 1.5h or 1h30m")
     return 1 if found[1] == "-" else max(int(ns) // 10**9, 1)
 
 
 def _terms(field: str) -> list[str]:
-    """Splits a list. Kubernetes skips empty terms, takes signs, and ignores what a range adds to `*`."""
+    """Splits a cron field at its commas, and normalizes what only Kubernetes' parser accepts.
+
+    That parser skips empty terms, allows a plus sign before a number, and reads `*-5` and `*/1` as `*`.
+    """
     terms = (re.sub(r"^\*-[^/]*", "*", re.sub(r"(^|[-/])\+(?=\d)", r"\1", each)) for each in field.split(","))
     return [re.sub(r"^\*/0*1$", "*", each) for each in terms if each]
 
 
-def _days(field: str, everything: str) -> str:
-    """Rewrites a field of days, so that it begins with `*` only if Kubernetes takes it as unrestricted.
+def _normalize_days(field: str, full_range: str) -> str:
+    """Rewrites the day-of-month or day-of-week field for cronsim. `full_range` is the field's whole range.
 
-    If both fields are restricted, a day has to match only one of them. A step restricts as a list does.
+    If both fields are restricted, a day has to match only one of them. Kubernetes counts a step such as `*/2`
+    as a restriction, but cronsim does not if the field begins with `*`. So such a `*` becomes `full_range`.
     """
     terms = _terms(field)
-    return "*" if "*" in terms else ",".join(each.replace("*", everything) for each in terms)
+    return "*" if "*" in terms else ",".join(each.replace("*", full_range) for each in terms)
 
 
-def _checked(minute: str, hour: str, day: str, month: str, weekday: str) -> str:
+def _normalize_fields(minute: str, hour: str, day: str, month: str, weekday: str) -> str:
     """Checks the fields, and rewrites them so that cronsim reads them as Kubernetes does.
 
     Returns "" if no date can match.
     """
     minute, hour, month = (",".join(_terms(each)) or each for each in (minute, hour, month))
-    day = _days(day, "1-31") or day
-    # In Kubernetes a week ends on day 6.
-    weekday = re.sub(r"(^|,)([0-6]|[A-Za-z]{3})/", r"\1\2-6/", _days(weekday, "0-6") or weekday)
+    day = _normalize_days(day, "1-31") or day
+    # In Kubernetes, `1/2` means `1-6/2`. cronsim would go on to day 7, which is Sunday again.
+    weekday = re.sub(r"(^|,)([0-6]|[A-Za-z]{3})/", r"\1\2-6/", _normalize_days(weekday, "0-6") or weekday)
     try:
+        # The month is checked separately, so that a date which does not exist is not an error.
         CronSim(f"{minute} {hour} {day} * {weekday}", _EPOCH)
         CronSim(f"* * * {month} *", _EPOCH)
     except CronSimError as problem:

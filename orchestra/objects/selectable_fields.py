@@ -1,4 +1,8 @@
-"""The fields by which Kubernetes 1.34 selects each kind. Its REST API refuses others, which gRPC accepts."""
+"""The fields that Kubernetes 1.34 supports in field selectors, for each kind.
+
+Our REST API calls `check_selectable` to reject other fields as Kubernetes does. Our gRPC API accepts any
+field.
+"""
 
 from typing import Final
 
@@ -8,14 +12,22 @@ from orchestra.objects.kinds.resources import Resource
 
 _NAME: Final = "metadata.name"
 _NAMESPACE: Final = "metadata.namespace"
-_INVOLVED: Final = ("kind", "namespace", "name", "uid", "apiVersion", "resourceVersion", "fieldPath")
-# The fields beside the name, by resource. A kind without a row is selected by its name and its namespace.
+_INVOLVED_OBJECT_FIELDS: Final = (
+    "kind",
+    "namespace",
+    "name",
+    "uid",
+    "apiVersion",
+    "resourceVersion",
+    "fieldPath",
+)
+# The selectable fields besides the name, by resource. A kind that is not listed supports name and namespace.
 _FIELDS: Final = {
     "certificatesigningrequests.certificates.k8s.io": ("spec.signerName",),
     "clustertrustbundles.certificates.k8s.io": ("spec.signerName",),
     "events": (
         _NAMESPACE,
-        *(f"involvedObject.{name}" for name in _INVOLVED),
+        *(f"involvedObject.{name}" for name in _INVOLVED_OBJECT_FIELDS),
         *("reason", "reportingComponent", "source", "type"),
     ),
     "jobs.batch": (_NAMESPACE, "status.successful"),
@@ -37,8 +49,8 @@ _FIELDS: Final = {
     "secrets": (_NAMESPACE, "type"),
     "services": (_NAMESPACE, "spec.clusterIP", "spec.type"),
 }
-# Two kinds word their refusal in a way of their own.
-_REFUSALS: Final = {
+# Kubernetes has a different error message for these two kinds.
+_ERROR_MESSAGES: Final = {
     "jobs.batch": 'field label "{}" not supported for Job',
     "resourceslices.resource.k8s.io": (
         "field label not supported for resource.k8s.io/v1, Kind=ResourceSlice: {}"
@@ -46,15 +58,21 @@ _REFUSALS: Final = {
 }
 
 
-def check_selectable(form: Resource, selector: FieldSelector) -> None:
-    """Raises BadRequest, in Kubernetes' words, for the first field by which it does not select the kind."""
-    kind = form.stored
-    fields = (
-        _FIELDS.get(kind.resource) if kind.is_built_in else (_NAMESPACE,) * kind.namespaced + form.selectable
-    )
-    for path in sorted(one.path for one in selector.requirements):
+def check_selectable(resource: Resource, selector: FieldSelector) -> None:
+    """Raises BadRequest, in Kubernetes' wording, for the first field that the resource does not support."""
+    kind = resource.stored
+    fields: tuple[str, ...] | None
+    if kind.is_built_in:
+        fields = _FIELDS.get(kind.resource)
+    elif kind.namespaced:
+        fields = (_NAMESPACE, *resource.selectable)
+    else:
+        fields = resource.selectable
+    for path in sorted(each.path for each in selector.requirements):
         if path == _NAME or path in ((_NAMESPACE,) if fields is None else fields):
             continue
         if fields is None:
             raise BadRequest(f'"{path[:200]}" is not a known field selector: only "{_NAME}", "{_NAMESPACE}"')
-        raise BadRequest(_REFUSALS.get(kind.resource, "field label not supported: {}").format(path[:200]))
+        raise BadRequest(
+            _ERROR_MESSAGES.get(kind.resource, "field label not supported: {}").format(path[:200])
+        )

@@ -1,4 +1,9 @@
-"""Label selectors, from text (`app=web,tier in (a,b)`) and from objects; re-exports field selectors."""
+"""Parses and evaluates label selectors.
+
+A `Selector` is made from text (`app=web,tier in (a,b)`), from a LabelSelector message, or from a map of
+labels. The APIs, the controllers, the scheduler and the command line all use it. For convenience, the module
+also re-exports the field selectors of `field_selectors`.
+"""
 
 import re
 from collections.abc import Iterable, Mapping
@@ -19,8 +24,6 @@ __all__ = [
     "FieldSelector",
     "Requirement",
     "Selector",
-    "check_label_key",
-    "check_label_value",
     "parse_field_selector",
     "parse_label_selector",
     "requirement",
@@ -29,7 +32,7 @@ __all__ = [
 ]
 
 SELECTOR_LENGTH_MAX: Final = 32_768
-# As many as the selectors of one object may have. Parsing more would pause a master's event loop.
+# The same limit as for the selectors in one object. Parsing more would block a master's event loop.
 REQUIREMENTS_MAX: Final = 2000
 # A longer selector is not cached, because its requirements can take a megabyte.
 _CACHED_LENGTH_MAX: Final = 1024
@@ -48,7 +51,7 @@ _INTEGER = lazy_pattern(r"[+-]?\d{1,19}", re.ASCII)
 
 @dataclass(frozen=True, slots=True)
 class Requirement:
-    """One condition on one label. Made by requirement(), which sorts the values."""
+    """One condition on one label. Create it with requirement(), which validates it and sorts the values."""
 
     key: str
     operator: str
@@ -88,7 +91,7 @@ class Requirement:
 
 
 class _Index:
-    """The requirements of a long selector by label key. A match costs no more than reading the labels."""
+    """The requirements of a long selector, by label key, so that a match costs one pass over the labels."""
 
     def __init__(self, requirements: Iterable[Requirement]) -> None:
         self._required: set[str] = set()
@@ -97,23 +100,26 @@ class _Index:
         self._excluded_values: dict[str, set[str]] = {}
         # The strictest Gt and the strictest Lt, by key and operator.
         self._bounds: dict[tuple[str, str], Requirement] = {}
-        for one in requirements:
-            self._add(one)
+        for term in requirements:
+            self._add(term)
+        # All keys that a requirement names.
         self._keys = self._required.union(self._forbidden, self._excluded_values)
 
-    def _add(self, one: Requirement) -> None:
-        if one.operator == DOES_NOT_EXIST:
-            self._forbidden.add(one.key)
-        elif one.operator == NOT_IN:
-            self._excluded_values.setdefault(one.key, set()).update(one.values)
+    def _add(self, term: Requirement) -> None:
+        if term.operator == DOES_NOT_EXIST:
+            self._forbidden.add(term.key)
+        elif term.operator == NOT_IN:
+            self._excluded_values.setdefault(term.key, set()).update(term.values)
         else:
-            self._required.add(one.key)
-        if one.operator == IN:
-            self._allowed_values.setdefault(one.key, set(one.values)).intersection_update(one.values)
-        elif one.operator in (GREATER, LESS):
-            known = self._bounds.get((one.key, one.operator), one)
-            strictest = max if one.operator == GREATER else min
-            self._bounds[one.key, one.operator] = strictest(known, one, key=lambda each: int(each.values[0]))
+            self._required.add(term.key)
+        if term.operator == IN:
+            self._allowed_values.setdefault(term.key, set(term.values)).intersection_update(term.values)
+        elif term.operator in (GREATER, LESS):
+            previous = self._bounds.get((term.key, term.operator), term)
+            strictest = max if term.operator == GREATER else min
+            self._bounds[term.key, term.operator] = strictest(
+                previous, term, key=lambda each: int(each.values[0])
+            )
 
     def matches(self, labels: Mapping[str, str]) -> bool:
         if not all(key in labels for key in self._required):
@@ -122,7 +128,7 @@ class _Index:
         for key in fewer_keys:
             if key in self._keys and key in labels and not self._allows(key, labels[key]):
                 return False
-        return all(one.matches(labels) for one in self._bounds.values())
+        return all(term.matches(labels) for term in self._bounds.values())
 
     def _allows(self, key: str, value: str) -> bool:
         if key in self._forbidden or value in self._excluded_values.get(key, ()):
@@ -132,17 +138,15 @@ class _Index:
 
 @dataclass(frozen=True, slots=True)
 class Selector:
-    """Labels match if they match every requirement.
-
-    str() is the canonical text. nothing: matches no labels.
-    """
+    """A label selector. Labels match if they meet every requirement. str() is the canonical text."""
 
     requirements: tuple[Requirement, ...] = ()
+    # If True, the selector matches no labels at all, as Kubernetes' nil selector does.
     nothing: bool = False
     _index: _Index | None = field(default=None, init=False, compare=False, repr=False)
 
     def __post_init__(self) -> None:
-        if sum(1 + len(one.values) for one in self.requirements) > _UNINDEXED_SIZE_MAX:
+        if sum(1 + len(term.values) for term in self.requirements) > _UNINDEXED_SIZE_MAX:
             object.__setattr__(self, "_index", _Index(self.requirements))
 
     def matches(self, labels: Mapping[str, str]) -> bool:
@@ -151,17 +155,19 @@ class Selector:
             return False
         if self._index is not None:
             return self._index.matches(labels)
-        return all(one.matches(labels) for one in self.requirements)
+        return all(term.matches(labels) for term in self.requirements)
 
     @property
     def everything(self) -> bool:
-        """Whether it matches all labels."""
+        """Whether the selector matches any set of labels."""
         return not self.requirements and not self.nothing
 
     def exact(self) -> dict[str, str]:
-        """The labels for which it requires one exact value."""
+        """Returns the labels for which the selector requires one exact value."""
         return {
-            one.key: one.values[0] for one in self.requirements if one.operator == IN and len(one.values) == 1
+            term.key: term.values[0]
+            for term in self.requirements
+            if term.operator == IN and len(term.values) == 1
         }
 
     def __str__(self) -> str:
@@ -172,18 +178,8 @@ EVERYTHING: Final = Selector()
 NOTHING: Final = Selector(nothing=True)
 
 
-def check_label_key(key: str) -> str | None:
-    """What is wrong with a label's key, or None."""
-    return qualified_name(key)
-
-
-def check_label_value(value: str) -> str | None:
-    """What is wrong with a label's value, or None."""
-    return label_value(value)
-
-
 def requirement(key: str, operator: str, values: Iterable[str] = ()) -> Requirement:
-    """Checks and makes a Requirement.
+    """Validates the arguments, and returns them as a Requirement.
 
     operator: In, NotIn, Exists, DoesNotExist, Gt or Lt. Raises: BadRequest.
     """
@@ -213,24 +209,24 @@ def requirement(key: str, operator: str, values: Iterable[str] = ()) -> Requirem
 
 
 def _selector(requirements: Iterable[Requirement]) -> Selector:
-    return Selector(tuple(sorted(set(requirements), key=lambda one: (one.key, one.operator, one.values))))
+    return Selector(tuple(sorted(set(requirements), key=lambda term: (term.key, term.operator, term.values))))
 
 
 def selector_from_map(labels: Mapping[str, str]) -> Selector:
-    """Requires exactly these labels; an empty map matches everything."""
+    """Returns the selector that requires all these labels. An empty map matches everything."""
     return _selector(Requirement(key, IN, (value,)) for key, value in labels.items())
 
 
 def selector_from(selector: meta.LabelSelector | None) -> Selector:
-    """The Selector of a LabelSelector; None matches nothing, an empty one everything. Raises: BadRequest."""
+    """Converts a LabelSelector. None matches nothing, an empty message everything. Raises: BadRequest."""
     if selector is None:
         return NOTHING
     exact = [requirement(key, IN, (value,)) for key, value in selector.matchLabels.items()]
-    others = [requirement(one.key, one.operator, one.values) for one in selector.matchExpressions]
-    for one in others:
-        if one.operator in (GREATER, LESS):
+    others = [requirement(term.key, term.operator, term.values) for term in selector.matchExpressions]
+    for term in others:
+        if term.operator in (GREATER, LESS):
             raise BadRequest(
-                f'label "{one.key}": label selectors do not have the operator "{one.operator}": '
+                f'label "{term.key}": label selectors do not have the operator "{term.operator}": '
                 "write In, NotIn, Exists or DoesNotExist"
             )
     return _selector([*exact, *others])
@@ -239,7 +235,7 @@ def selector_from(selector: meta.LabelSelector | None) -> Selector:
 def parse_label_selector(text: str) -> Selector:
     """Parses `a=b,a==b,a!=b,a in (x,y),a notin (x),a,!a,a>1,a<5`; "" matches everything.
 
-    Raises: BadRequest with the position of the mistake. Bound: SELECTOR_LENGTH_MAX, REQUIREMENTS_MAX.
+    Raises: BadRequest with the position of the error, also beyond SELECTOR_LENGTH_MAX or REQUIREMENTS_MAX.
     """
     if len(text) > SELECTOR_LENGTH_MAX:
         raise BadRequest(f"the label selector is longer than {SELECTOR_LENGTH_MAX} characters")
@@ -256,26 +252,29 @@ _TOKEN = lazy_pattern(r"\s*(==|!=|[=<>!(),]|[^\s=<>!(),]+)")
 
 
 class _Parser:
-    """Recursive descent over the tokens of a selector."""
+    """A recursive descent parser for the text of a label selector."""
 
     def __init__(self, text: str) -> None:
         self.text = text
+        # Each token, with its offset in the text.
         self.tokens: list[tuple[str, int]] = [
             (found[1], found.start(1)) for found in _TOKEN.finditer(text.rstrip())
         ]
-        self.at = 0
+        # The index of the next token.
+        self.position = 0
 
     def peek(self) -> str:
-        return self.tokens[self.at][0] if self.at < len(self.tokens) else ""
+        return self.tokens[self.position][0] if self.position < len(self.tokens) else ""
 
     def take(self) -> str:
         token = self.peek()
-        self.at += 1
+        self.position += 1
         return token
 
-    def fail(self, expected: str) -> BadRequest:
-        if self.at < len(self.tokens):
-            token, column = self.tokens[self.at]
+    def syntax_error(self, expected: str) -> BadRequest:
+        """Returns the error for an unexpected next token."""
+        if self.position < len(self.tokens):
+            token, column = self.tokens[self.position]
             found = f'found "{token[:64]}" at character {column + 1}'
         else:
             found = "it ends there"
@@ -286,33 +285,34 @@ class _Parser:
         while self.tokens:
             if len(found) == REQUIREMENTS_MAX:
                 raise BadRequest(f"the label selector has more than {REQUIREMENTS_MAX} requirements")
-            found.append(self.one())
-            if self.at == len(self.tokens):
+            found.append(self.parse_requirement())
+            if self.position == len(self.tokens):
                 break
             if self.peek() != ",":
-                raise self.fail('"," between two conditions')
-            self.at += 1
+                raise self.syntax_error('"," between two conditions')
+            self.position += 1
         return found
 
-    def one(self) -> Requirement:
+    def parse_requirement(self) -> Requirement:
         negated = self.peek() == "!"
-        self.at += negated
+        if negated:
+            self.position += 1
         key = self.word("a label's key")
         if negated:
-            return self.checked(key, DOES_NOT_EXIST, ())
+            return self.validated_requirement(key, DOES_NOT_EXIST, ())
         operator = self.peek()
         if operator in ("", ","):
-            return self.checked(key, EXISTS, ())
+            return self.validated_requirement(key, EXISTS, ())
         if operator in ("in", "notin"):
-            self.at += 1
-            return self.checked(key, IN if operator == "in" else NOT_IN, self.values())
+            self.position += 1
+            return self.validated_requirement(key, IN if operator == "in" else NOT_IN, self.values())
         if operator in ("=", "==", "!=", "<", ">"):
-            self.at += 1
+            self.position += 1
             name = {"<": LESS, ">": GREATER, "!=": NOT_IN}.get(operator, IN)
-            return self.checked(key, name, (self.maybe_word(),))
-        raise self.fail("one of =, ==, !=, in, notin, <, >")
+            return self.validated_requirement(key, name, (self.optional_value(),))
+        raise self.syntax_error("one of =, ==, !=, in, notin, <, >")
 
-    def checked(self, key: str, operator: str, values: Iterable[str]) -> Requirement:
+    def validated_requirement(self, key: str, operator: str, values: Iterable[str]) -> Requirement:
         try:
             return requirement(key, operator, values)
         except BadRequest as problem:
@@ -320,21 +320,21 @@ class _Parser:
 
     def word(self, expected: str) -> str:
         if self.peek() in ("", "=", "==", "!=", "<", ">", "!", "(", ")", ","):
-            raise self.fail(expected)
+            raise self.syntax_error(expected)
         return self.take()
 
-    def maybe_word(self) -> str:
+    def optional_value(self) -> str:
         return "" if self.peek() in ("", ",", ")") else self.word("a value")
 
     def values(self) -> list[str]:
         if self.peek() != "(":
-            raise self.fail('"("')
-        self.at += 1
-        found = [self.maybe_word()]
+            raise self.syntax_error('"("')
+        self.position += 1
+        found = [self.optional_value()]
         while self.peek() == ",":
-            self.at += 1
-            found.append(self.maybe_word())
+            self.position += 1
+            found.append(self.optional_value())
         if self.peek() != ")":
-            raise self.fail('"," or ")"')
-        self.at += 1
+            raise self.syntax_error('"," or ")"')
+        self.position += 1
         return found

@@ -1,4 +1,8 @@
-"""Outlines: the small part of a large object that the controllers' caches keep."""
+"""Trims large objects to the part that the controllers need, to save memory in the informers' caches.
+
+The trimmed copy is called an outline. The outline of a CustomResourceDefinition lacks its schemas, and that
+of a custom object has only the metadata, without annotations. Objects of other kinds are cached whole.
+"""
 
 from collections.abc import Callable
 from functools import cache
@@ -18,32 +22,36 @@ _LARGE_BYTES: Final = 64 << 10
 
 
 def outline_of(kind: Kind) -> Callable[[Any], Any] | None:
-    """The function that makes the outlines of a kind. None if its objects are kept whole."""
+    """Returns the function that makes the outlines of a kind, or None if its objects are cached whole."""
     if kind is CUSTOM_RESOURCE_DEFINITION:
         return _without_schemas
     return None if kind.is_built_in else _metadata_only
 
 
 def cut_for_outline(kind: Kind, encoded: bytes) -> bytes:
-    """Removes the schemas of a large encoded definition, which its outline lacks. Others stay whole."""
+    """Removes the schemas from the bytes of a large CustomResourceDefinition, so that it decodes quickly.
+
+    Any other object is returned unchanged.
+    """
     if kind is not CUSTOM_RESOURCE_DEFINITION or len(encoded) <= _LARGE_BYTES:
         return encoded
     try:
         return _schema_cutter()(encoded)
     except DecodeError:
-        # Decoding the whole object reports the damage.
+        # The caller will report the corrupt bytes when it decodes the whole object.
         return encoded
 
 
 @cache
 def _schema_cutter() -> Callable[[bytes], bytes]:
+    """Returns a function that keeps all fields of an encoded definition except `spec.versions[].schema`."""
     paths: list[Path] = []
     message: Any = CUSTOM_RESOURCE_DEFINITION.message
-    holder = message.DESCRIPTOR
+    descriptor = message.DESCRIPTOR
     parents: Path = ()
     for name in ("spec", "versions", "schema"):
-        paths += [(*parents, field.name) for field in holder.fields if field.name != name]
-        holder = holder.fields_by_name[name].message_type
+        paths += [(*parents, field.name) for field in descriptor.fields if field.name != name]
+        descriptor = descriptor.fields_by_name[name].message_type
         parents += (name,)
     return excerpter(message, frozenset(paths))
 
@@ -69,12 +77,15 @@ def _without_schemas(
 
 
 def _copy_without(target: Message, source: Message, left_out: str) -> None:
-    """Copies all fields but one, which would be slow to copy."""
+    """Copies all fields except `left_out`. Copying that field and then clearing it would be slow."""
     fields = {field.name: value for field, value in source.ListFields() if field.name != left_out}
     target.CopyFrom(type(source)(**fields))
 
 
 def compact(outline: ObjectT) -> ObjectT:
-    """A new message without managed fields. A message keeps the memory of the fields that were cleared."""
+    """Clears the managed fields, and returns a fresh copy of the message.
+
+    The copy is smaller, because a protobuf message keeps the memory of fields that were cleared.
+    """
     outline.metadata.ClearField("managedFields")
     return type(outline).FromString(outline.SerializeToString())

@@ -45,7 +45,7 @@ async def run_jobs(client: Client, count: int, at_once: int) -> list[float]:
 
     async def watch_jobs() -> None:
         async for event in client.watch(JOB, "default"):
-            if end := jobs.end_of(event.obj):
+            if end := jobs.finished_condition(event.obj):
                 ended[event.obj.metadata.name].set_result(end.type)
 
     async def one_after_another() -> None:

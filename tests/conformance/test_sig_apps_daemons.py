@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from orchestra.objects.kinds import CONTROLLER_REVISION, DAEMON_SET, POD
-from orchestra.objects.workloads.controller_revisions import REVISION_LABEL, in_order
+from orchestra.objects.workloads.controller_revisions import REVISION_LABEL, oldest_first
 from tests.conformance.place import Manifest, Place, is_deleting, is_true, keeper, names, restarts
 from tests.conformance.test_sig_apps import STUCK, to_version
 from tests.conformance.traffic import get
@@ -74,7 +74,7 @@ async def test_rolling_update(place: Place) -> None:
     assert (await place.type("rollout status ds/d --timeout=120s")).endswith('"d" successfully rolled out\n')
     new = await on_every_node(place, "d", old)
     assert {pod.spec.containers[0].image for pod in new} == {"second"}
-    revisions = in_order(await place.all(CONTROLLER_REVISION))
+    revisions = oldest_first(await place.all(CONTROLLER_REVISION))
     assert [each.revision for each in revisions] == [1, 2]
     for revision, pods in zip(revisions, (old, new), strict=True):
         assert {pod.metadata.labels[REVISION_LABEL] for pod in pods} == {

@@ -52,7 +52,7 @@ def on_exit(code: int, action: str) -> Manifest:
 async def ends(place: Place, manifest: Manifest, how: str, reason: str = "CompletionsReached") -> Any:
     """Runs a Job to its end; its status."""
     await place.create(manifest)
-    found = await place.until(JOB, "work", lambda found: jobs.end_of(found) is not None)
+    found = await place.until(JOB, "work", lambda found: jobs.finished_condition(found) is not None)
     first = "SuccessCriteriaMet" if how == "Complete" else "FailureTarget"
     status = found.status
     assert [(each.type, each.reason) for each in status.conditions] == [(first, reason), (how, reason)]

@@ -10,7 +10,7 @@ from orchestra.aio.long_work import compute_in_thread
 from orchestra.base.errors import BadRequest
 from orchestra.master import pattern_worker
 from orchestra.objects.cel import patterns
-from orchestra.objects.inline_validation import NeedsTime, quickly
+from orchestra.objects.inline_validation import TooSlowForInline, run_inline
 from orchestra.objects.pattern_worker_hook import PatternWorker
 from orchestra.objects.schemas.work_limit import Effort
 from orchestra.pb import core
@@ -36,8 +36,8 @@ def compiled_here(monkeypatch) -> Iterator[list[int]]:
 
 async def test_a_large_pattern_is_compiled_and_matched_by_the_worker(compiled_here):
     source = r"\pL{2,200}"
-    with pytest.raises(NeedsTime):
-        quickly(lambda: patterns.compiled(source, Effort().compile))
+    with pytest.raises(TooSlowForInline):
+        run_inline(lambda: patterns.compiled(source, Effort().compile))
 
     def use():
         pattern = patterns.compiled(source)

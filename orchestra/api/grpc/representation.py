@@ -7,7 +7,7 @@ from orchestra.api.grpc import wire
 from orchestra.base.errors import BadRequest, invalid
 from orchestra.objects.envelopes import envelope
 from orchestra.objects.generic.defaults import with_defaults
-from orchestra.objects.generic.lifecycle import check_has
+from orchestra.objects.generic.lifecycle import check_has_subresource
 from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.kinds import (
     CLUSTER_ROLE,
@@ -55,7 +55,7 @@ class Form:
 
     def check_has(self, subresource: str, name: str) -> None:
         """Raises NotFound unless the objects have this subresource."""
-        check_has(self.kind, subresource, name)
+        check_has_subresource(self.kind, subresource, name)
 
     async def check_patch(self, request: api.PatchRequest) -> None:
         """Checks a patch before the store sees it. Raises: BadRequest, Invalid."""

@@ -8,7 +8,7 @@ from orchestra.api.rest.calls import Call
 from orchestra.api.rest.rendering import Showing
 from orchestra.api.rest.status import invalid_options
 from orchestra.base.errors import BadRequest, Invalid
-from orchestra.objects.field_selectors import FieldSelector, NameWindow, parse_field_selector
+from orchestra.objects.field_selectors import FieldSelector, NameRangeRequirement, parse_field_selector
 from orchestra.objects.selectable_fields import check_selectable
 from orchestra.pb import meta
 from orchestra.store.objects import ObjectStore
@@ -34,7 +34,7 @@ def selection(call: Call) -> dict[str, Any]:
     labels, fields = selectors(resource.stored, call.query.text("labelSelector"), text)
     part, after, up_to = (call.query.text(name) for name in ("nameContains", "keyAfter", "keyUpTo"))
     if part or after or up_to:
-        window = NameWindow(value=part, after=after, up_to=up_to)
+        window = NameRangeRequirement(value=part, after=after, up_to=up_to)
         fields = FieldSelector((*(fields.requirements if fields else ()), window))
     return {"labels": labels, "fields": fields}
 

@@ -205,12 +205,12 @@ def _thresholds(words: list[str]) -> "dict[Signal, str]":
 
 def _check_labels(words: list[str]) -> None:
     """A master refuses an agent with a wrong label, so a reload would cost the node its session."""
-    from orchestra.objects.names import label_value, own_node_label, qualified_name
+    from orchestra.objects.names import label_value, qualified_name, self_assigned_node_label
 
     for key, value in _pairs("--labels", words).items():
         if wrong := qualified_name(key) or label_value(value):
             raise UsageError(f'"{key}={value}" is not valid: {wrong}')
-        if wrong := own_node_label(key):
+        if wrong := self_assigned_node_label(key):
             raise UsageError(wrong)
 
 

@@ -21,7 +21,7 @@ from orchestra.objects.kinds import (
     kind_of,
 )
 from orchestra.objects.strategies.strategy import strategy_of
-from orchestra.objects.workloads.scale_to_zero import is_waiting, waking_replicas
+from orchestra.objects.workloads.scale_to_zero import are_connections_held, waking_replicas
 from orchestra.pb import core
 
 if TYPE_CHECKING:
@@ -83,7 +83,7 @@ async def no_pods(client: "Client", obj: ApiObject, word: str) -> OrchestraError
         from orchestra.client.proxy_target import service_slices
 
         with suppress(Forbidden):
-            if is_waiting(await service_slices(client, obj.metadata.namespace, obj.metadata.name)):
+            if are_connections_held(await service_slices(client, obj.metadata.namespace, obj.metadata.name)):
                 return OrchestraError(f"{none}: they sleep, and wake at a connection")
     return OrchestraError(none)
 

@@ -41,7 +41,7 @@ from orchestra.objects.traffic.peers import (
 from orchestra.objects.traffic.verdicts import World
 from orchestra.objects.validation.addresses import ip_problem
 from orchestra.objects.validation.ports import PROTOCOLS
-from orchestra.objects.workloads.scale_to_zero import is_waiting
+from orchestra.objects.workloads.scale_to_zero import are_connections_held
 from orchestra.pb import core
 
 
@@ -234,7 +234,7 @@ async def _endpoints(
     world = World((), pods, (), reading.nodes.values())
     by_name = {name_of(pod): pod for pod in pods}
     has_ready = any(is_ready(endpoint) for each in slices for endpoint in each.endpoints)
-    falls_back = not has_ready and not is_waiting(slices) and service.spec.clusterIP != "None"
+    falls_back = not has_ready and not are_connections_held(slices) and service.spec.clusterIP != "None"
     is_used = is_last_resort if falls_back else is_ready
     targets = []
     for each in slices:
@@ -249,7 +249,7 @@ async def _endpoints(
                     targets.append(Target(end, port.protocol, port.port, family or 0))
                 else:
                     targets.append(Target(end, port.protocol, number, family or 0, service))
-    if not targets and is_waiting(slices):
+    if not targets and are_connections_held(slices):
         raise OrchestraError(
             f"the pods of Service {name_of(service)} sleep or are waking, and it holds connections for them: "
             "ask about its workload instead"

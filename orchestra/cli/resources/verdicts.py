@@ -26,7 +26,7 @@ from orchestra.objects.codec.problems import UNKNOWN, MapKey, shown
 from orchestra.objects.codec.suggestions import nearest
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.kinds.served import ParsedObject
-from orchestra.objects.manifests import ManifestObject, with_quotes, without
+from orchestra.objects.manifests import ManifestObject, with_quoting_hint, without_field
 from orchestra.objects.syntax.tree import Node, TreePath
 
 T = TypeVar("T")
@@ -116,7 +116,7 @@ def _drop_unknown(obj: ParsedObject, node: Node, unknown: Sequence[Violation]) -
         path = path_in(node, violation.path)
         if path and node.at(path) is not None:
             with suppress(KeyError):
-                obj.content = without(obj.content, path)
+                obj.content = without_field(obj.content, path)
     return obj.content is not before
 
 
@@ -177,7 +177,7 @@ def _reworded(violation: Violation, node: Node | None) -> str:
     if wrong and wrong[1] in _TYPES:
         said = f"expected {_TYPES[wrong[1]]}, got {shown(node.value)}"
         if wrong[1] == "string" and isinstance(node.value, int | float):
-            return with_quotes(f"{said}: put it in quotes", node)
+            return with_quoting_hint(f"{said}: put it in quotes", node)
         return said
     if isinstance(node.value, str) and (values := message.partition(": supported values: ")[2]):
         with suppress(ValueError):

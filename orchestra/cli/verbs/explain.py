@@ -53,9 +53,9 @@ def _type_name(field: Field) -> str:
     field_type = (
         _short_name(field.schema) if field.schema is not None else _scalar_type_name(field.shape.name)
     )
-    if field.mapping:
+    if field.is_map:
         return f"map[string]{field_type}"
-    return f"[]{field_type}" if field.many else field_type
+    return f"[]{field_type}" if field.is_list else field_type
 
 
 def _resolve_path(kind: Kind, path: Sequence[str]) -> tuple[Schema, Field | None, Schema | None]:
@@ -95,7 +95,7 @@ def _field_rows(schema: Schema, *, is_top_level: bool) -> list[tuple[str, str, b
 
 def _enum_values(schema: Schema, name: str) -> list[str]:
     field = schema.by_name.get(name)
-    return [] if field is None or field.many else [each or '""' for each in choices(schema.name, name)]
+    return [] if field is None or field.is_list else [each or '""' for each in choices(schema.name, name)]
 
 
 def _heading_lines(schema: Schema, name: str, field_type: str, required: bool, level: int) -> Iterator[str]:

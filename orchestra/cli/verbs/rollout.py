@@ -39,7 +39,7 @@ from orchestra.objects.printers.containers import describe_template
 from orchestra.objects.printers.description import Description
 from orchestra.objects.selectors import selector_from
 from orchestra.objects.workloads.revisions import CHANGE_CAUSE, RESTARTED_AT
-from orchestra.objects.workloads.rollouts import ROLLED_OUT, rollout_status
+from orchestra.objects.workloads.rollouts import ROLLOUT_KINDS, rollout_status
 from orchestra.objects.workloads.scale_to_zero import sleep_text
 from orchestra.objects.workloads.templates import bare_template, same_template
 from orchestra.pb import core
@@ -49,7 +49,7 @@ if TYPE_CHECKING:
 
 
 async def _find_workloads(
-    session: Session, command_name: str, kinds: Sequence[Kind] = ROLLED_OUT
+    session: Session, command_name: str, kinds: Sequence[Kind] = ROLLOUT_KINDS
 ) -> "Found[RevisionedObject]":
     """Fetches the named workloads. Raises OrchestraError if one is of none of these kinds."""
     if not session.words and not session.options.filename:
@@ -377,7 +377,7 @@ COMMANDS = (
                 _make_patch_handler(
                     "restart",
                     "restarted",
-                    ROLLED_OUT,
+                    ROLLOUT_KINDS,
                     lambda obj: (
                         "can't restart paused deployment (run rollout resume first)"
                         if _is_paused(obj)

@@ -35,7 +35,7 @@ from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.objects.policies.budgets import scalable_controller
 from orchestra.objects.times import ns_of
-from orchestra.objects.workloads.replacements import Owner, Workload, is_daemon, owner_of
+from orchestra.objects.workloads.replacements import PodOwner, Workload, is_daemon, owner_of
 from orchestra.pb import core
 
 # A callback that prints one line for the user.
@@ -142,7 +142,7 @@ class _Evictions:
         # Each pod, workload or volume copy that the drain still waits for, with the reason. It is the text of
         # the error after a timeout.
         self._pending: dict[str, str] = {}
-        self._tracked: dict[Owner | None, _TrackedWorkload] = {}
+        self._tracked: dict[PodOwner | None, _TrackedWorkload] = {}
         patience = options.patience_seconds
         # The event loop's time at which waiting for replacements ends, or None for never.
         self._replacements_deadline = (
@@ -165,7 +165,7 @@ class _Evictions:
 
     async def _evict_all(self, pods: Sequence[core.Pod]) -> None:
         async with asyncio.TaskGroup() as group:
-            evictions: dict[Owner | None, list[asyncio.Task[None]]] = {}
+            evictions: dict[PodOwner | None, list[asyncio.Task[None]]] = {}
             for pod in pods:
                 self._track_workload(pod)
                 evictions.setdefault(owner_of(pod), []).append(group.create_task(self._evict_and_wait(pod)))
@@ -181,7 +181,7 @@ class _Evictions:
                 owner, _TrackedWorkload(WorkloadReader(self._client, scalable[0], owner))
             )
 
-    async def _await_replacements(self, owner: Owner, evictions: Sequence[asyncio.Task[None]]) -> None:
+    async def _await_replacements(self, owner: PodOwner, evictions: Sequence[asyncio.Task[None]]) -> None:
         await asyncio.wait(evictions)
         tracked = self._tracked[owner]
         name = f"{owner.kind.lower()} {owner.namespace}/{owner.name}"
@@ -191,18 +191,22 @@ class _Evictions:
 
         def is_over(workload: Workload) -> bool:
             # Stop if as many pods are ready as before, or if no pod is starting or about to be created.
-            if not workload.lacks(before) or not workload.coming:
+            if not workload.has_fewer_ready_pods(before) or not workload.pending_message:
                 return True
             if self._pending[name] == _NOT_CHECKED_YET:
                 self._warn(f"waiting for the new pods of {name}")
-            self._pending[name] = workload.coming
+            self._pending[name] = workload.pending_message
             return False
 
         self._pending[name] = _NOT_CHECKED_YET
         try:
             async with asyncio.timeout_at(self._replacements_deadline):
                 workload = await tracked.reader.until(is_over)
-            why = workload.stuck if workload is not None and workload.lacks(before) else ""
+            why = (
+                workload.unschedulable_message
+                if workload is not None and workload.has_fewer_ready_pods(before)
+                else ""
+            )
         except TimeoutError:
             why = self._pending[name]
         if why:
@@ -258,7 +262,7 @@ class _Evictions:
             if tracked and workload:
                 if tracked.ready_before is None:
                     tracked.ready_before = len(workload.ready)
-                reason_to_wait = workload.why_kept(pod) if self._waits_for_replacements() else ""
+                reason_to_wait = workload.why_not_to_evict(pod) if self._waits_for_replacements() else ""
                 if reason_to_wait:
                     raise TooManyRequests(reason_to_wait)
             await self._evict_or_delete(pod)

@@ -28,7 +28,7 @@ _END_SECONDS = 10.0
 
 def _starts_no_pods(job: batch.Job | None) -> bool:
     """Whether a Job starts no more pods: it is deleted, suspended, or finished."""
-    return job is None or job.spec.suspend or not jobs.is_open(job)
+    return job is None or job.spec.suspend or not jobs.may_run_pods(job)
 
 
 def _has_run(pod: core.Pod) -> bool:

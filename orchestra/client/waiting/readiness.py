@@ -24,7 +24,7 @@ from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.rollouts import keeps_pods, progress_of
-from orchestra.objects.workloads.scale_to_zero import wakes
+from orchestra.objects.workloads.scale_to_zero import service_may_sleep
 
 if TYPE_CHECKING:
     from orchestra.client.client import Client
@@ -70,7 +70,10 @@ async def wait_for_object(
         return any(
             each.metadata.labels.get("kubernetes.io/service-name") == name
             # A Service whose workload is scaled to zero counts as ready, since a connection scales it up.
-            and (any(it.conditions.ready for it in each.endpoints) or (wakes([each]) and not each.endpoints))
+            and (
+                any(it.conditions.ready for it in each.endpoints)
+                or (service_may_sleep([each]) and not each.endpoints)
+            )
             for each in slices.values()
         )
 
@@ -111,7 +114,7 @@ def _is_job_done(job: "batch.Job | None") -> bool:
 
     if job is not None and jobs.true_condition(job.status, jobs.FAILED):
         raise OrchestraError(outcome_of(job))
-    return job is not None and (job.spec.suspend or jobs.end_of(job) is not None)
+    return job is not None and (job.spec.suspend or jobs.finished_condition(job) is not None)
 
 
 async def pod_network_obstacle(client: "Client") -> str:

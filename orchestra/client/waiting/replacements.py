@@ -12,7 +12,7 @@ from typing import Any, Final
 from orchestra.base.errors import DeadlineExceeded, Expired, NotFound, Unavailable
 from orchestra.client.client import Client
 from orchestra.objects.kinds import POD, REPLICATION_CONTROLLER, Kind
-from orchestra.objects.workloads.replacements import Owner, Workload
+from orchestra.objects.workloads.replacements import PodOwner, Workload
 
 # Only the pods are watched. The controller is read again at this interval, to notice changes such as fewer
 # replicas.
@@ -24,7 +24,7 @@ UNANSWERED_MAX: Final = 3
 class WorkloadReader:
     """Reads one controller and its pods."""
 
-    def __init__(self, client: Client, kind: Kind[Any], owner: Owner) -> None:
+    def __init__(self, client: Client, kind: Kind[Any], owner: PodOwner) -> None:
         self._client = client
         self._kind = kind
         self._owner = owner

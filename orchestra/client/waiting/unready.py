@@ -17,7 +17,7 @@ from orchestra.objects.kinds import (
 from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.selectors import selector_from
 from orchestra.objects.workloads import jobs
-from orchestra.objects.workloads.revisions import newest_of
+from orchestra.objects.workloads.revisions import current_replica_set
 from orchestra.objects.workloads.rollouts import keeps_pods
 from orchestra.pb import batch, core
 
@@ -82,7 +82,7 @@ def _joined(*words: str) -> str:
 
 def outcome_of(job: batch.Job) -> str:
     """Returns a message about how a Job has ended, or "" if it has not."""
-    end = jobs.end_of(job)
+    end = jobs.finished_condition(job)
     label = f"job/{job.metadata.name}"
     if end is None:
         return ""
@@ -144,7 +144,7 @@ async def _pods(client: "Client", obj: "WorkloadObject | core.Pod") -> Sequence[
     sets = await client.list(
         REPLICA_SET, obj.metadata.namespace, labels=str(selector_from(obj.spec.selector))
     )
-    newest = newest_of(obj, sets.items)
+    newest = current_replica_set(obj, sets.items)
     if newest is None:
         return []
     return [pod for pod in pods if any(o.uid == newest.metadata.uid for o in pod.metadata.ownerReferences)]

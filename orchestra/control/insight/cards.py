@@ -13,8 +13,8 @@ from orchestra.objects.kinds import ApiObject
 from orchestra.objects.kinds.families import WorkloadOrCronJob
 from orchestra.objects.pods.resources import amounts_of
 from orchestra.objects.printers.storage import storage_amount
-from orchestra.objects.workloads.controller_revisions import hash_of, in_order
-from orchestra.objects.workloads.revisions import newest_of
+from orchestra.objects.workloads.controller_revisions import hash_of, oldest_first
+from orchestra.objects.workloads.revisions import current_replica_set
 from orchestra.objects.workloads.templates import HASH_LABEL
 from orchestra.pb import apps, batch, core
 from orchestra.pb import insight_v1_pb2 as pb
@@ -106,9 +106,9 @@ def _wanted_revision(census: Census, obj: ApiObject) -> str:
     if isinstance(obj, apps.StatefulSet):
         return obj.status.updateRevision
     if isinstance(obj, apps.Deployment):
-        newest = newest_of(obj, census.informers.of(kinds.REPLICA_SET).by_index(BY_CONTROLLER, uid))
+        newest = current_replica_set(obj, census.informers.of(kinds.REPLICA_SET).by_index(BY_CONTROLLER, uid))
         return "" if newest is None else newest.metadata.labels.get(HASH_LABEL, "")
-    revisions = in_order(census.informers.of(kinds.CONTROLLER_REVISION).by_index(BY_CONTROLLER, uid))
+    revisions = oldest_first(census.informers.of(kinds.CONTROLLER_REVISION).by_index(BY_CONTROLLER, uid))
     return hash_of(revisions[-1]) if revisions else ""
 
 

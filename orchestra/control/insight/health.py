@@ -134,7 +134,7 @@ def refusal_of(obj: ObjectWithStatus) -> str:
 
 
 def _of_job(job: batch.Job, pods: Mapping[int, int]) -> Verdict:
-    if (end := jobs.end_of(job)) is not None:
+    if (end := jobs.finished_condition(job)) is not None:
         return (
             Verdict(IDLE, "Complete") if end.type == jobs.COMPLETE else Verdict(BAD, f"Failed: {end.reason}")
         )
@@ -146,7 +146,7 @@ def _of_job(job: batch.Job, pods: Mapping[int, int]) -> Verdict:
 
 def last_ended(made: Sequence[batch.Job]) -> batch.Job | None:
     """Returns the newest of a CronJob's Jobs that has ended."""
-    ended = (each for each in made if jobs.end_of(each) is not None)
+    ended = (each for each in made if jobs.finished_condition(each) is not None)
     return max(ended, key=lambda job: time_ns(job.metadata.creationTimestamp), default=None)
 
 

@@ -178,7 +178,11 @@ def _resources(found: dict[str, str]) -> dict[str, str]:
 def _labels(found: dict[str, str]) -> dict[str, str]:
     for key, value in found.items():
         # Earlier releases accepted the other restricted labels, so `Shape.dress` leaves those out instead.
-        if wrong := names.qualified_name(key) or names.label_value(value) or names.own_node_label(key):
+        if (
+            wrong := names.qualified_name(key)
+            or names.label_value(value)
+            or names.self_assigned_node_label(key)
+        ):
             raise ValueError(f'labels: "{key}: {value}" is not valid: {wrong}')
     return found
 

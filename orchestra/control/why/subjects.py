@@ -30,7 +30,7 @@ from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.controller_revisions import REVISION_LABEL, hash_of
 from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.objects.workloads.replacements import owner_of
-from orchestra.objects.workloads.revisions import owned_sets
+from orchestra.objects.workloads.revisions import owned_replica_sets
 from orchestra.objects.workloads.stateful_sets import ordinals_of
 from orchestra.objects.workloads.templates import same_template
 from orchestra.pb import apps, batch, core, meta
@@ -149,7 +149,7 @@ class Subjects:
         return found[:most]
 
     async def _of_deployment(self, obj: apps.Deployment) -> Subject:
-        sets = owned_sets(obj, await self._reading.stored(kinds.REPLICA_SET, obj.metadata.namespace))
+        sets = owned_replica_sets(obj, await self._reading.stored(kinds.REPLICA_SET, obj.metadata.namespace))
         new = deployment_revisions.find_new(obj, sets)
         if new is None:
             new = deployment_revisions.new_set(obj, 0)
@@ -266,7 +266,7 @@ def _parallel_pods(job: batch.Job) -> int:
     wanted = spec.parallelism if spec.HasField("parallelism") else 1
     if spec.HasField("completions"):
         wanted = min(wanted, spec.completions - job.status.succeeded)
-    return 0 if spec.suspend or jobs.end_of(job) else max(0, wanted)
+    return 0 if spec.suspend or jobs.finished_condition(job) else max(0, wanted)
 
 
 def _as_agent_checks(spec: core.PodSpec) -> None:

@@ -1,8 +1,11 @@
-"""Converts messages to and from Kubernetes' JSON, driven by the protobuf descriptors and their (k8s) options.
+"""Converts protobuf messages to and from Kubernetes' JSON.
 
-Output is what Kubernetes' API server writes: embedded structs inlined, times in RFC 3339, quantities in
-canonical form, IntOrString as a plain value, int64 as numbers. Decoding is strict and reports all mistakes at
-once, with their paths. Rules of single kinds are checked by validation, not here.
+The conversion is driven by the protobuf descriptors and our `(k8s)` field options (`options.proto`). The
+output is what Kubernetes' API server writes: embedded structs inlined, times in RFC 3339, quantities in
+canonical form, IntOrString as a plain value, int64 as numbers. Decoding is strict and reports all problems at
+once, with their paths. The rules of individual kinds are checked later, by validation.
+
+Start with `schema`, which describes a message's JSON form, and then read `encode` and `decode`.
 """
 
 from orchestra.objects.codec.decode import Decoded, decode, from_json

@@ -1,6 +1,8 @@
-"""The content of a custom object: all its top-level fields but apiVersion, kind and metadata, as JSON.
+"""Encodes and parses the `content` field of a CustomObject, the protobuf message of all custom resources.
 
-Equal values have equal bytes, so that objects compare with `==`, and a response splices the bytes in.
+The content is the JSON of all top-level fields except apiVersion, kind and metadata. The encoding is
+canonical: equal values have equal bytes. So objects can be compared with `==`, and a response can include the
+bytes without parsing them.
 """
 
 from typing import Any, Final
@@ -13,8 +15,10 @@ from orchestra.base.lazy_patterns import lazy_pattern
 ENVELOPE: Final = ("apiVersion", "kind", "metadata")
 
 _dumps = large_json.encoder(sort_keys=True, ensure_ascii=False, allow_nan=False, check_circular=False)
-# Finds every number that Go would write otherwise, and some strings.
-_ODD_NUMBER: Final = lazy_pattern(r"[0-9](?:\.0[,\]}]|e\+|[0-9]{18})")
+# Finds every number that Go would write differently: 1.0, 1e+16, and integers of 19 or more digits. It also
+# matches inside some strings, which only costs time.
+_NON_GO_NUMBER: Final = lazy_pattern(r"[0-9](?:\.0[,\]}]|e\+|[0-9]{18})")
+# The longest match of that pattern, and so the overlap of the windows in which a text is searched.
 _MATCH_CHARS_MAX: Final = 19
 _WINDOW_CHARS: Final = 64 << 10
 _SURROGATE: Final = lazy_pattern("[\ud800-\udfff]")
@@ -28,37 +32,40 @@ def content_of(obj: Any) -> dict[str, Any]:
 
 
 def encoded_content(document: dict[str, Any]) -> bytes:
-    """Encodes the content of an object's JSON. Raises: BadRequest for what JSON cannot hold.
+    """Encodes the content of an object's JSON. Raises: BadRequest for a value that JSON cannot represent.
 
-    Numbers are Go's: integers of 64 bits are exact, larger ones become floats, and 1.0 is 1.
+    Numbers are written as Go does: integers of 64 bits are exact, larger ones become floats, and 1.0 is 1.
     """
     content = {name: value for name, value in document.items() if name not in ENVELOPE}
     if not content:
         return b""
     try:
-        text = _text(content)
-        if _has_odd_number(text):
+        text = _sorted_json(content)
+        if _has_non_go_number(text):
             text = _dumps(_with_go_numbers(large_json.loads(text)))
     except (TypeError, ValueError, OverflowError, RecursionError) as error:
         raise BadRequest(f"the object cannot be written as JSON: {error!s:.200}") from None
     try:
         return text.encode()
     except UnicodeEncodeError:
-        # Go replaces half of a surrogate pair too.
+        # Go also replaces an unpaired surrogate with U+FFFD.
         return _SURROGATE.sub("\ufffd", text).encode()
 
 
-def _has_odd_number(text: str) -> bool:
-    """Searches in overlapping windows, because one search of a long text would pause the event loop."""
+def _has_non_go_number(text: str) -> bool:
+    """Searches in overlapping windows, because one search of a long text would hold the GIL for too long."""
     starts = range(0, len(text), _WINDOW_CHARS)
-    return any(_ODD_NUMBER.search(text, start, start + _WINDOW_CHARS + _MATCH_CHARS_MAX) for start in starts)
+    return any(
+        _NON_GO_NUMBER.search(text, start, start + _WINDOW_CHARS + _MATCH_CHARS_MAX) for start in starts
+    )
 
 
-def _text(content: dict[str, Any]) -> str:
+def _sorted_json(content: dict[str, Any]) -> str:
     try:
         return _dumps(content)
     except TypeError:
-        # YAML has keys that are no strings, and these cannot be sorted among strings.
+        # YAML allows keys that are not strings, and these cannot be sorted among strings. An unsorted round
+        # trip through JSON turns them into strings.
         return _dumps(large_json.loads(large_json.encoder()(content)))
 
 
@@ -72,5 +79,6 @@ def _with_go_numbers(value: Any) -> Any:
     if type(value) is float and value.is_integer() and abs(value) < 1e21:
         from decimal import Decimal
 
+        # Go writes the float's shortest digits and pads them with zeros, which int(value) would not do.
         return int(Decimal(repr(value)))
     return value

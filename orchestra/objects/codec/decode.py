@@ -1,4 +1,9 @@
-"""Decodes JSON values into messages, and collects all mistakes."""
+"""Decodes parsed JSON or YAML into protobuf messages, according to Kubernetes' JSON form.
+
+The REST API and the manifest loader use it. It does not stop at the first problem, but collects all of them,
+each with its path and often with a hint for the user. A `Schema` (see `schema.py`) describes the JSON fields
+of a message type, and a `Shape` is the JSON form of one value.
+"""
 
 from base64 import b64decode
 from collections.abc import Callable
@@ -29,13 +34,15 @@ from orchestra.objects.times import parse_duration_ns, parse_rfc3339
 
 M = TypeVar("M", bound=Message)
 
-_SURROGATE = "expected a string of Unicode characters, got half of a surrogate pair"
+_SURROGATE_ERROR = "expected a string of Unicode characters, got half of a surrogate pair"
 
-# Later unknown fields get no "did you mean": looking for similar names takes time.
+# After this many problems, unknown fields get no "did you mean": looking for similar names takes time.
 SUGGESTIONS_MAX = 100
 
 _dumps = large_json.encoder(allow_nan=False, check_circular=False)
+# A table for str.translate that deletes line breaks.
 _LINE_ENDS = dict.fromkeys(map(ord, "\r\n"))
+# The JSON values that replace a null in a map, and a null in a list.
 _ZEROS: dict[Shape, str] = {Shape.STRING: "", Shape.BYTES: "", Shape.QUANTITY: "0"}
 _ITEM_ZEROS: dict[Shape, object] = {**_ZEROS, Shape.INT32: 0, Shape.INT64: 0, Shape.OBJECT: {}}
 
@@ -45,44 +52,45 @@ _PathLink: TypeAlias = tuple[Any, str | int] | None
 
 @dataclass(frozen=True, slots=True)
 class Decoded(Generic[M]):
-    """The message, with every field that could be decoded, and the mistakes."""
+    """The message, with every field that could be decoded, and the problems of the other fields."""
 
     message: M
     problems: tuple[FieldProblem, ...]
 
 
 def decode(message_type: type[M], data: Any, *, strict: bool = True, null_items: bool = False) -> Decoded[M]:
-    """Decodes a JSON value; null means unset.
+    """Decodes a JSON value. A null field is left unset. At most PROBLEMS_MAX problems are reported.
 
-    strict: reports unknown fields too.
-    null_items: a null in a list is the zero value, as in Go. Otherwise it is a mistake.
-    Bound: PROBLEMS_MAX mistakes.
+    strict: unknown fields are problems too.
+    null_items: a null in a list is the zero value, as in Go. Otherwise it is a problem.
     """
     message = message_type()
     decoder = _Decoder(strict, null_items)
     if not isinstance(data, dict):
-        decoder.wrong(None, "an object", data)
-    elif (schema := schema_of(message_type)).is_custom:
-        decoder.fill_custom(schema, message, data)
+        decoder.report_wrong_type(None, "an object", data)
     else:
-        decoder.fill(schema, message, data, None)
+        schema = schema_of(message_type)
+        if schema.is_custom:
+            decoder.fill_custom(schema, message, data)
+        else:
+            decoder.fill(schema, message, data, None)
     return Decoded(message, tuple(decoder.problems))
 
 
 def from_json(
     message_type: type[M], data: Any, *, path: str = "", strict: bool = True, null_items: bool = False
 ) -> tuple[M, list[Violation]]:
-    """decode(), with the mistakes as Violations. path: of the value itself, to prefix theirs."""
+    """Like decode(), but returns the problems as Violations. `path` is put before each of their paths."""
     decoded = decode(message_type, data, strict=strict, null_items=null_items)
     return decoded.message, [problem.violation(path) for problem in decoded.problems]
 
 
-# A StatefulSet's claim templates are whole objects, which may state their type.
-_TYPE_OF_CLAIM = (("PersistentVolumeClaim", "apiVersion"), ("PersistentVolumeClaim", "kind"))
+# A StatefulSet's volumeClaimTemplates are whole objects, so they may have these fields, which are ignored.
+_CLAIM_TYPE_FIELDS = (("PersistentVolumeClaim", "apiVersion"), ("PersistentVolumeClaim", "kind"))
 
 
-class _Wrong(Exception):
-    """A value does not fit its field; str() says why."""
+class _InvalidValue(Exception):
+    """A value does not fit its field. str() is the message for the user."""
 
 
 class _Decoder:
@@ -99,47 +107,52 @@ class _Decoder:
         if len(self.problems) < PROBLEMS_MAX:
             self.problems.append(FieldProblem(_full_path(path), message, reason))
 
-    def wrong(self, path: _PathLink, expected: str, value: Any) -> None:
+    def report_wrong_type(self, path: _PathLink, expected: str, value: Any) -> None:
         self.add(path, f"expected {expected}, got {shown(value)}")
 
     def fill(self, schema: Schema, message: Any, data: dict[Any, Any], path: _PathLink) -> None:
         fields = schema.by_name
         scalars = schema.scalars
         for key, value in data.items():
+            # The fast path for a string, an integer or a boolean that needs no conversion.
             if type(value) is scalars.get(key):
                 try:
                     setattr(message, key, value)
                     continue
                 except ValueError:
-                    pass  # Out of range, or no Unicode: the long way says which.
+                    pass  # Out of range, or not valid Unicode. `fill_field` below reports which.
             field = fields.get(key)
             if field is None:
-                if (schema.name, key) not in _TYPE_OF_CLAIM or not isinstance(value, str):
-                    self.unknown(schema, key, path)
+                if (schema.name, key) not in _CLAIM_TYPE_FIELDS or not isinstance(value, str):
+                    self.report_unknown_field(schema, key, path)
             elif (
                 field.schema is not None
                 and type(value) is dict
-                and not (field.many or field.mapping or field.via or field.sensitive)
+                and not (field.is_list or field.is_map or field.inline_path or field.sensitive)
             ):
+                # The fast path for a plain nested object.
                 inner = getattr(message, key)
                 inner.SetInParent()
                 self.fill(field.schema, inner, value, (path, key))
             elif value is not None:
                 first = len(self.problems)
-                self.fill_field(field, field.holder(message) if field.via else message, value, (path, key))
+                self.fill_field(
+                    field, field.holder(message) if field.inline_path else message, value, (path, key)
+                )
                 if field.sensitive:
                     self.redact(first, value)
 
     def fill_custom(self, schema: Schema, message: Any, data: dict[Any, Any]) -> None:
-        known = {name: data[name] for name in ENVELOPE if name in data}
-        self.fill(schema, message, known, None)
+        """Fills a CustomObject, which keeps all fields except apiVersion, kind and metadata as JSON text."""
+        envelope = {name: data[name] for name in ENVELOPE if name in data}
+        self.fill(schema, message, envelope, None)
         try:
             message.content = encoded_content(data)
         except BadRequest as error:
             self.add(None, error.message)
 
     def redact(self, first: int, value: Any) -> None:
-        """Removes Secret values from the problems since index `first`. value: the whole sensitive field."""
+        """Removes secret values from `problems[first:]`. `value` is the value of the whole field."""
         for index in range(first, len(self.problems)):
             problem = self.problems[index]
             key = problem.path[-1]
@@ -147,7 +160,7 @@ class _Decoder:
             message = without_value(problem.message, wrong)
             self.problems[index] = FieldProblem(problem.path, message, problem.reason, sensitive=True)
 
-    def unknown(self, schema: Schema, key: Any, path: _PathLink) -> None:
+    def report_unknown_field(self, schema: Schema, key: Any, path: _PathLink) -> None:
         if not isinstance(key, str):
             self.add((path, MapKey(key)), f"expected a field's name, got {shown(key)}: put it in quotes")
         elif self.strict:
@@ -155,43 +168,44 @@ class _Decoder:
             self.add((path, key), unknown_field(schema, key) if suggests else "unknown field", UNKNOWN)
 
     def fill_field(self, field: Field, holder: Any, value: Any, path: _PathLink) -> None:
+        """Decodes one field. `holder` is the message that has the field as an attribute."""
         name = field.name
-        if field.many:
+        if field.is_list:
             if not isinstance(value, list):
                 hint = ': begin each item with "- "' if isinstance(value, dict) else ""
                 self.add(path, f"expected a list, got {shown(value)}{hint}")
             elif value:
                 self.fill_list(field, getattr(holder, name), value, path)
-        elif field.mapping:
+        elif field.is_map:
             if not isinstance(value, dict):
-                self.wrong(path, "an object", value)
+                self.report_wrong_type(path, "an object", value)
             elif value:
                 self.fill_map(field, getattr(holder, name), value, path)
-        elif field.shape in _MESSAGES:
+        elif field.shape in _MESSAGE_SHAPES:
             self.fill_message(field, getattr(holder, name), value, path)
         else:
             try:
-                setattr(holder, name, _READERS[field.shape](value, field))
-            except _Wrong as problem:
+                setattr(holder, name, _SCALAR_READERS[field.shape](value, field))
+            except _InvalidValue as problem:
                 self.add(path, str(problem))
             except UnicodeEncodeError:
-                self.add(path, _SURROGATE)
+                self.add(path, _SURROGATE_ERROR)
 
     def fill_list(self, field: Field, values: Any, items: list[Any], path: _PathLink) -> None:
         if self.null_items and None in items:
             items = [_ITEM_ZEROS.get(field.shape) if item is None else item for item in items]
-        if field.shape in _MESSAGES:
+        if field.shape in _MESSAGE_SHAPES:
             for index, item in enumerate(items):
                 self.fill_message(field, values.add(), item, (path, index))
             return
-        read = _READERS[field.shape]
+        read = _SCALAR_READERS[field.shape]
         for index, item in enumerate(items):
             try:
                 values.append(read(item, field))
-            except _Wrong as problem:
+            except _InvalidValue as problem:
                 self.add((path, index), str(problem))
             except UnicodeEncodeError:
-                self.add((path, index), _SURROGATE)
+                self.add((path, index), _SURROGATE_ERROR)
 
     def fill_map(self, field: Field, values: Any, items: dict[Any, Any], path: _PathLink) -> None:
         for key, item in items.items():
@@ -203,14 +217,14 @@ class _Decoder:
                 # As Go does: a null in a map is the zero value, so that `note:` is an empty string.
                 item = _ZEROS.get(field.shape)
             try:
-                if field.shape in _MESSAGES:
+                if field.shape in _MESSAGE_SHAPES:
                     self.fill_message(field, values[key], item, item_path)
                 else:
-                    values[key] = _READERS[field.shape](item, field)
-            except _Wrong as problem:
+                    values[key] = _SCALAR_READERS[field.shape](item, field)
+            except _InvalidValue as problem:
                 self.add(item_path, str(problem))
             except UnicodeEncodeError:
-                self.add(item_path, _SURROGATE)
+                self.add(item_path, _SURROGATE_ERROR)
 
     def fill_message(self, field: Field, message: Any, value: Any, path: _PathLink) -> None:
         if field.schema is not None:
@@ -225,11 +239,11 @@ class _Decoder:
             SchemaReader(self.add, self.strict).fill(message, value, path)
             return
         try:
-            _WRITERS[field.shape](message, value)
-        except _Wrong as problem:
+            _MESSAGE_FILLERS[field.shape](message, value)
+        except _InvalidValue as problem:
             self.add(path, str(problem))
         except UnicodeEncodeError:
-            self.add(path, _SURROGATE)
+            self.add(path, _SURROGATE_ERROR)
 
 
 def _full_path(path: _PathLink) -> Path:
@@ -240,25 +254,30 @@ def _full_path(path: _PathLink) -> Path:
     return tuple(reversed(steps))
 
 
-def _string(value: Any, _field: Field) -> str:
+def _read_string(value: Any, _field: Field) -> str:
     if isinstance(value, str):
         return value
-    hint = "" if isinstance(value, list | dict) else ': write ""' if value is None else ": put it in quotes"
-    raise _Wrong(f"expected a string, got {shown(value)}{hint}")
+    if isinstance(value, list | dict):
+        hint = ""
+    elif value is None:
+        hint = ': write ""'
+    else:
+        hint = ": put it in quotes"
+    raise _InvalidValue(f"expected a string, got {shown(value)}{hint}")
 
 
 def _to_int(value: Any) -> Any:
-    """Turns a whole float into an integer, as Helm writes 1e+06; other values stay."""
+    """Converts a whole float to an integer, because Helm writes 1e+06. Other values stay as they are."""
     return int(value) if isinstance(value, float) and value.is_integer() else value
 
 
-def _integer(least: int, most: int) -> Callable[[Any, Field], int]:
+def _integer_reader(minimum: int, maximum: int) -> Callable[[Any, Field], int]:
     def read(value: Any, _field: Field) -> int:
         value = _to_int(value)
         if type(value) is not int:
-            raise _Wrong(f"expected a whole number, got {shown(value)}{_quotes_hint(value)}")
-        if not least <= value <= most:
-            raise _Wrong(f"expected a number from {least} to {most}, got {shown(value)}")
+            raise _InvalidValue(f"expected a whole number, got {shown(value)}{_quotes_hint(value)}")
+        if not minimum <= value <= maximum:
+            raise _InvalidValue(f"expected a number from {minimum} to {maximum}, got {shown(value)}")
         return value
 
     return read
@@ -274,7 +293,7 @@ def _quotes_hint(value: Any) -> str:
     return ": remove the quotes"
 
 
-def _bool(value: Any, _field: Field) -> bool:
+def _read_bool(value: Any, _field: Field) -> bool:
     if isinstance(value, bool):
         return value
     hint = ""
@@ -286,10 +305,10 @@ def _bool(value: Any, _field: Field) -> bool:
             hint = ": write true"
         elif word in ("no", "off", "n"):
             hint = ": write false"
-    raise _Wrong(f"expected true or false, got {shown(value)}{hint}")
+    raise _InvalidValue(f"expected true or false, got {shown(value)}{hint}")
 
 
-def _bytes(value: Any, field: Field) -> bytes:
+def _read_bytes(value: Any, field: Field) -> bytes:
     if isinstance(value, str):
         # The `base64` command wraps its output.
         value = value.translate(_LINE_ENDS)
@@ -297,40 +316,41 @@ def _bytes(value: Any, field: Field) -> bytes:
         return b64decode(value, validate=True)
     except (TypeError, ValueError):
         hint = ": plain text goes under stringData" if field.sensitive else ""
-        raise _Wrong(f"expected a string in base64, got {shown(value)}{hint}") from None
+        raise _InvalidValue(f"expected a string in base64, got {shown(value)}{hint}") from None
 
 
-def _enum(value: Any, field: Field) -> int:
+def _read_enum(value: Any, field: Field) -> int:
     if field.enum is not None and isinstance(value, str) and value in field.enum.values_by_name:
         return int(field.enum.values_by_name[value].number)
     names = ", ".join(field.enum.values_by_name) if field.enum is not None else ""
-    raise _Wrong(f"expected one of {names}, got {shown(value)}")
+    raise _InvalidValue(f"expected one of {names}, got {shown(value)}")
 
 
-_READERS: dict[Shape, Callable[[Any, Field], Any]] = {
-    Shape.STRING: _string,
-    Shape.INT32: _integer(-(2**31), 2**31 - 1),
-    Shape.INT64: _integer(-(2**63), 2**63 - 1),
-    Shape.BOOL: _bool,
-    Shape.BYTES: _bytes,
-    Shape.ENUM: _enum,
+# For protobuf's scalar types: functions that check a JSON value and return the field's value.
+_SCALAR_READERS: dict[Shape, Callable[[Any, Field], Any]] = {
+    Shape.STRING: _read_string,
+    Shape.INT32: _integer_reader(-(2**31), 2**31 - 1),
+    Shape.INT64: _integer_reader(-(2**63), 2**63 - 1),
+    Shape.BOOL: _read_bool,
+    Shape.BYTES: _read_bytes,
+    Shape.ENUM: _read_enum,
 }
 
 
 def _parsed_time(value: Any) -> tuple[int, int]:
     if not isinstance(value, str):
-        raise _Wrong(
+        raise _InvalidValue(
             f"expected a time such as 2026-01-31T12:00:00Z, got {shown(value)}"
             + ("" if value is None or isinstance(value, list | dict) else ": put it in quotes")
         )
     try:
         return parse_rfc3339(value)
     except ValueError as problem:
-        raise _Wrong(str(problem)) from None
+        raise _InvalidValue(str(problem)) from None
 
 
 def _write_time(message: Any, value: Any) -> None:
-    # Only a map passes null on: it stands for Go's zero time there.
+    # A null gets here only as a value in a map, where it stands for Go's zero time.
     if value is not None:
         message.seconds = _parsed_time(value)[0]
 
@@ -343,11 +363,11 @@ def _write_micro_time(message: Any, value: Any) -> None:
 
 def _write_quantity(message: Any, value: Any) -> None:
     if isinstance(value, bool) or not isinstance(value, str | int | float):
-        raise _Wrong(f"expected a quantity such as 500m or 128Mi, got {shown(value)}")
+        raise _InvalidValue(f"expected a quantity such as 500m or 128Mi, got {shown(value)}")
     try:
         message.string = canonical(value if isinstance(value, str) else repr(value))
     except ValueError as problem:
-        raise _Wrong(str(problem)) from None
+        raise _InvalidValue(str(problem)) from None
 
 
 def _write_int_or_string(message: Any, value: Any) -> None:
@@ -356,9 +376,9 @@ def _write_int_or_string(message: Any, value: Any) -> None:
         message.type = intstr.STRING
         message.strVal = value
     elif type(value) is not int:
-        raise _Wrong(f"expected a whole number or a string, got {shown(value)}")
+        raise _InvalidValue(f"expected a whole number or a string, got {shown(value)}")
     elif not -(2**31) <= value < 2**31:
-        raise _Wrong(f"expected a number from {-(2**31)} to {2**31 - 1}, got {shown(value)}")
+        raise _InvalidValue(f"expected a number from {-(2**31)} to {2**31 - 1}, got {shown(value)}")
     else:
         message.type = intstr.INT
         message.intVal = value
@@ -366,30 +386,32 @@ def _write_int_or_string(message: Any, value: Any) -> None:
 
 def _write_duration(message: Any, value: Any) -> None:
     if not isinstance(value, str):
-        raise _Wrong(f"expected a duration such as 90s, got {shown(value)}")
+        raise _InvalidValue(f"expected a duration such as 90s, got {shown(value)}")
     try:
         message.duration = parse_duration_ns(value)
     except ValueError as problem:
-        raise _Wrong(str(problem)) from None
+        raise _InvalidValue(str(problem)) from None
 
 
 def _write_strings(message: Any, value: Any) -> None:
     if not isinstance(value, list | None) or not all(isinstance(item, str) for item in value or ()):
-        raise _Wrong(f"expected a list of strings, got {shown(value)}")
+        raise _InvalidValue(f"expected a list of strings, got {shown(value)}")
     message.items.extend(value or ())
 
 
 def _write_raw(message: Any, value: Any) -> None:
     if not isinstance(value, dict):
-        raise _Wrong(f"expected an object, got {shown(value)}")
+        raise _InvalidValue(f"expected an object, got {shown(value)}")
     try:
         encoded = _dumps(value).encode()
     except (TypeError, ValueError, RecursionError) as problem:
-        raise _Wrong(f"expected an object that is JSON: {problem}") from None
+        raise _InvalidValue(f"expected an object that is JSON: {problem}") from None
+    # FieldsV1 and RawExtension have one field, which holds the JSON.
     setattr(message, message.DESCRIPTOR.fields[0].name, encoded)
 
 
-_WRITERS: dict[Shape, Callable[[Any, Any], None]] = {
+# For messages whose JSON is not an object of their fields: functions that fill the message from a JSON value.
+_MESSAGE_FILLERS: dict[Shape, Callable[[Any, Any], None]] = {
     Shape.TIME: _write_time,
     Shape.MICRO_TIME: _write_micro_time,
     Shape.QUANTITY: _write_quantity,
@@ -398,4 +420,5 @@ _WRITERS: dict[Shape, Callable[[Any, Any], None]] = {
     Shape.STRINGS: _write_strings,
     Shape.RAW: _write_raw,
 }
-_MESSAGES = frozenset((Shape.OBJECT, Shape.JSON_SCHEMA, *_WRITERS))
+# The shapes that are messages in protobuf, and so are filled in place rather than assigned.
+_MESSAGE_SHAPES = frozenset((Shape.OBJECT, Shape.JSON_SCHEMA, *_MESSAGE_FILLERS))

@@ -1,4 +1,9 @@
-"""Encodes messages as JSON values."""
+"""Encodes protobuf messages as Kubernetes' JSON values (dictionaries, lists and scalars).
+
+`served_json` gives what the REST API serves, and `to_json` a shorter form for the command line and for
+patches. A `Schema` (see `schema.py`) describes the JSON fields of a message type, and a `Shape` is the JSON
+form of one value. An encoder is built once for each message type and form, and is cached.
+"""
 
 from base64 import b64encode
 from collections.abc import Callable
@@ -18,28 +23,29 @@ from orchestra.objects.codec.schema import Field, Schema, Shape, schema_of
 from orchestra.objects.quantity import canonical
 from orchestra.objects.times import format_duration, format_micros, format_seconds, is_unset
 
-# None: the value needs no conversion.
+# Converts a field's protobuf value to JSON. None means that the value needs no conversion.
 _Convert: TypeAlias = Callable[[Any], Any] | None
 # Which fields the JSON has: those that are set, the required ones too, or those that Kubernetes writes.
 _Form: TypeAlias = Literal["set", "required", "served"]
-# The one field whose items Kubernetes writes with their apiVersion and kind.
-TYPED_FIELD = "volumeClaimTemplates"
-# Writes a JSON value as the API sends it.
+# The only field whose items Kubernetes writes with their apiVersion and kind.
+FIELD_WITH_TYPE_META = "volumeClaimTemplates"
+# Serializes a JSON value to text without spaces, as the API sends it.
 compact = large_json.encoder(ensure_ascii=False)
 
 
-class _Plan:
-    """How to encode each field of one message type in one form, computed once."""
+class _Encoder:
+    """Encodes the messages of one type in one form."""
 
-    __slots__ = ("fields", "filled", "order")
+    __slots__ = ("fields", "order", "unset_values")
 
     def __init__(self) -> None:
-        # By field number: (name, inline, whether its zero is left out, convert).
+        # By field number: the JSON name, whether the sub-message's fields are inlined into this object,
+        # whether a zero value is left out, and the conversion.
         self.fields: dict[int, tuple[str, bool, bool, _Convert]] = {}
         # The names of all JSON fields, in order.
         self.order: tuple[str, ...] = ()
-        # (name, makes the value to write when unset)
-        self.filled: tuple[tuple[str, Callable[[], Any]], ...] = ()
+        # The fields that are written even when unset: each name, with a function that returns the value.
+        self.unset_values: tuple[tuple[str, Callable[[], Any]], ...] = ()
 
     def encode(self, message: Any) -> dict[str, Any]:
         out: dict[str, Any] = {}
@@ -56,122 +62,128 @@ class _Plan:
                 out.update(value)
             elif value is not None:
                 out[name] = value
-        return self.fill(out) if self.filled else out
+        return self.add_unset_fields(out) if self.unset_values else out
 
-    def fill(self, out: dict[str, Any]) -> dict[str, Any]:
+    def add_unset_fields(self, out: dict[str, Any]) -> dict[str, Any]:
         """Adds the fields that are written although they are unset, and keeps the fields' order."""
-        missing = {name: zero() for name, zero in self.filled if name not in out}
+        missing = {name: zero() for name, zero in self.unset_values if name not in out}
         if not missing:
             return out
         out.update(missing)
         return {name: out[name] for name in self.order if name in out}
 
 
-class _CustomPlan(_Plan):
+class _CustomObjectEncoder(_Encoder):
     """Encodes a CustomObject: its metadata, and beside it the fields of its content."""
 
     __slots__ = ()
 
     def encode(self, message: Any) -> dict[str, Any]:
+        # Field 1 is the metadata, and the last element of its entry is the conversion.
         return {"metadata": self.fields[1][3](message.metadata), **content_of(message)}  # type: ignore[misc]
 
 
 def to_json(obj: Message, *, fill_required: bool = True) -> dict[str, Any]:
-    """The message as Kubernetes' JSON, without apiVersion and kind.
+    """Returns the message as Kubernetes' JSON, without apiVersion and kind.
 
-    fill_required: also writes unset required fields, as 0, "", [], {} or, for a time, null. Without it,
-    from_json() returns an equal message.
+    fill_required: also writes unset required fields, as 0, "", [], {} or, for a time, null. Without this
+    option, from_json() of the result returns an equal message.
     """
-    return _plan_of(schema_of(type(obj)), "required" if fill_required else "set").encode(obj)
+    return _encoder_of(schema_of(type(obj)), "required" if fill_required else "set").encode(obj)
 
 
 def served_json(obj: Message) -> dict[str, Any]:
-    """to_json() with exactly the fields that Kubernetes' API server writes.
+    """Like to_json(), but with exactly the fields that Kubernetes' API server writes.
 
-    It has `resources: {}` and `lastProbeTime: null`, and no `workingDir: ""`. Only a required list differs:
-    it is [] when empty and not null, which Kubernetes' Python client would refuse.
+    The result has `resources: {}` and `lastProbeTime: null`, and no `workingDir: ""`. There is one
+    difference: an empty required list is [] and not null, because Kubernetes' Python client would reject
+    null.
     """
-    return _plan_of(schema_of(type(obj)), "served").encode(obj)
+    return _encoder_of(schema_of(type(obj)), "served").encode(obj)
 
 
 @cache
 def served_converter(field: Field) -> Callable[[Any], Any]:
-    """Converts the value of a field that is set as served_json() does."""
+    """Returns the function with which served_json() converts the value of this field."""
     return _converter(field, "served") or (lambda value: value)
 
 
 def served_zero(field: Field) -> Any:
-    """What served_json() has for a field that is written although it is unset."""
-    return _zero(field, "served")()
+    """Returns the value that served_json() writes for this field when it is unset."""
+    return _zero_factory(field, "served")()
 
 
 def value_to_json(shape: Shape, value: Any) -> Any:
     """Converts one value of a scalar field, for selectors and printers."""
-    convert = _SPECIAL.get(shape)
+    convert = _CONVERTERS.get(shape)
     return value if convert is None else convert(value)
 
 
-def _plan_of(schema: Schema, form: _Form) -> _Plan:
-    return _plans[schema, form]
+def _encoder_of(schema: Schema, form: _Form) -> _Encoder:
+    return _encoders[schema, form]
 
 
-def _new_plan(key: tuple[Schema, _Form]) -> _Plan:
-    return _CustomPlan() if key[0].is_custom else _Plan()
+def _new_encoder(key: tuple[Schema, _Form]) -> _Encoder:
+    return _CustomObjectEncoder() if key[0].is_custom else _Encoder()
 
 
-def _fill_plan(key: tuple[Schema, _Form], plan: _Plan) -> None:
+def _initialize_encoder(key: tuple[Schema, _Form], encoder: _Encoder) -> None:
     schema, form = key
     served = form == "served"
     for number, field in schema.direct.items():
-        omits_zero = served and field.plain and not field.written
-        plan.fields[number] = (field.name, field.inline, omits_zero, _converter(field, form))
-    plan.order = tuple(schema.by_name)
-    plan.filled = tuple(
-        (field.name, _zero(field, form))
+        # A plain field is no pointer in Go, so Go's `omitempty` leaves out its zero value.
+        omits_zero = served and field.plain and not field.always_written
+        encoder.fields[number] = (field.name, field.inline, omits_zero, _converter(field, form))
+    encoder.order = tuple(schema.by_name)
+    encoder.unset_values = tuple(
+        (field.name, _zero_factory(field, form))
         for field in schema
-        if (field.written if served else form == "required" and field.required)
+        if (field.always_written if served else form == "required" and field.required)
     )
 
 
-_plans = RecursiveMemo(_new_plan, _fill_plan)
+# Creation has two steps, so that the encoder of a recursive message type can refer to itself.
+_encoders = RecursiveMemo(_new_encoder, _initialize_encoder)
 
 
 def _converter(field: Field, form: _Form) -> _Convert:
-    single = _single(field, form)
-    if field.mapping:
+    single = _item_converter(field, form)
+    if field.is_map:
         # Sorted: protobuf's own order of maps differs from process to process.
         if single is None:
             return lambda values: {key: values[key] for key in sorted(values)}
         return lambda values: {key: single(values[key]) for key in sorted(values)}
-    if field.many:
+    if field.is_list:
         return list if single is None else lambda values: [single(value) for value in values]
     return single
 
 
-def _single(field: Field, form: _Form) -> _Convert:
+def _item_converter(field: Field, form: _Form) -> _Convert:
+    """Returns the conversion of one value: of the field itself, or of an item of its list or map."""
     if field.schema is not None:
-        encode = _plan_of(field.schema, form).encode
-        if form == "served" and field.name == TYPED_FIELD:
+        encode = _encoder_of(field.schema, form).encode
+        if form == "served" and field.name == FIELD_WITH_TYPE_META:
             return lambda claim: {"apiVersion": "v1", "kind": "PersistentVolumeClaim", **encode(claim)}
         return encode
     if field.enum is not None:
         names = {value.number: value.name for value in field.enum.values}
         return lambda value: names.get(value, value)
-    return _SPECIAL.get(field.shape)
+    return _CONVERTERS.get(field.shape)
 
 
-def _zero(field: Field, form: _Form) -> Callable[[], Any]:
+def _zero_factory(field: Field, form: _Form) -> Callable[[], Any]:
+    """Returns a function that creates the JSON value of an unset field."""
     if not field.plain and not field.required:
         return _nothing
-    if field.mapping:
+    if field.is_map:
         return dict
-    if field.many:
+    if field.is_list:
         return list
     if field.schema is not None:
         empty = field.schema.message_type()
-        plan = _plan_of(field.schema, form)
-        return lambda: plan.encode(empty)
-    return _ZEROS[field.shape]
+        encoder = _encoder_of(field.schema, form)
+        return lambda: encoder.encode(empty)
+    return _ZERO_FACTORIES[field.shape]
 
 
 def _time(value: Any) -> str | None:
@@ -186,7 +198,7 @@ def _quantity(value: Any) -> str:
     try:
         return canonical(value.string) if value.string else "0"
     except ValueError:
-        # Encoded unchanged; validation refuses it.
+        # A malformed quantity is written unchanged. Validation rejects it.
         return str(value.string)
 
 
@@ -200,7 +212,8 @@ def _raw(value: Any) -> Any:
 
 
 def _finite(text: str) -> float:
-    if not isfinite(number := float(text)):
+    number = float(text)
+    if not isfinite(number):
         raise ValueError(f"JSON has no number {text}")
     return number
 
@@ -209,7 +222,7 @@ def _bytes(value: Any) -> str:
     return b64encode(value).decode("ascii")
 
 
-_SPECIAL: dict[Shape, Callable[[Any], Any]] = {
+_CONVERTERS: dict[Shape, Callable[[Any], Any]] = {
     Shape.TIME: _time,
     Shape.MICRO_TIME: _micro_time,
     Shape.QUANTITY: _quantity,
@@ -226,7 +239,7 @@ def _nothing() -> None:
     return None
 
 
-_ZEROS: dict[Shape, Callable[[], Any]] = {
+_ZERO_FACTORIES: dict[Shape, Callable[[], Any]] = {
     Shape.STRING: str,
     Shape.BYTES: str,
     Shape.ENUM: str,

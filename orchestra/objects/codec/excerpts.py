@@ -1,6 +1,8 @@
-"""Cuts an encoded object down to a few fields, without decoding the others.
+"""Reduces an encoded protobuf message to a few of its fields, without decoding the others.
 
-Protobuf does that without any Python code, by reading the object as a message type with only those fields.
+The result, an excerpt, is a valid encoding of the same message type, and is much cheaper to decode. Lists use
+excerpts to evaluate selectors, and caches to drop large schemas. The work is done in protobuf's C code: it
+parses the bytes as a generated message type that has only the wanted fields, and discards the unknown rest.
 """
 
 from collections.abc import Callable, Collection
@@ -14,31 +16,32 @@ from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorP
 Path = tuple[str, ...]
 
 
-def _describe(message: Any, paths: Collection[Path], file: FileDescriptorProto) -> str:
-    """Adds the excerpt of a message type to a file, and returns its name."""
+def _add_excerpt_type(message: Any, paths: Collection[Path], file: FileDescriptorProto) -> str:
+    """Adds to `file` a message type with only these paths of the descriptor `message`. Returns its name."""
     name = f"Part{len(file.message_type)}"
     described = file.message_type.add(name=name)
     for first in sorted({path[0] for path in paths}):
         field = message.fields_by_name[first]
-        rests = [path[1:] for path in paths if path[0] == first]
-        own = described.field.add(name=first, number=field.number, type=field.type)
-        # A repeated field keeps whatever it is given, also the one value of a singular field.
-        own.label = FieldDescriptorProto.LABEL_REPEATED
+        subpaths = [path[1:] for path in paths if path[0] == first]
+        new_field = described.field.add(name=first, number=field.number, type=field.type)
+        # A repeated field keeps every occurrence in the input, so it can also stand in for a singular field.
+        new_field.label = FieldDescriptorProto.LABEL_REPEATED
         if field.enum_type is not None:
-            own.type = FieldDescriptorProto.TYPE_INT32
-        elif field.message_type is not None and all(rests):
-            own.type_name = _describe(field.message_type, rests, file)
+            new_field.type = FieldDescriptorProto.TYPE_INT32
+        elif field.message_type is not None and all(subpaths):
+            new_field.type_name = _add_excerpt_type(field.message_type, subpaths, file)
         elif field.message_type is not None:
-            own.type = FieldDescriptorProto.TYPE_BYTES
+            # The whole sub-message is wanted, so its bytes need not be parsed.
+            new_field.type = FieldDescriptorProto.TYPE_BYTES
     return name
 
 
 @lru_cache(32)
 def excerpter(message_type: Any, paths: frozenset[Path]) -> Callable[[bytes], bytes]:
-    """Returns a function that leaves only these fields of an encoded message. It raises DecodeError."""
+    """Returns a function that keeps only these fields of an encoded message, or raises DecodeError."""
     file = FileDescriptorProto(name="excerpt")
     pool = descriptor_pool.DescriptorPool()
-    name = _describe(message_type.DESCRIPTOR, paths, file)
+    name = _add_excerpt_type(message_type.DESCRIPTOR, paths, file)
     pool.Add(file)
     read = message_factory.GetMessageClass(pool.FindMessageTypeByName(name)).FromString
 

@@ -1,7 +1,8 @@
-"""The JSON form of a custom kind's schema (JSONSchemaProps).
+"""Encodes and decodes the OpenAPI schema in a CustomResourceDefinition (the message JSONSchemaProps).
 
-It does not follow the rules of other messages: it has numbers with fractions, values of any type, names that
-are no identifiers, and fields that hold one of two shapes. To the rest of the codec it is one value.
+Its JSON does not follow the rules of other messages: it has floating-point numbers, values of any type, names
+that are not identifiers (`$ref`), and fields that hold either a schema or something else. So the general
+encoder and decoder treat a schema as one value, and call this module for it.
 """
 
 import math
@@ -14,21 +15,23 @@ from google.protobuf.descriptor import FieldDescriptor
 from orchestra.base import large_json
 from orchestra.objects.codec.problems import TYPE_INVALID, UNKNOWN, MapKey, shown
 
-# Protobuf's parsers refuse a message that is more than 100 deep, and a schema travels inside others.
+# The limit for nested protobuf messages. Protobuf's parsers reject more than 100 levels, and a schema is sent
+# inside other messages. One level of `properties` takes two: the map's entry and its value.
 DEPTH_MAX: Final = 80
 TOO_DEEP: Final = f"is nested too deeply: a schema has at most {DEPTH_MAX // 2} levels"
 
 # A path as a linked list: the parent's path and the last step.
-_Link: TypeAlias = Any
-# Takes a mistake's path, message and reason.
-Report: TypeAlias = Callable[[_Link, str, str], None]
+_PathLink: TypeAlias = Any
+# A callback that takes a problem's path, message and reason.
+ReportProblem: TypeAlias = Callable[[_PathLink, str, str], None]
 
-# The messages that hold a schema or something else, and the field of that other thing.
-_EITHER: Final = {
+# The messages that hold either a schema or an alternative, each with the field of its alternative.
+_ALTERNATIVE_FIELDS: Final = {
     "JSONSchemaPropsOrArray": "jSONSchemas",
     "JSONSchemaPropsOrBool": "allows",
     "JSONSchemaPropsOrStringArray": "property",
 }
+# By protobuf type: the Python types that are accepted, and their description in errors.
 _EXPECTED: Final[dict[int, tuple[tuple[type, ...], str]]] = {
     FieldDescriptor.TYPE_STRING: ((str,), "a string"),
     FieldDescriptor.TYPE_BOOL: ((bool,), "true or false"),
@@ -38,21 +41,22 @@ _EXPECTED: Final[dict[int, tuple[tuple[type, ...], str]]] = {
 
 
 def schema_to_json(message: Any) -> Any:
-    """A schema, or a part of one, as a JSON value."""
+    """Returns a schema, or a part of one, as a JSON value."""
     name = message.DESCRIPTOR.name
     if name == "JSON":
         return value_of(message)
-    if name in _EITHER:
+    if name in _ALTERNATIVE_FIELDS:
         if message.HasField("schema"):
             return schema_to_json(message.schema)
         return field_to_json(
-            message.DESCRIPTOR.fields_by_name[_EITHER[name]], getattr(message, _EITHER[name])
+            message.DESCRIPTOR.fields_by_name[_ALTERNATIVE_FIELDS[name]],
+            getattr(message, _ALTERNATIVE_FIELDS[name]),
         )
     return {field.json_name: field_to_json(field, value) for field, value in message.ListFields()}
 
 
 def value_of(message: Any) -> Any:
-    """The value in a message of the type JSON. It is None for text that is no JSON, which is invalid."""
+    """Returns the value in an apiextensions.JSON message, or None if its text is not valid JSON."""
     try:
         return large_json.loads(message.raw, parse_constant=lambda _: None)
     except (ValueError, RecursionError):
@@ -60,7 +64,7 @@ def value_of(message: Any) -> Any:
 
 
 def field_to_json(field: Any, value: Any) -> Any:
-    """The value of one field of a schema as JSON."""
+    """Returns the value of one field of a schema as JSON. `field` is the field's descriptor."""
     if field.message_type is None:
         if field.is_repeated:
             return list(value)
@@ -88,13 +92,13 @@ def _by_json_name(descriptor: Any) -> dict[str, Any]:
 
 
 class SchemaReader:
-    """Fills schemas from JSON values, and reports each mistake. strict: unknown keywords are mistakes too."""
+    """Decodes JSON values into schemas, and reports each problem. With `strict`, also unknown keywords."""
 
-    def __init__(self, report: Report, strict: bool) -> None:
+    def __init__(self, report: ReportProblem, strict: bool) -> None:
         self._report = report
         self._strict = strict
 
-    def fill(self, message: Any, value: Any, path: _Link, depth: int = 1) -> None:
+    def fill(self, message: Any, value: Any, path: _PathLink, depth: int = 1) -> None:
         """Decodes a schema, or a part of one, into an empty message."""
         name = message.DESCRIPTOR.name
         if depth > DEPTH_MAX:
@@ -102,11 +106,13 @@ class SchemaReader:
             return
         message.SetInParent()
         if name == "JSON":
-            self._any(message, value, path)
-        elif name in _EITHER:
+            self._fill_json_value(message, value, path)
+        elif name in _ALTERNATIVE_FIELDS:
             fields = message.DESCRIPTOR.fields_by_name
             is_schema = isinstance(value, dict)
-            self._field(message, fields["schema" if is_schema else _EITHER[name]], value, path, depth)
+            self._fill_field(
+                message, fields["schema" if is_schema else _ALTERNATIVE_FIELDS[name]], value, path, depth
+            )
             if is_schema and "allows" in fields:
                 message.allows = True
         elif isinstance(value, dict):
@@ -116,60 +122,62 @@ class SchemaReader:
                     if self._strict:
                         self._report((path, str(key)), "unknown field", UNKNOWN)
                 elif item is not None:
-                    self._field(message, fields[key], item, (path, key), depth)
+                    self._fill_field(message, fields[key], item, (path, key), depth)
         elif value is not None:
-            self._wrong(path, "an object", value)
+            self._report_wrong_type(path, "an object", value)
 
-    def _field(self, message: Any, field: Any, value: Any, path: _Link, depth: int) -> None:
+    def _fill_field(self, message: Any, field: Any, value: Any, path: _PathLink, depth: int) -> None:
         target = getattr(message, field.name)
         if _is_map(field):
             if not isinstance(value, dict):
-                self._wrong(path, "an object", value)
+                self._report_wrong_type(path, "an object", value)
                 return
             for key, item in value.items():
                 if isinstance(key, str) and _is_unicode(key):
                     self.fill(target[key], item, (path, MapKey(key)), depth + 2)
                 else:
-                    self._wrong(path, "a string as key", key)
+                    self._report_wrong_type(path, "a string as key", key)
         elif field.is_repeated:
             if not isinstance(value, list):
-                self._wrong(path, "a list", value)
+                self._report_wrong_type(path, "a list", value)
                 return
             for index, item in enumerate(value):
                 if field.message_type is not None:
                     self.fill(target.add(), item, (path, index), depth + 1)
                 else:
-                    self._scalar(field, item, (path, index), target.append)
+                    self._store_scalar(field, item, (path, index), target.append)
         elif field.message_type is not None:
             self.fill(target, value, path, depth + 1)
         else:
-            self._scalar(field, value, path, lambda scalar: setattr(message, field.name, scalar))
+            self._store_scalar(field, value, path, lambda scalar: setattr(message, field.name, scalar))
 
-    def _scalar(self, field: Any, value: Any, path: _Link, store: Callable[[Any], None]) -> None:
+    def _store_scalar(self, field: Any, value: Any, path: _PathLink, store: Callable[[Any], None]) -> None:
         types, expected = _EXPECTED[field.type]
         if isinstance(value, float) and value.is_integer() and field.type == FieldDescriptor.TYPE_INT64:
             value = int(value)
         if type(value) not in types or (isinstance(value, float) and not math.isfinite(value)):
-            self._wrong(path, expected, value)
+            self._report_wrong_type(path, expected, value)
             return
         try:
             store(float(value) if field.type == FieldDescriptor.TYPE_DOUBLE else value)
         except (ValueError, OverflowError):
             # A number that is out of range, or half of a surrogate pair.
-            self._wrong(path, f"{expected} that can be stored", value)
+            self._report_wrong_type(path, f"{expected} that can be stored", value)
 
-    def _any(self, message: Any, value: Any, path: _Link) -> None:
+    def _fill_json_value(self, message: Any, value: Any, path: _PathLink) -> None:
+        """Stores any JSON value as text in an apiextensions.JSON message."""
         try:
             if value is not None:
                 text = large_json.encoder(allow_nan=False, sort_keys=True)(value)
                 message.raw = text.encode()
         except (TypeError, ValueError, RecursionError):
-            self._wrong(path, "a value that JSON can hold", value)
+            self._report_wrong_type(path, "a value that JSON can hold", value)
 
-    def _wrong(self, path: _Link, expected: str, value: Any) -> None:
-        said = shown(value).encode(errors="replace").decode()
-        self._report(path, f"expected {expected}, got {said}", TYPE_INVALID)
+    def _report_wrong_type(self, path: _PathLink, expected: str, value: Any) -> None:
+        description = shown(value).encode(errors="replace").decode()
+        self._report(path, f"expected {expected}, got {description}", TYPE_INVALID)
 
 
 def _is_unicode(text: str) -> bool:
+    """Whether the text can be encoded as UTF-8, which it cannot with an unpaired surrogate."""
     return text.isascii() or text.encode(errors="replace").decode() == text

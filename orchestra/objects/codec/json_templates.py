@@ -1,11 +1,12 @@
-"""Stencils, which turn encoded messages of one form into JSON text without a step for each field.
+"""JSON templates, which turn similar protobuf encodings into JSON text without visiting each field.
 
-The pods of a workload differ only in their strings and times, and mostly not in the lengths of these. A
-stencil is made from one such message. It cuts those values out of another, checks that all other bytes are
-the same, and puts the values into the holes of a text.
+`text.py` uses them to speed up large lists. The pods of a workload differ only in their strings and times,
+and these mostly have the same lengths. A template is made from one sample message. For another message of the
+same length, it slices out those variable values, checks that all other bytes equal the sample's, and inserts
+the values into the holes of a prepared JSON text.
 
-That text comes from the usual encoder, for a message with a marker in place of each value. So a stencil knows
-nothing of how fields are written.
+That text comes from the normal encoder, which is run on a copy of the sample that has a unique marker in
+place of each variable value. So a template needs no knowledge of how fields are written.
 """
 
 from collections.abc import Callable, Iterable
@@ -23,112 +24,147 @@ from orchestra.objects.codec.encode import compact, value_to_json
 from orchestra.objects.codec.schema import Field, Schema, Shape
 from orchestra.pb import meta
 
-# The bytes that stand in a JSON string as they are.
-_PLAIN: Final = bytes(each for each in range(0x20, 0x7F) if each not in b'"\\')
-# A time in the year 9000.
+# The bytes that need no escaping in a JSON string.
+_UNESCAPED_BYTES: Final = bytes(each for each in range(0x20, 0x7F) if each not in b'"\\')
+# The markers for times count from this time in the year 9000, which real objects do not have.
 _MARKED_SECONDS: Final = 221_845_392_000
+# The size of the cache of JSON texts, for times and for raw JSON values each.
 _MEMO_BYTES: Final = 256 << 10
+# Protobuf's wire types, which are the lowest three bits of a tag.
+_VARINT: Final = 0
+_LENGTH_DELIMITED: Final = 2
 
 
-class _Unfit(ValueError):
-    """A message has no stencil, or does not fit one."""
+class _DoesNotFit(ValueError):
+    """No template can be made from a sample, or a message does not fit a template."""
 
 
 class _Hole(NamedTuple):
-    """Where a value is in a message, and the text of the marker that stands for it."""
+    """One variable value in the sample."""
 
+    # The value's byte range in the encoded sample.
     start: int
     end: int
+    # The type of the value: STRING, TIME or RAW (embedded JSON).
     shape: Shape
+    # The text that stands for the value in the JSON of the marked sample.
     marker: bytes
 
 
-class Stencil:
-    """Made by `stencil_of`. size: about how many bytes of memory it takes."""
+class JsonTemplate:
+    """Writes the JSON of messages that have the same layout as a sample. Create it with `make_template`."""
 
-    __slots__ = ("_cut_others", "_cut_rest", "_cut_strings", "_in_order", "_rest", "_text", "_texts", "size")
+    __slots__ = (
+        "_fixed_parts",
+        "_in_text_order",
+        "_json_caches",
+        "_slice_fixed",
+        "_slice_others",
+        "_slice_strings",
+        "_text",
+        "size",
+    )
 
     def __init__(self, sample: bytes, holes: list[_Hole], text: bytes) -> None:
+        """`text` is the JSON of the sample with markers. Raises: _DoesNotFit."""
         strings = [hole for hole in holes if hole.shape is Shape.STRING]
         others = [hole for hole in holes if hole.shape is not Shape.STRING]
-        edges = [0, *(edge for hole in holes for edge in hole[:2]), len(sample)]
-        self._cut_rest = _cutter(zip(edges[::2], edges[1::2], strict=True), len(sample))
-        self._cut_strings = _cutter((hole[:2] for hole in strings), len(sample))
-        self._cut_others = _cutter((hole[:2] for hole in others), len(sample))
-        self._rest = self._cut_rest(sample)
-        self._texts = [_texts_of(hole.shape) for hole in others]
+        edges = [0, *(edge for hole in holes for edge in (hole.start, hole.end)), len(sample)]
+        # These slice a message into the bytes between the holes, its strings, and its other variable values.
+        self._slice_fixed = _slicer(zip(edges[::2], edges[1::2], strict=True), len(sample))
+        self._slice_strings = _slicer(((hole.start, hole.end) for hole in strings), len(sample))
+        self._slice_others = _slicer(((hole.start, hole.end) for hole in others), len(sample))
+        self._fixed_parts = self._slice_fixed(sample)
+        # For each of the other values, the cache that maps its bytes to its JSON.
+        self._json_caches = [_json_cache_of(hole.shape) for hole in others]
         markers = [hole.marker for hole in strings + others]
+        # itemgetter returns a tuple only for two or more indexes.
         if len(markers) < 2 or any(text.count(marker) != 1 for marker in markers):
-            raise _Unfit
-        self._in_order = itemgetter(*sorted(range(len(markers)), key=lambda at: text.index(markers[at])))
+            raise _DoesNotFit
+        # Reorders the strings and the other values into the order in which the JSON has them.
+        self._in_text_order = itemgetter(*sorted(range(len(markers)), key=lambda at: text.index(markers[at])))
+        # The JSON as a format string, with %b for each hole.
         self._text = text.replace(b"%", b"%%")
         for marker in markers:
             self._text = self._text.replace(marker, b"%b")
+        # An estimate of the template's memory, in bytes.
         self.size = len(sample) + len(text) + 130 * len(holes)
 
     def fill(self, data: bytes) -> str | None:
-        """The text of a message of the sample's length; None if it does not fit."""
-        if self._cut_rest(data) != self._rest:
+        """Returns the JSON of a message that is as long as the sample, or None if it does not fit."""
+        if self._slice_fixed(data) != self._fixed_parts:
             return None
-        strings = self._cut_strings(data)
-        if b"".join(strings).translate(None, _PLAIN):
+        strings = self._slice_strings(data)
+        if b"".join(strings).translate(None, _UNESCAPED_BYTES):
+            # A string has a byte that may need escaping.
             return None
         try:
-            values = (*strings, *map(getitem, self._texts, self._cut_others(data)))
+            values = (*strings, *map(getitem, self._json_caches, self._slice_others(data)))
         except (ValueError, DecodeError):
             return None
-        text: bytes = self._text % self._in_order(values)
+        text: bytes = self._text % self._in_text_order(values)
         return text.decode()
 
 
-def stencil_of(schema: Schema, sample: bytes, write: Callable[[bytes], str]) -> Stencil | None:
-    """A stencil that gives what `write` gives, or None if the sample is too odd. `write` has to take it."""
+def make_template(schema: Schema, sample: bytes, write: Callable[[bytes], str]) -> JsonTemplate | None:
+    """Returns a template that produces the same text as `write`, or None if the sample is unsuitable.
+
+    `write` is the normal encoder from protobuf bytes to JSON text. The sample must be valid input for it.
+    """
     holes: list[_Hole] = []
     try:
-        marked = _marked(schema.direct.get, sample, 0, len(sample), holes)
-        made = Stencil(sample, holes, write(marked).encode())
+        marked = _with_markers(schema.direct.get, sample, 0, len(sample), holes)
+        template = JsonTemplate(sample, holes, write(marked).encode())
     except (ValueError, IndexError):
         return None
-    # A key of a map may look like a marker.
-    return made if made.fill(sample) == write(sample) else None
+    # Verify the template, because a key of a map may look like a marker.
+    return template if template.fill(sample) == write(sample) else None
 
 
-def _marked(
+def _with_markers(
     field_of: Callable[[int], Field | None], data: bytes, at: int, end: int, holes: list[_Hole], *,
     is_entry: bool = False,
 ) -> bytes:  # fmt: skip
-    """A message or a map's entry with markers for its values, which it adds to `holes`."""
+    """Returns the encoded message in data[at:end] with markers for its variable values.
+
+    Adds each replaced value to `holes`. `field_of` finds a field by its number. `is_entry` is True if the
+    message is an entry of a map, whose value is field 2.
+    """
     parts = []
     while at < end:
-        tag, start = read_varint(data, begun := at)
+        field_start = at
+        tag, start = read_varint(data, at)
+        # `value` is the number itself in a varint field, and otherwise the length of the content.
         value, at = read_varint(data, start)
-        if tag & 7 == 0:
-            parts.append(data[begun:at])
+        if tag & 7 == _VARINT:
+            parts.append(data[field_start:at])
             continue
-        if tag & 7 != 2 or at + value > end:
-            raise _Unfit
-        start, at = at, at + value
+        if tag & 7 != _LENGTH_DELIMITED or at + value > end:
+            raise _DoesNotFit
+        start = at
+        at += value
         field = field_of(tag >> 3)
         content = data[start:at]
         if field is None or not content:
             pass
-        elif field.mapping and not is_entry:
-            content = _marked({2: field}.get, data, start, at, holes, is_entry=True)
+        elif field.is_map and not is_entry:
+            content = _with_markers({2: field}.get, data, start, at, holes, is_entry=True)
         elif field.schema is not None:
-            content = _marked(field.schema.direct.get, data, start, at, holes)
+            content = _with_markers(field.schema.direct.get, data, start, at, holes)
         elif (marker := _marker(field.shape, content, len(holes))) is not None:
             content = marker
-            text = marker if field.shape is Shape.STRING else _text(field.shape, marker)
+            text = marker if field.shape is Shape.STRING else _value_json(field.shape, marker)
             holes.append(_Hole(start, at, field.shape, text))
         parts.append(varint(tag) + varint(len(content)) + content)
     return b"".join(parts)
 
 
 def _marker(shape: Shape, value: bytes, number: int) -> bytes | None:
-    """What replaces a value; None for one that has to be the same in every message."""
+    """Returns the encoded marker for hole `number`, or None if the value must be equal in every message."""
+    # These two characters are in Unicode's private use area.
     name = f"\ue000{number}\ue001".encode()
     match shape:
-        case Shape.STRING if not value.translate(None, _PLAIN):
+        case Shape.STRING if not value.translate(None, _UNESCAPED_BYTES):
             return name
         case Shape.TIME:
             return meta.Time(seconds=_MARKED_SECONDS + number).SerializeToString()
@@ -137,21 +173,22 @@ def _marker(shape: Shape, value: bytes, number: int) -> bytes | None:
     return None
 
 
-def _text(shape: Shape, encoded: bytes) -> bytes:
-    """The JSON of a time or a raw value. Raises: ValueError if it has none, DecodeError."""
+def _value_json(shape: Shape, encoded: bytes) -> bytes:
+    """Returns the JSON of an encoded time or raw value. Raises: ValueError if that is null, DecodeError."""
     value = value_to_json(shape, (meta.Time if shape is Shape.TIME else meta.FieldsV1).FromString(encoded))
     if value is None:
-        raise _Unfit
+        raise _DoesNotFit
     return compact(value).encode()
 
 
 @cache
-def _texts_of(shape: Shape) -> Memo[bytes, bytes]:
-    return Memo(lambda encoded: (_text(shape, encoded), 2 * len(encoded)), _MEMO_BYTES)
+def _json_cache_of(shape: Shape) -> Memo[bytes, bytes]:
+    return Memo(lambda encoded: (_value_json(shape, encoded), 2 * len(encoded)), _MEMO_BYTES)
 
 
-def _cutter(spans: Iterable[tuple[int, int]], size: int) -> Callable[[bytes], tuple[bytes, ...]]:
-    """What cuts these spans out of so many bytes."""
+def _slicer(spans: Iterable[tuple[int, int]], size: int) -> Callable[[bytes], tuple[bytes, ...]]:
+    """Returns a function that slices these (start, end) ranges out of `size` bytes, in one call."""
     ordered = [(0, 0), *spans]
+    # In a struct format, "3x" skips three bytes, and "3s" takes three.
     codes = [f"{start - before}x{end - start}s" for (_, before), (start, end) in pairwise(ordered)]
     return Struct(f"{''.join(codes)}{size - ordered[-1][1]}x").unpack

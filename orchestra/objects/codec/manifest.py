@@ -1,4 +1,8 @@
-"""Encodes and decodes whole manifests, with apiVersion and kind."""
+"""Encodes and decodes whole manifests: an object's JSON with its apiVersion and kind.
+
+Decoding finds the built-in kind by those two fields. They may also name a view, which is another API version
+of a stored kind, such as `autoscaling/v1` for HorizontalPodAutoscalers.
+"""
 
 from typing import Any
 
@@ -29,27 +33,28 @@ _NOT_STORED: dict[type[Message], tuple[str, str]] = {
 
 
 def type_meta(message_type: type[Message]) -> tuple[str, str] | None:
-    """The (apiVersion, kind) of a message type; None if it is only a part of objects."""
+    """Returns the apiVersion and kind of a message type, or None if it is only a part of objects."""
     kind = kinds.kind_of_message(message_type) or view_of_message(message_type)
     return (kind.api_version, kind.kind) if kind is not None else _NOT_STORED.get(message_type)
 
 
 def to_manifest(obj: Message, *, fill_required: bool = True) -> dict[str, Any]:
-    """to_json(), with apiVersion and kind in front if the type has them. fill_required: see to_json()."""
+    """Like to_json(), but with apiVersion and kind first if the type has them."""
     body = to_json(obj, fill_required=fill_required)
     custom: Any = obj
-    named = (custom.apiVersion, custom.kind) if schema_of(type(obj)).is_custom else type_meta(type(obj))
-    if named is None:
+    type_names = (custom.apiVersion, custom.kind) if schema_of(type(obj)).is_custom else type_meta(type(obj))
+    if type_names is None:
         return body
-    return {"apiVersion": named[0], "kind": named[1], **body}
+    return {"apiVersion": type_names[0], "kind": type_names[1], **body}
 
 
 def decode_manifest(
     data: Any, *, strict: bool = True
 ) -> tuple[kinds.ApiObject | None, tuple[FieldProblem, ...]]:
-    """Decodes a manifest. Returns the object, or None if its kind is missing or unknown, and all mistakes.
+    """Decodes a manifest. Returns the object, or None if its kind is missing or unknown, and all problems.
 
-    The manifest of a view yields an object of the stored kind. strict: unknown fields are mistakes too.
+    The manifest of a view yields an object of the stored kind. With `strict`, unknown fields are problems
+    too.
     """
     if not isinstance(data, dict):
         return None, (FieldProblem((), f"expected an object, got {shown(data)}", TYPE_INVALID),)
@@ -57,7 +62,7 @@ def decode_manifest(
     kind_name = data.get("kind")
     problems = [
         problem
-        for problem in (_check_word("apiVersion", api_version), _check_word("kind", kind_name))
+        for problem in (_check_type_field("apiVersion", api_version), _check_type_field("kind", kind_name))
         if problem is not None
     ]
     kind = view = None
@@ -69,7 +74,7 @@ def decode_manifest(
             view = view_for(api_version, kind_name)
             if view is None:
                 versions = " or ".join(
-                    (kind.api_version, *(one.api_version for one in VIEWS if one.stored is kind))
+                    (kind.api_version, *(each.api_version for each in VIEWS if each.stored is kind))
                 )
                 problems.append(FieldProblem(("apiVersion",), f"{kind.kind} is in {versions}", NOT_SUPPORTED))
     if kind is None:
@@ -80,12 +85,12 @@ def decode_manifest(
 
 
 def from_manifest(data: Any, *, strict: bool = True) -> tuple[kinds.ApiObject | None, list[Violation]]:
-    """decode_manifest(), with the mistakes as Violations."""
+    """Like decode_manifest(), but returns the problems as Violations."""
     obj, problems = decode_manifest(data, strict=strict)
     return obj, [problem.violation() for problem in problems]
 
 
-def _check_word(field: str, value: Any) -> FieldProblem | None:
+def _check_type_field(field: str, value: Any) -> FieldProblem | None:
     if value is None or value == "":
         example = "apps/v1" if field == "apiVersion" else "Deployment"
         return FieldProblem((field,), f"is missing: every manifest names one, such as {example}", REQUIRED)

@@ -1,22 +1,23 @@
-"""Mistakes in JSON values: their paths and how messages show the values."""
+"""The problems found while decoding JSON into an object, and how their messages show paths and values."""
 
 from typing import Any, Final, TypeAlias
 
 from orchestra.base.errors import Violation
 from orchestra.base.records import dataclass
 
+# Kubernetes' reasons for a field error.
 INVALID: Final = "FieldValueInvalid"
 TYPE_INVALID: Final = "FieldValueTypeInvalid"
 UNKNOWN: Final = "FieldValueUnknown"
 REQUIRED: Final = "FieldValueRequired"
 NOT_SUPPORTED: Final = "FieldValueNotSupported"
 
+# The most problems that are collected for one object.
 PROBLEMS_MAX: Final = 1000
+# A longer value is truncated in a message.
 SHOWN_LENGTH_MAX: Final = 48
-
-
-# Python refuses to format integers of thousands of digits.
-_REPR_SAFE: Final = 10**40
+# A message does not show an integer of this size, because Python refuses to format thousands of digits.
+_SHOWN_INTEGER_LIMIT: Final = 10**40
 
 
 class MapKey(str):
@@ -41,15 +42,13 @@ def render_path(path: Path) -> str:
 
 @dataclass(frozen=True, slots=True)
 class FieldProblem:
-    """One mistake.
+    """One problem with one field of a JSON value."""
 
-    path: keys and indices from the root of the JSON value; callers use it to find the line.
-    sensitive: the value is secret, so neither the message nor its callers may show it.
-    """
-
+    # The keys and indexes from the root of the JSON value. Callers use them to find the line in a file.
     path: Path
     message: str
     reason: str = INVALID
+    # Whether the value is secret, so that neither the message nor a caller may show it.
     sensitive: bool = False
 
     @property
@@ -58,38 +57,38 @@ class FieldProblem:
         return render_path(self.path)
 
     def violation(self, prefix: str = "") -> Violation:
-        """The problem as a Violation. prefix: the path of the value that was decoded."""
+        """Returns the problem as a Violation. `prefix` is the path of the value that was decoded."""
         field = self.field
-        joint = "." if prefix and field and not field.startswith("[") else ""
-        return Violation(prefix + joint + field, self.message, self.reason)
+        separator = "." if prefix and field and not field.startswith("[") else ""
+        return Violation(prefix + separator + field, self.message, self.reason)
 
 
 def shown(value: Any) -> str:
-    """A JSON value in an error sentence: `5 (a number)`."""
+    """Describes a JSON value for an error message, as in `5 (a number)`."""
     match value:
         case None:
             return "null"
         case bool():
             return f"{'true' if value else 'false'} (a boolean)"
-        case int() if abs(value) >= _REPR_SAFE:
+        case int() if abs(value) >= _SHOWN_INTEGER_LIMIT:
             return "one of far too many digits"
         case int() | float():
-            return f"{_short(repr(value))} (a number)"
+            return f"{_truncate(repr(value))} (a number)"
         case str():
-            return f'"{_short(value)}" (a string)'
+            return f'"{_truncate(value)}" (a string)'
         case list() | tuple():
             return "a list"
         case dict():
             return "an object"
-    return f"{_short(str(value))} (a {type(value).__name__})"
+    return f"{_truncate(str(value))} (a {type(value).__name__})"
 
 
 def without_value(message: str, value: Any) -> str:
-    """Reduces a value that shown() put into a message to its type: `got a string`."""
+    """Hides a secret in a message: replaces the description of `value` with its type, as in `a string`."""
     text = shown(value)
     _, bracket, kind = text.rpartition(" (")
     return message.replace(text, kind.removesuffix(")")) if bracket else message
 
 
-def _short(text: str) -> str:
+def _truncate(text: str) -> str:
     return text if len(text) <= SHOWN_LENGTH_MAX else text[: SHOWN_LENGTH_MAX - 1] + "…"

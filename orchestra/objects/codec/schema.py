@@ -1,4 +1,9 @@
-"""Describes each message type's JSON form, from its descriptor and the (k8s) options of its fields."""
+"""Describes the Kubernetes JSON form of each protobuf message type.
+
+`schema_of` derives a `Schema` from the message's descriptor and from our `(k8s)` field options, which are
+defined in `protos/orchestra/pb/options.proto`. The JSON encoder and decoder, patches and field selectors all
+work from these schemas. They have nothing to do with the OpenAPI schemas of custom resources.
+"""
 
 from collections.abc import Iterator, Mapping
 from enum import Enum
@@ -36,6 +41,7 @@ class Shape(Enum):
     __hash__ = object.__hash__
 
 
+# The messages whose JSON is not an object of their fields, by full name.
 _SPECIAL: Mapping[str, Shape] = {
     meta.Time.DESCRIPTOR.full_name: Shape.TIME,
     meta.MicroTime.DESCRIPTOR.full_name: Shape.MICRO_TIME,
@@ -54,64 +60,83 @@ _SCALAR: Mapping[int, Shape] = {
     FieldDescriptor.CPPTYPE_BOOL: Shape.BOOL,
     FieldDescriptor.CPPTYPE_ENUM: Shape.ENUM,
 }
-_AS_IT_IS: Mapping[Shape, type] = {Shape.STRING: str, Shape.INT32: int, Shape.INT64: int, Shape.BOOL: bool}
+# The shapes whose JSON value can be assigned to the protobuf field without conversion, with its Python type.
+_DIRECTLY_ASSIGNABLE: Mapping[Shape, type] = {
+    Shape.STRING: str,
+    Shape.INT32: int,
+    Shape.INT64: int,
+    Shape.BOOL: bool,
+}
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Field:
-    """One field of a JSON object.
-
-    many: a list of `shape`. mapping: an object with values of `shape`.
-    via: the attributes that lead from the message to the inlined sub-message that has the field.
-    schema: of the sub-message, for Shape.OBJECT.
-    written: Kubernetes' JSON has the field even when it is unset.
-    required and the names after it are the options of options.proto.
-    """
+    """One field of a JSON object."""
 
     name: str
+    # The protobuf field number.
     number: int
+    # The form of the value, or of each item of a list or a map.
     shape: Shape
-    many: bool
-    mapping: bool
-    via: tuple[str, ...]
+    # Whether the field is a list.
+    is_list: bool
+    # Whether the field is a map with string keys.
+    is_map: bool
+    # For a field of an inlined sub-message, the attributes that lead to that sub-message. Otherwise empty.
+    inline_path: tuple[str, ...]
+    # The schema of the value for Shape.OBJECT, and the enum type for Shape.ENUM. Otherwise None.
     schema: "Schema | None"
     enum: EnumDescriptor | None
-    written: bool
+    # Whether Kubernetes' JSON has the field even when it is unset.
+    always_written: bool
+
+    # The rest are the field's `(k8s)` options.
     required: bool
+    # The sub-message's fields appear directly in the parent's JSON, as those of an embedded Go struct do.
     inline: bool
+    # Strategic merge patch: the field that identifies an item of this list, or "".
     merge_key: str
+    # Strategic merge patch: this list of scalars is merged as a set.
     merge_set: bool
+    # Strategic merge patch: $retainKeys can be used on this field.
     retain_keys: bool
+    # Strategic merge patch: the value is replaced as a whole.
     replace: bool
+    # Server-side apply: the fields that identify an item of this list.
     map_keys: tuple[str, ...]
+    # Server-side apply: this list of scalars is a set.
     list_set: bool
+    # The values are secret, so error messages do not show them.
     sensitive: bool
+    # The field is not a pointer in Go, so its zero value means the same as no value.
     plain: bool
+    # Server-side apply: one manager owns the whole message or map, or each whole item of a keyed list.
     atomic: bool
+    # Server-side apply: the value of this key of a list's item, if the item leaves it out.
     key_default: str
 
     def holder(self, message: Any) -> Any:
-        """The message or inlined sub-message that has the field as attribute."""
-        for attribute in self.via:
+        """Returns the message, or its inlined sub-message, that has this field as an attribute."""
+        for attribute in self.inline_path:
             message = getattr(message, attribute)
         return message
 
 
 class Schema:
-    """One message type: its direct fields by number, and its JSON fields by name."""
+    """The fields of one message type: as protobuf has them, by number, and as JSON has them, by name."""
 
     __slots__ = ("by_name", "direct", "is_custom", "message_type", "name", "scalars")
 
     def __init__(self, message_type: type[Message], name: str) -> None:
         self.message_type = message_type
         self.name = name
-        # Whether this is CustomObject, whose JSON is its metadata and its content.
+        # Whether this is CustomObject, which holds any custom resource as metadata and JSON text.
         self.is_custom = name == "CustomObject"
-        # Protobuf's fields; an inlined sub-message is one of them.
+        # The protobuf fields by number. An inlined sub-message is one of them.
         self.direct: dict[int, Field] = {}
-        # JSON's fields, with those of inlined sub-messages.
+        # The JSON fields by name, including those of inlined sub-messages.
         self.by_name: dict[str, Field] = {}
-        # The Python types of the direct fields that take a JSON value as it is.
+        # The Python types of the protobuf fields that take a JSON value without conversion, by name.
         self.scalars: dict[str, type] = {}
 
     def __repr__(self) -> str:
@@ -121,7 +146,7 @@ class Schema:
         return iter(self.by_name.values())
 
     def parts(self) -> "list[Schema]":
-        """This schema and those of all JSON objects that it can contain, each once."""
+        """Returns this schema and those of all objects nested in it at any depth, each once."""
         found = [self]
         for part in found:
             for field in part:
@@ -131,21 +156,21 @@ class Schema:
 
 
 def schema_of(message_type: type[Message] | Descriptor) -> Schema:
-    """The schema of a message type, cached."""
+    """Returns the schema of a message type. It is cached."""
     descriptor: Any = message_type.DESCRIPTOR if isinstance(message_type, type) else message_type
     return _schemas[descriptor]
 
 
-def _new(descriptor: Descriptor) -> Schema:
+def _new_schema(descriptor: Descriptor) -> Schema:
     return Schema(message_factory.GetMessageClass(descriptor), descriptor.name)
 
 
-def _fill(descriptor: Descriptor, schema: Schema) -> None:
+def _add_fields(descriptor: Descriptor, schema: Schema) -> None:
     for field_descriptor in descriptor.fields:
         field = _field(field_descriptor)
         schema.direct[field.number] = field
-        if field.shape in _AS_IT_IS and not field.many and not field.mapping:
-            schema.scalars[field.name] = _AS_IT_IS[field.shape]
+        if field.shape in _DIRECTLY_ASSIGNABLE and not field.is_list and not field.is_map:
+            schema.scalars[field.name] = _DIRECTLY_ASSIGNABLE[field.shape]
         if field.inline and field.schema is not None:
             for inner in field.schema:
                 schema.by_name[inner.name] = _inlined(inner, field.name)
@@ -153,14 +178,15 @@ def _fill(descriptor: Descriptor, schema: Schema) -> None:
             schema.by_name[field.name] = field
 
 
-_schemas = RecursiveMemo(_new, _fill)
+# Creation has two steps, so that the schema of a recursive message type can refer to itself.
+_schemas = RecursiveMemo(_new_schema, _add_fields)
 
 
 def _field(descriptor: Any) -> Field:
     options = descriptor.GetOptions().Extensions[options_pb2.k8s]
     value = descriptor
-    mapping = descriptor.message_type is not None and descriptor.message_type.GetOptions().map_entry
-    if mapping:
+    is_map = descriptor.message_type is not None and descriptor.message_type.GetOptions().map_entry
+    if is_map:
         value = descriptor.message_type.fields_by_name["value"]
     shape = _shape(value)
     plain_message = options.plain and descriptor.message_type is not None
@@ -168,12 +194,12 @@ def _field(descriptor: Any) -> Field:
         name=descriptor.name,
         number=descriptor.number,
         shape=shape,
-        many=descriptor.is_repeated and not mapping,
-        mapping=mapping,
-        via=(),
+        is_list=descriptor.is_repeated and not is_map,
+        is_map=is_map,
+        inline_path=(),
         schema=schema_of(value.message_type) if shape is Shape.OBJECT else None,
         enum=value.enum_type,
-        written=options.always or ((options.required or plain_message) and not options.omitted),
+        always_written=options.always or ((options.required or plain_message) and not options.omitted),
         required=options.required,
         inline=options.inline,
         merge_key=options.merge_key,
@@ -198,6 +224,6 @@ def _shape(descriptor: Any) -> Shape:
 
 
 def _inlined(field: Field, parent: str) -> Field:
-    """A field of the inlined sub-message `parent`, as a field of the message around it."""
+    """Returns a field of the inlined sub-message `parent` as a field of the enclosing message."""
     values = {name: getattr(field, name) for name in Field.__slots__}
-    return Field(**{**values, "via": (parent, *field.via)})
+    return Field(**{**values, "inline_path": (parent, *field.inline_path)})

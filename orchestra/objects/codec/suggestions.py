@@ -1,12 +1,13 @@
-"""Suggests fields for one that does not exist."""
+"""Finds the "did you mean" suggestions for misspelt or misplaced field names in manifests and selectors."""
 
 from orchestra.objects.codec.schema import Field, Schema
 
+# How many levels below an object are searched for a misplaced field.
 DEPTH_MAX = 3
 
 
 def unknown_field(schema: Schema, key: str) -> str:
-    """The message for an unknown field; suggests a similar name, or the place where the field belongs."""
+    """Returns the message for an unknown field, with a similar name or the place where the field belongs."""
     similar = nearest(key, list(schema.by_name))
     if similar is not None:
         return f'unknown field, did you mean "{similar}"?'
@@ -17,7 +18,7 @@ def unknown_field(schema: Schema, key: str) -> str:
 
 
 def nearest(word: str, known: list[str]) -> str | None:
-    """The known word that equals the given one but for case, or else the most similar one."""
+    """Returns the known word that equals `word` except for case, else the most similar one, else None."""
     from difflib import get_close_matches
 
     lowered = {name.lower(): name for name in known}
@@ -29,7 +30,7 @@ def nearest(word: str, known: list[str]) -> str | None:
 
 
 def _nested_path(schema: Schema, key: str) -> str | None:
-    """The path of the nearest field of this name below the object; None if there are several or none."""
+    """Returns the path of the shallowest nested field named `key`, or None if there are several or none."""
     level: list[tuple[str, Schema]] = [("", schema)]
     for _ in range(DEPTH_MAX):
         level = [
@@ -45,4 +46,4 @@ def _nested_path(schema: Schema, key: str) -> str | None:
 
 
 def _step(field: Field) -> str:
-    return f"{field.name}[]" if field.many or field.mapping else field.name
+    return f"{field.name}[]" if field.is_list or field.is_map else field.name

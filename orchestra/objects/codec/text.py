@@ -1,11 +1,16 @@
-"""Turns encoded messages into JSON text without decoding them, for lists and watches of many similar objects.
+"""Turns encoded protobuf messages into JSON text without decoding them.
 
-Pods share most of their parts. So each field remembers the text of the encoded values that it has seen, and
-each message type remembers where the fields begin in a message of a given length. A message then takes one
-call to cut it and one look-up for each field. Both memories are guesses that are checked: a field refuses
-bytes that are not wholly its own, and whatever is unusual goes to the plain encoder.
+This is the REST API's fast path for lists and watches of many similar objects. The result has the same fields
+and values as that of the normal encoder, `served_json`.
 
-An object's metadata, spec and status are seldom seen twice. Those of a form that recurs get a stencil.
+Pods share most of their parts. So each field caches the JSON of the encoded values that it has seen, and each
+message type caches its layout: where the fields begin in a message of a given length. A message then takes
+one call to slice it, and one lookup for each field. A cached layout is only a guess, so each field verifies
+that the bytes it gets are entirely its own. Anything unusual falls back to the normal encoder.
+
+An object's metadata, spec and status as a whole are seldom seen twice, so caching them does not help. If
+their layout recurs, they get a template (see `json_templates.py`) into which the differing values are
+inserted.
 """
 
 from collections.abc import Callable
@@ -18,44 +23,54 @@ from typing import Any, TypeAlias
 from google.protobuf.message import DecodeError, Message
 
 from orchestra.base.varint import read_varint, varint
-from orchestra.objects.codec.encode import TYPED_FIELD, compact, served_converter, served_json, served_zero
-from orchestra.objects.codec.json_templates import Stencil, stencil_of
+from orchestra.objects.codec.encode import (
+    FIELD_WITH_TYPE_META,
+    compact,
+    served_converter,
+    served_json,
+    served_zero,
+)
+from orchestra.objects.codec.json_templates import JsonTemplate, make_template
 from orchestra.objects.codec.schema import Field, Schema, Shape, schema_of
 from orchestra.pb import meta
 
-# When more than this is remembered, all is forgotten. What is common comes back with the next object.
+# When the caches exceed this size, all of them are cleared. Common values return with the next object.
 MEMORY_BYTES_MAX = 4 << 20
-# Longer encoded values are not remembered.
+# Longer encoded values are not cached.
 VALUE_BYTES_MAX = 8 << 10
-# What an entry costs beside its key and text: their headers, and a place in a dict.
+# The overhead of a cache entry: the object headers of its key and text, and a slot in a dict.
 _ENTRY_BYTES = 150
-# This annotation may hold the values of a Secret, also where only the Secret's metadata is sent.
+# Nothing that contains this annotation is cached. It may hold the values of a Secret, even when only the
+# Secret's metadata is sent.
 _LAST_APPLIED = b"kubectl.kubernetes.io/last-applied-configuration"
-# A stencil costs as much as several messages. So the first one for a length is made after so many messages
-# have fitted none, and each further one after twice as many.
-STENCIL_AFTER = 8
-_STENCILS_MAX = 8
+# Making a template costs as much as encoding several messages. So the first template for a message length is
+# made after this many messages have fitted none, and each further one when that count has doubled.
+MISFITS_BEFORE_TEMPLATE = 8
+# The most templates that are kept for one message type and length.
+_TEMPLATES_MAX = 8
 
 
 def json_of(message_type: type[Message], encoded: bytes) -> bytes:
-    """An encoded message as compact JSON on one line, without apiVersion and kind: what `served_json` gives.
+    """Returns an encoded message as compact JSON on one line, without apiVersion and kind.
 
-    Nothing is remembered of a type that has a sensitive field, such as Secret. Raises: DecodeError.
+    Nothing is cached for a type that has a sensitive field, such as Secret. Raises: DecodeError.
     """
     schema = schema_of(message_type)
     if schema.is_custom:
         return _custom_json(message_type, encoded)
-    writer = _writer_for(schema)
+    writer = _top_level_writer(schema)
     try:
-        text = "" if writer is None else f"{{{writer.whole(encoded)[1:]}}}"
-    except (_Unusual, UnicodeDecodeError, RecursionError):
+        # The members begin with a comma, which [1:] removes.
+        text = "" if writer is None else f"{{{writer.top_level_members(encoded)[1:]}}}"
+    except (_NeedsNormalEncoder, UnicodeDecodeError, RecursionError):
         text = ""
-    # Raw JSON may hold half of a surrogate pair, which this writes as JSON's escape for it.
+    # Raw JSON may hold an unpaired surrogate, which `backslashreplace` writes as a valid JSON escape.
     return (text or compact(served_json(message_type.FromString(encoded)))).encode(errors="backslashreplace")
 
 
 def _custom_json(message_type: Any, encoded: bytes) -> bytes:
-    """Splices a custom object's content in as it is."""
+    """Returns the JSON of a custom object, whose `content` field is JSON text already."""
+    # b"\n" is the tag of field 1, the metadata.
     size, start = read_varint(encoded, 1) if encoded[:1] == b"\n" else (0, 0)
     content = message_type.FromString(encoded[start + size :]).content
     metadata = json_of(meta.ObjectMeta, encoded[start : start + size])
@@ -63,92 +78,109 @@ def _custom_json(message_type: Any, encoded: bytes) -> bytes:
 
 
 class _Mismatch(Exception):
-    """Bytes are not what a guess took them for."""
+    """The bytes are not the field or the layout that a cached guess expected."""
 
 
-class _Unusual(Exception):
-    """A message is damaged, has unknown fields, or has a field in several places."""
+class _NeedsNormalEncoder(Exception):
+    """A message needs the normal encoder: it is corrupt, has unknown fields, or has a field in two places."""
 
 
-_WRONG_CUT = (_Mismatch, IndexError, DecodeError)
+# What slicing a message by the wrong layout can raise.
+_WRONG_LAYOUT_ERRORS = (_Mismatch, IndexError, DecodeError)
 
 
-class _Memory:
-    """Keeps all that is remembered below MEMORY_BYTES_MAX."""
+class _CacheBudget:
+    """Accounts for the entries of all caches in this module, and keeps them below MEMORY_BYTES_MAX."""
 
     def __init__(self) -> None:
+        # The estimated size of all entries, in bytes.
         self.size = 0
-        # How many values were not remembered when they were needed.
+        # Counts the lookups that found no cached value.
         self.misses = 0
+        # The caches that have entries.
         self._tables: list[dict[Any, Any]] = []
 
     def keep(self, table: dict[Any, Any], key: Any, value: Any, size: int) -> None:
+        """Stores an entry of about `size` bytes in a cache. First clears all caches if they are full."""
         self.size += size + _ENTRY_BYTES
         if self.size > MEMORY_BYTES_MAX:
             for each in self._tables:
                 each.clear()
             self._tables = []
             self.size = size + _ENTRY_BYTES
-        # Listing the table comes last, so that a thread that resets the list cannot leave it unlisted.
+        # The cache is appended last, so that another thread that resets the list cannot leave it unlisted.
         was_empty = not table
         table[key] = value
         if was_empty:
             self._tables.append(table)
 
 
-_memory = _Memory()
+_cache_budget = _CacheBudget()
 
 
-class _Texts(dict[bytes, str]):
-    """The text `,"name":value` of one field, by all its bytes in a message, with tags and lengths."""
+class _FieldCache(dict[bytes, str]):
+    """The cache of one field: maps its encoded bytes, with tags and lengths, to the text `,"name":value`.
+
+    A lookup of unknown bytes computes the text. `holder` is the schema of the message that has the field.
+    """
 
     __slots__ = ("_field", "_head", "_holder", "_is_annotations", "_omits_zero", "_tag", "_write")
 
     def __init__(self, holder: Schema, field: Field) -> None:
         self._holder = holder
         self._field = field
+        # 2 is protobuf's wire type for length-delimited fields.
         self._tag = varint(field.number << 3 | 2)
         self._head = f',"{field.name}":'
         self._is_annotations = field.name == "annotations"
-        self._omits_zero = field.plain and not field.written
-        self._write: Callable[[bytes], str] = self._any
-        if field.schema is not None and not field.mapping and field.name != TYPED_FIELD:
-            is_part = "metadata" in holder.by_name and not field.inline
-            self._write = self._messages if field.many else self._part if is_part else self._message
-        elif field.shape is Shape.STRING and not field.many and not field.mapping:
-            self._write = self._string
+        # A plain field is no pointer in Go, so Go's `omitempty` leaves out its zero value.
+        self._omits_zero = field.plain and not field.always_written
+        self._write: Callable[[bytes], str] = self._write_by_decoding
+        if field.schema is not None and not field.is_map and field.name != FIELD_WITH_TYPE_META:
+            if field.is_list:
+                self._write = self._write_message_list
+            elif "metadata" in holder.by_name and not field.inline:
+                self._write = self._write_object_part
+            else:
+                self._write = self._write_message
+        elif field.shape is Shape.STRING and not field.is_list and not field.is_map:
+            self._write = self._write_string
 
     def __missing__(self, data: bytes) -> str:
-        misses = _memory.misses = _memory.misses + 1
+        misses = _cache_budget.misses = _cache_budget.misses + 1
         text = self._write(data)
-        # A value with a new part, such as a name, is seldom seen again, and would push out those that are.
-        is_worth = _memory.misses == misses and len(data) <= VALUE_BYTES_MAX
-        if is_worth and not (self._is_annotations and _LAST_APPLIED in data):
-            _memory.keep(self, data, text, len(data) + len(text))
+        # If a nested lookup has missed too, the value has a new part, such as a name. Such a value is seldom
+        # seen again, and would push common values out of the cache.
+        is_worth_caching = _cache_budget.misses == misses and len(data) <= VALUE_BYTES_MAX
+        if is_worth_caching and not (self._is_annotations and _LAST_APPLIED in data):
+            _cache_budget.keep(self, data, text, len(data) + len(text))
         return text
 
-    def _value(self, data: bytes) -> bytes:
-        """The content of a field that is there once."""
+    def _payload(self, data: bytes) -> bytes:
+        """Returns the payload of a field that occurs exactly once in `data`. Raises: _Mismatch."""
         at = len(self._tag)
         size, at = (data[at], at + 1) if data[at] < 0x80 else read_varint(data, at)
         if at + size != len(data) or not data.startswith(self._tag):
             raise _Mismatch
         return data[at:]
 
-    def _string(self, data: bytes) -> str:
+    def _write_string(self, data: bytes) -> str:
         # Most strings have a tag and a length of one byte each.
         is_short = data[1] == len(data) - 2 < 0x80 and data[:1] == self._tag
-        value = data[2:] if is_short else self._value(data)
+        value = data[2:] if is_short else self._payload(data)
         return self._head + encode_basestring(value.decode()) if value or not self._omits_zero else ""
 
-    def _message(self, data: bytes) -> str:
-        members = _writer_of(self._field.schema).members(self._value(data))
+    def _write_message(self, data: bytes) -> str:
+        members = _writer_of(self._field.schema).members(self._payload(data))
         return members if self._field.inline else f"{self._head}{{{members[1:]}}}"
 
-    def _part(self, data: bytes) -> str:
-        return f"{self._head}{{{_writer_of(self._field.schema).stenciled(self._value(data))[1:]}}}"
+    def _write_object_part(self, data: bytes) -> str:
+        """Writes a top-level part of an object, such as its metadata, spec or status."""
+        return (
+            f"{self._head}{{{_writer_of(self._field.schema).members_by_template(self._payload(data))[1:]}}}"
+        )
 
-    def _messages(self, data: bytes) -> str:
+    def _write_message_list(self, data: bytes) -> str:
         members = _writer_of(self._field.schema).members
         tag = self._tag
         items = []
@@ -163,7 +195,8 @@ class _Texts(dict[bytes, str]):
             items.append(members(data[start:at])[1:])
         return f"{self._head}[{{{'},{'.join(items)}}}]"
 
-    def _any(self, data: bytes) -> str:
+    def _write_by_decoding(self, data: bytes) -> str:
+        """Writes any other field, by decoding it."""
         field = self._field
         found = self._holder.message_type.FromString(data).ListFields()
         if len(found) != 1 or found[0][0].number != field.number:
@@ -172,67 +205,84 @@ class _Texts(dict[bytes, str]):
         if self._omits_zero and not value:
             return ""
         value = served_converter(field)(value)
-        return self._head + compact(value) if value is not None or field.written else ""
+        return self._head + compact(value) if value is not None or field.always_written else ""
 
 
-# What cuts a message into its fields, their texts, and the text of the unset fields that JSON has.
-_Layout: TypeAlias = tuple[Callable[[bytes], tuple[bytes, ...]], tuple[_Texts, ...], str]
+# The layout of a message: a function that slices it into its fields, the cache of each of these fields, and
+# the text of the unset fields that the JSON has nevertheless.
+_Layout: TypeAlias = tuple[Callable[[bytes], tuple[bytes, ...]], tuple[_FieldCache, ...], str]
 
 
-class _Stencils(list[Stencil]):
-    """The stencils for one length, and how many messages have fitted none."""
+class _Templates(list[JsonTemplate]):
+    """The templates for one message length, newest first. It also counts the messages that fitted none."""
 
-    unfit = 0
+    misfit_count = 0
 
 
 class _Writer:
-    """Writes the messages of one type."""
+    """Writes the JSON of the encoded messages of one type."""
 
-    __slots__ = ("_layouts", "_schema", "_stencils", "_texts", "_unset", "whole")
+    __slots__ = ("_field_caches", "_layouts", "_schema", "_templates", "_unset", "top_level_members")
 
     def __init__(self, schema: Schema) -> None:
         self._schema = schema
-        self._stencils: dict[int, _Stencils] = {}
-        # Writes a message that is no part of another.
-        self.whole = self.stenciled if schema.message_type is meta.ObjectMeta else self.members
-        self._texts = {number: _Texts(schema, field) for number, field in schema.direct.items()}
-        self._unset = {number: text for number, field in schema.direct.items() if (text := _unset(field))}
+        # The templates and the layouts are both cached by message length.
+        self._templates: dict[int, _Templates] = {}
         self._layouts: dict[int, _Layout] = {}
+        # Writes a message that is not nested in another. Metadata that is sent alone also uses templates.
+        self.top_level_members = (
+            self.members_by_template if schema.message_type is meta.ObjectMeta else self.members
+        )
+        # By field number: the field's cache, and the text to write if the field is unset.
+        self._field_caches = {number: _FieldCache(schema, field) for number, field in schema.direct.items()}
+        self._unset = {
+            number: text for number, field in schema.direct.items() if (text := _unset_text(field))
+        }
 
     def members(self, data: bytes) -> str:
-        """The fields of a message, each with a comma in front."""
+        """Returns the members of a message's JSON object, each with a comma in front, without braces."""
         layout = self._layouts.get(len(data))
         if layout is not None:
-            cut, texts, unset = layout
+            slice_fields, field_caches, unset = layout
             try:
-                return "".join(map(getitem, texts, cut(data))) + unset
-            except _WRONG_CUT:
+                return "".join(map(getitem, field_caches, slice_fields(data))) + unset
+            except _WRONG_LAYOUT_ERRORS:
                 pass  # Another message of this length had other fields.
         try:
-            cut, texts, unset = layout = self._layout_of(data)
-            _memory.keep(self._layouts, len(data), layout, 300 + 50 * len(texts) + len(unset))
-            return "".join(map(getitem, texts, cut(data))) + unset
-        except _WRONG_CUT:
-            raise _Unusual from None
+            slice_fields, field_caches, unset = layout = self._layout_of(data)
+            # The numbers estimate the layout's memory in bytes.
+            _cache_budget.keep(self._layouts, len(data), layout, 300 + 50 * len(field_caches) + len(unset))
+            return "".join(map(getitem, field_caches, slice_fields(data))) + unset
+        except _WRONG_LAYOUT_ERRORS:
+            raise _NeedsNormalEncoder from None
 
-    def stenciled(self, data: bytes) -> str:
-        """The same as `members`, by a stencil if one fits."""
-        if (stencils := self._stencils.get(len(data))) is None:
-            _memory.keep(self._stencils, len(data), stencils := _Stencils(), 200)
-        for stencil in stencils:
-            if (text := stencil.fill(data)) is not None:
-                # The message has new parts, so it is not worth remembering.
-                _memory.misses += 1
+    def members_by_template(self, data: bytes) -> str:
+        """Returns the same text as `members`, from a template if one fits."""
+        if (templates := self._templates.get(len(data))) is None:
+            templates = _Templates()
+            _cache_budget.keep(self._templates, len(data), templates, 200)
+        for template in templates:
+            if (text := template.fill(data)) is not None:
+                # Count a miss, so that no enclosing field caches a value with these new parts.
+                _cache_budget.misses += 1
                 return text
         text = self.members(data)
-        unfit = stencils.unfit = stencils.unfit + 1
-        is_due = unfit >= STENCIL_AFTER and unfit.bit_count() == 1 and len(data) <= VALUE_BYTES_MAX
-        if is_due and _LAST_APPLIED not in data and (made := stencil_of(self._schema, data, self.members)):
-            stencils[:] = made, *stencils[: _STENCILS_MAX - 1]
-            _memory.keep(self._stencils, len(data), stencils, made.size)
+        misfit_count = templates.misfit_count = templates.misfit_count + 1
+        is_due = (
+            misfit_count >= MISFITS_BEFORE_TEMPLATE
+            and misfit_count.bit_count() == 1
+            and len(data) <= VALUE_BYTES_MAX
+        )
+        if is_due and _LAST_APPLIED not in data:
+            new_template = make_template(self._schema, data, self.members)
+            if new_template is not None:
+                templates[:] = new_template, *templates[: _TEMPLATES_MAX - 1]
+                _cache_budget.keep(self._templates, len(data), templates, new_template.size)
         return text
 
     def _layout_of(self, data: bytes) -> _Layout:
+        """Scans a message for its layout. Raises: _Mismatch unless each field is known and contiguous."""
+        # The bytes that each field takes, by field number, in the order of the message.
         sizes: dict[int, int] = {}
         at = last = 0
         while at < len(data):
@@ -240,7 +290,12 @@ class _Writer:
             value, end = read_varint(data, end)
             number = tag >> 3
             wire_type = tag & 7
-            if wire_type not in (0, 2) or number not in self._texts or (number != last and number in sizes):
+            # Only varints (0) and length-delimited fields (2) occur. In the latter, `value` is the length.
+            if (
+                wire_type not in (0, 2)
+                or number not in self._field_caches
+                or (number != last and number in sizes)
+            ):
                 raise _Mismatch
             end += value if wire_type else 0
             sizes[number] = sizes.get(number, 0) + end - at
@@ -250,22 +305,22 @@ class _Writer:
             raise _Mismatch
         return (
             Struct("".join([f"{size}s" for size in sizes.values()])).unpack,
-            tuple([self._texts[number] for number in sizes]),
+            tuple([self._field_caches[number] for number in sizes]),
             "".join([text for number, text in self._unset.items() if number not in sizes]),
         )
 
 
-def _unset(field: Field) -> str:
-    """The text of a field that a message does not have."""
+def _unset_text(field: Field) -> str:
+    """Returns the text to write for a field that is unset. It is "" for most fields."""
     if field.inline:
         return _writer_of(field.schema).members(b"")
-    return f',"{field.name}":{compact(served_zero(field))}' if field.written else ""
+    return f',"{field.name}":{compact(served_zero(field))}' if field.always_written else ""
 
 
 _writer_of = cache(_Writer)
 
 
 @cache
-def _writer_for(schema: Schema) -> _Writer | None:
-    """The writer of a whole message; None if it may hold a secret."""
+def _top_level_writer(schema: Schema) -> _Writer | None:
+    """Returns the writer of a top-level message type, or None if the type may hold a secret."""
     return None if any(field.sensitive for part in schema.parts() for field in part) else _writer_of(schema)

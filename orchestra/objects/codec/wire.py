@@ -1,4 +1,8 @@
-"""Decodes protobuf that Go has written, whose strings need not be UTF-8, and counts its values."""
+"""Handles the protobuf wire format of requests: tolerant decoding, and counting values before decoding.
+
+`from_wire` accepts what Go clients write, whose strings need not be valid UTF-8. `count_values` lets the API
+reject a message that would take too much memory when decoded.
+"""
 
 from typing import Any, TypeVar
 
@@ -9,40 +13,45 @@ from orchestra.base.varint import read_varint, varint
 
 M = TypeVar("M", bound=Message)
 
-# Mending runs in Python, so it refuses messages with more fields than this, and deeper ones.
+# Repairing strings runs in Python, which is slow, so it is limited to this many fields and levels.
 FIELDS_MAX = 50_000
 DEPTH_MAX = 64
-# Protobuf's parser takes no deeper message.
+# Protobuf's parser accepts no deeper message.
 _COUNTED_DEPTH_MAX = 100
 # A parsed message takes memory for each field of its type, set or not. So a message of a type with many
-# fields, such as a container or a schema, counts as one more value for every so many of them.
+# fields, such as a container or a schema, counts as one extra value for every 11 fields of the type.
 _FIELDS_PER_VALUE = 11
 # The fields that hold JSON text, and how many of its commas and brackets count as one value.
 _JSON_FIELDS = ("raw", "Raw")
 _JSON_MARKS_PER_VALUE = 4
 _VARINT_BYTES_MAX = 10
+# Protobuf's wire types are the lowest three bits of a tag. These two have a variable size.
+_VARINT = 0
+_LENGTH_DELIMITED = 2
+# The sizes of the two fixed-size wire types.
 _FIXED_BYTES = {1: 8, 5: 4}
 
 
 def from_wire(message_type: type[M], data: bytes) -> M:
     """Decodes a message. Bytes of a string that are not UTF-8 become U+FFFD, as in Kubernetes' JSON.
 
-    Go's programs send those when they cut a text in the middle of a character. Raises: DecodeError.
+    Go programs send such bytes when they truncate a text in the middle of a character. Raises: DecodeError.
     """
     try:
         return message_type.FromString(data)
     except DecodeError as error:
         try:
-            mended = _Mender().mend(message_type.DESCRIPTOR, data, 0)
+            repaired = _StringRepairer().repair(message_type.DESCRIPTOR, data, 0)
         except ValueError:
             raise error from None
-    return message_type.FromString(mended)
+    return message_type.FromString(repaired)
 
 
 def count_values(descriptor: Any, data: bytes, limit: int, depth: int = 0) -> int:
-    """Counts the values of an encoded message at all levels, and stops beyond `limit`.
+    """Counts the values of an encoded message at all levels. It stops once the count exceeds `limit`.
 
-    Two bytes can stand for a whole container, so this tells what an object costs before it is decoded.
+    Two bytes can encode a whole empty container, so the count predicts the memory of the decoded object
+    better than its length does.
     Raises: ValueError if the message is malformed or too deep.
     """
     if depth > _COUNTED_DEPTH_MAX:
@@ -50,11 +59,11 @@ def count_values(descriptor: Any, data: bytes, limit: int, depth: int = 0) -> in
     count = at = 0
     while at < len(data) and count <= limit:
         count += 1
-        tag, at = _number(data, at)
-        if tag & 7 != 2:
-            at = _number(data, at)[1] if tag & 7 == 0 else at + _FIXED_BYTES.get(tag & 7, 0)
+        tag, at = _read_number(data, at)
+        if tag & 7 != _LENGTH_DELIMITED:
+            at = _read_number(data, at)[1] if tag & 7 == _VARINT else at + _FIXED_BYTES.get(tag & 7, 0)
             continue
-        size, start = _number(data, at)
+        size, start = _read_number(data, at)
         at = start + size
         field = descriptor.fields_by_number.get(tag >> 3) if tag < 1 << 32 else None
         if field is not None and field.name in _JSON_FIELDS:
@@ -63,23 +72,30 @@ def count_values(descriptor: Any, data: bytes, limit: int, depth: int = 0) -> in
             continue
         inner = field.message_type
         if inner is None:
-            # These are packed numbers.
+            # These are packed numbers, of at least one byte each.
             count += size
             continue
-        within = count_values(inner, data[start:at], limit - count + 2, depth + 1)
+        nested_count = count_values(inner, data[start:at], limit - count + 2, depth + 1)
         count += len(inner.fields) // _FIELDS_PER_VALUE
         # The key and the value of a map's entry are one value together, as in JSON.
-        count += max(within - 2, 0) if inner.name.endswith("Entry") and len(inner.fields) == 2 else within
+        count += (
+            max(nested_count - 2, 0)
+            if inner.name.endswith("Entry") and len(inner.fields) == 2
+            else nested_count
+        )
     return count
 
 
-class _Mender:
-    """Copies an encoded message with valid strings. Raises ValueError if it is malformed or too large."""
+class _StringRepairer:
+    """Copies an encoded message, and replaces invalid UTF-8 in its strings.
+
+    Raises: ValueError if the message is malformed or too large.
+    """
 
     def __init__(self) -> None:
         self._fields = 0
 
-    def mend(self, descriptor: Any, data: bytes, depth: int) -> bytes:
+    def repair(self, descriptor: Any, data: bytes, depth: int) -> bytes:
         parts = []
         at = 0
         while at < len(data):
@@ -87,25 +103,27 @@ class _Mender:
             if self._fields > FIELDS_MAX or depth > DEPTH_MAX:
                 raise ValueError("too large")
             start = at
-            tag, at = _number(data, at)
-            if tag & 7 != 2:
-                at = at + _FIXED_BYTES[tag & 7] if tag & 7 in _FIXED_BYTES else _number(data, at)[1]
+            tag, at = _read_number(data, at)
+            if tag & 7 != _LENGTH_DELIMITED:
+                at = at + _FIXED_BYTES[tag & 7] if tag & 7 in _FIXED_BYTES else _read_number(data, at)[1]
                 parts.append(data[start:at])
                 continue
-            size, at = _number(data, at)
-            value, at = data[at : at + size], at + size
+            size, at = _read_number(data, at)
+            value = data[at : at + size]
+            at += size
             if len(value) < size:
                 raise ValueError("cut short")
             field = descriptor.fields_by_number.get(tag >> 3) if tag < 1 << 32 else None
             if field is not None and field.message_type is not None:
-                value = self.mend(field.message_type, value, depth + 1)
+                value = self.repair(field.message_type, value, depth + 1)
             elif field is not None and field.type == FieldDescriptor.TYPE_STRING:
                 value = value.decode(errors="replace").encode()
             parts += (varint(tag), varint(len(value)), value)
         return b"".join(parts)
 
 
-def _number(data: bytes, at: int) -> tuple[int, int]:
+def _read_number(data: bytes, at: int) -> tuple[int, int]:
+    """Returns the varint at offset `at`, and the offset after it. Raises: ValueError."""
     if at < len(data) and data[at] < 0x80:
         return data[at], at + 1
     try:

@@ -1,9 +1,12 @@
-"""Reconciles our messages, whose fields all have presence, with Go's structs, whose plain fields have none.
+"""Treats a zero value and an unset field as equal wherever Kubernetes does.
 
-Go's clients send `workingDir: ""` and `resources: {}` whatever they have read, and to Kubernetes these mean
-the same as no value. So one object has many forms. `clear_zeros` gives a request's body the shortest one. The
-store may hold any, because gRPC keeps what it is sent: so an update takes the stored form of all that it does
-not change (`keep_form`), and everything after that compares with `==`.
+All fields of our protobuf messages distinguish unset from zero. Go's structs do so only for pointers; we call
+their other fields plain. Go clients send `workingDir: ""` and `resources: {}` whatever they have read, and to
+Kubernetes these mean the same as no value. So one object has many equivalent forms.
+
+`clear_zeros` gives the body of a REST request its shortest form. The store may hold any form, because our
+gRPC API keeps what it is sent. So `keep_form` gives an update the stored form of everything that it does not
+change, and later steps can compare with `==`. `same` compares messages regardless of their forms.
 """
 
 from collections.abc import Callable
@@ -19,28 +22,30 @@ from orchestra.objects.codec.schema import Field, Schema, Shape, schema_of
 from orchestra.objects.quantity import canonical
 from orchestra.objects.times import is_unset
 
-# Shortens a value in place, and returns whether it is its type's zero.
-_Shorten: TypeAlias = Callable[[Any], bool]
+# Normalizes a value in place, and returns whether it is the zero value of its type.
+_Normalize: TypeAlias = Callable[[Any], bool]
 
 _TIMES = (Shape.TIME, Shape.MICRO_TIME)
 
 
 def clear_zeros(message: Message) -> None:
-    """Makes a message, in place, what Kubernetes understands by it.
+    """Normalizes a message in place, so that it has only what Kubernetes would see in it.
 
-    That clears the zeros of plain fields and all unknown fields, makes quantities canonical, and cuts times
-    to the second or the microsecond. Raises: BadRequest for an invalid quantity.
+    It clears the zero values of plain fields and all unknown fields, makes quantities canonical, and
+    truncates times to the second or the microsecond. Raises: BadRequest for an invalid quantity.
     """
     message.DiscardUnknownFields()
     _clear(schema_of(type(message)), message)
 
 
 def _clear(schema: Schema, message: Any) -> bool:
-    steps = _steps(schema)
+    """Normalizes a message in place. Returns whether it is empty afterwards."""
+    rules = _field_rules(schema)
     is_empty = True
     for descriptor, value in message.ListFields():
-        name, clears, shorten = steps[descriptor.number]
-        if (not value if shorten is None else shorten(value)) and clears:
+        name, clears, normalize = rules[descriptor.number]
+        is_zero = not value if normalize is None else normalize(value)
+        if is_zero and clears:
             message.ClearField(name)
         else:
             is_empty = False
@@ -48,52 +53,55 @@ def _clear(schema: Schema, message: Any) -> bool:
 
 
 @cache
-def _steps(schema: Schema) -> dict[int, tuple[str, bool, _Shorten | None]]:
-    """By number: a field's name, whether its zero is cleared, and what shortens it unless it is a scalar."""
+def _field_rules(schema: Schema) -> dict[int, tuple[str, bool, _Normalize | None]]:
+    """Returns by field number: the name, whether a zero is cleared, and the normalizer (None for scalars)."""
     return {
-        number: (field.name, _clears(field), _shortener(field)) for number, field in schema.direct.items()
+        number: (field.name, _is_zero_cleared(field), _normalizer(field))
+        for number, field in schema.direct.items()
     }
 
 
-def _clears(field: Field) -> bool:
-    # A required amount of 0 stays, for the code that parses it.
+def _is_zero_cleared(field: Field) -> bool:
+    # A required quantity of 0 stays, because other code parses it and would fail on an empty string.
     if field.shape is Shape.QUANTITY and field.required:
         return False
-    # JSON has null for Go's zero time, whether or not a pointer leads to it.
-    return field.plain or (field.shape in _TIMES and not field.many and not field.mapping)
+    # JSON has null for Go's zero time, whether the Go field is a pointer or not.
+    return field.plain or (field.shape in _TIMES and not field.is_list and not field.is_map)
 
 
-def _shortener(field: Field) -> _Shorten | None:
+def _normalizer(field: Field) -> _Normalize | None:
     inner = field.schema
-    one = _SHORTENERS.get(field.shape) if inner is None else lambda value: _clear(inner, value)
-    if one is None or not (field.many or field.mapping):
+    one = _NORMALIZERS.get(field.shape) if inner is None else lambda value: _clear(inner, value)
+    if one is None or not (field.is_list or field.is_map):
         return one
 
     def each(values: Any) -> bool:
-        for value in values.values() if field.mapping else values:
+        for value in values.values() if field.is_map else values:
             one(value)
         return False
 
     return each
 
 
-def _time(time: Any) -> bool:
+def _normalize_time(time: Any) -> bool:
     if is_unset(time):
         return True
+    # The assignment marks the field as present, even if it is 0.
     time.seconds = time.seconds
     time.ClearField("nanos")
     return False
 
 
-def _micro_time(time: Any) -> bool:
+def _normalize_micro_time(time: Any) -> bool:
     if is_unset(time):
         return True
+    # The assignment marks the field as present, even if it is 0.
     time.seconds = time.seconds
     time.nanos = min(max(time.nanos, 0), 999_999_999) // 1000 * 1000
     return False
 
 
-def _quantity(amount: Any) -> bool:
+def _normalize_quantity(amount: Any) -> bool:
     try:
         amount.string = text = canonical(amount.string) if amount.HasField("string") else "0"
     except ValueError as problem:
@@ -101,17 +109,17 @@ def _quantity(amount: Any) -> bool:
     return text == "0"
 
 
-def _int_or_string(either: Any) -> bool:
+def _normalize_int_or_string(either: Any) -> bool:
     value = intstr.value_of(either)
     either.CopyFrom(intstr.of(value))
     return value == 0
 
 
-_SHORTENERS: dict[Shape, _Shorten] = {
-    Shape.TIME: _time,
-    Shape.MICRO_TIME: _micro_time,
-    Shape.QUANTITY: _quantity,
-    Shape.INT_OR_STRING: _int_or_string,
+_NORMALIZERS: dict[Shape, _Normalize] = {
+    Shape.TIME: _normalize_time,
+    Shape.MICRO_TIME: _normalize_micro_time,
+    Shape.QUANTITY: _normalize_quantity,
+    Shape.INT_OR_STRING: _normalize_int_or_string,
     Shape.DURATION: lambda length: not length.duration,
     Shape.RAW: lambda raw: not any(value for _, value in raw.ListFields()),
 }
@@ -126,28 +134,29 @@ def _same(schema: Schema, one: Any, other: Any) -> bool:
     for field in _fields_in(schema, one, other):
         left = getattr(one, field.name)
         right = getattr(other, field.name)
-        if field.mapping:
+        if field.is_map:
             if left != right and (
                 set(left) != set(right) or not all(_same_value(field, left[key], right[key]) for key in left)
             ):
                 return False
-        elif field.many:
+        elif field.is_list:
             if len(left) != len(right) or not all(
                 _same_value(field, *pair) for pair in zip(left, right, strict=True)
             ):
                 return False
-        elif not _comparable(field, one, other) or not _same_value(field, left, right):
+        elif not _is_comparable_by_value(field, one, other) or not _same_value(field, left, right):
             return False
     return True
 
 
 def _fields_in(schema: Schema, one: Any, other: Any) -> list[Field]:
+    """Returns the fields that are set in at least one of the messages."""
     numbers = {descriptor.number for descriptor, _ in (*one.ListFields(), *other.ListFields())}
     return [schema.direct[number] for number in sorted(numbers)]
 
 
-def _comparable(field: Field, one: Any, other: Any) -> bool:
-    """Whether the field's value alone decides, and not that one message has it and the other does not."""
+def _is_comparable_by_value(field: Field, one: Any, other: Any) -> bool:
+    """Whether the field's values decide. If not, being set in only one message is itself a difference."""
     return field.plain or field.shape in _TIMES or one.HasField(field.name) == other.HasField(field.name)
 
 
@@ -162,52 +171,52 @@ def _same_value(field: Field, left: Any, right: Any) -> bool:
 def keep_form(new: Message, old: Message) -> None:
     """Gives `new`, in place, the form of `old` wherever both mean the same. Its meaning does not change.
 
-    Afterwards a part of `new` is equal to that of `old` by `==` if it is by `same`.
+    Afterwards, each part of `new` that is the `same` as in `old` is also equal to it by `==`.
     """
     if new != old:
-        _keep(schema_of(type(new)), new, old)
+        _keep_message_form(schema_of(type(new)), new, old)
 
 
-def _keep(schema: Schema, new: Any, old: Any) -> None:
+def _keep_message_form(schema: Schema, new: Any, old: Any) -> None:
     for field in _fields_in(schema, new, old):
         name = field.name
-        ours = getattr(new, name)
-        theirs = getattr(old, name)
-        if field.mapping or field.many:
-            if ours == theirs or (field.schema is None and field.shape not in _SHORTENERS):
+        new_value = getattr(new, name)
+        old_value = getattr(old, name)
+        if field.is_map or field.is_list:
+            if new_value == old_value or (field.schema is None and field.shape not in _NORMALIZERS):
                 continue
-            for left, right in _pairs(field, ours, theirs):
-                _keep_value(field, left, right)
-        elif not _comparable(field, new, old):
+            for left, right in _pairs(field, new_value, old_value):
+                _keep_value_form(field, left, right)
+        elif not _is_comparable_by_value(field, new, old):
             continue
         elif not old.HasField(name):
-            if _same_value(field, ours, theirs):
+            if _same_value(field, new_value, old_value):
                 new.ClearField(name)
-        elif not isinstance(ours, Message):
-            if ours == theirs:
-                setattr(new, name, theirs)
-        elif _keep_value(field, ours, theirs):
-            ours.SetInParent()
+        elif not isinstance(new_value, Message):
+            if new_value == old_value:
+                setattr(new, name, old_value)
+        elif _keep_value_form(field, new_value, old_value):
+            new_value.SetInParent()
 
 
-def _pairs(field: Field, ours: Any, theirs: Any) -> list[tuple[Any, Any]]:
-    """The items of two lists or maps that stand for each other."""
-    if field.mapping:
-        return [(ours[key], theirs[key]) for key in ours if key in theirs]
-    if not field.merge_key or len(ours) == len(theirs) or field.schema is None:
-        return list(zip(ours, theirs, strict=False))
+def _pairs(field: Field, new_value: Any, old_value: Any) -> list[tuple[Any, Any]]:
+    """Pairs the corresponding items of two lists or maps: by key, by position, or by merge key."""
+    if field.is_map:
+        return [(new_value[key], old_value[key]) for key in new_value if key in old_value]
+    if not field.merge_key or len(new_value) == len(old_value) or field.schema is None:
+        return list(zip(new_value, old_value, strict=False))
     key = field.schema.by_name[field.merge_key]
-    by_key = {getattr(key.holder(item), key.name): item for item in theirs}
-    found = ((item, by_key.get(getattr(key.holder(item), key.name))) for item in ours)
+    by_key = {getattr(key.holder(item), key.name): item for item in old_value}
+    found = ((item, by_key.get(getattr(key.holder(item), key.name))) for item in new_value)
     return [(item, other) for item, other in found if other is not None]
 
 
-def _keep_value(field: Field, ours: Any, theirs: Any) -> bool:
-    """Does keep_form() for a value that is a message. Returns whether both are equal now."""
-    if ours == theirs:
+def _keep_value_form(field: Field, new_value: Any, old_value: Any) -> bool:
+    """Applies keep_form() to a value that is a message. Returns whether both values are equal now."""
+    if new_value == old_value:
         return True
     if field.schema is not None:
-        _keep(field.schema, ours, theirs)
-    elif _same_value(field, ours, theirs):
-        ours.CopyFrom(theirs)
-    return bool(ours == theirs)
+        _keep_message_form(field.schema, new_value, old_value)
+    elif _same_value(field, new_value, old_value):
+        new_value.CopyFrom(old_value)
+    return bool(new_value == old_value)

@@ -8,12 +8,12 @@ from orchestra.base.errors import BadRequest
 from orchestra.objects.copying import copy_of
 from orchestra.objects.custom.version import Version
 from orchestra.objects.kinds import added_kind
-from orchestra.objects.kinds.added import Defined
+from orchestra.objects.kinds.added import KindDefinition
 from orchestra.objects.kinds.registry import version_rank
 from orchestra.pb import apiextensions
 
 
-class Definition(Defined):
+class Definition(KindDefinition):
     """The kind of a valid CustomResourceDefinition and its versions, for `Registry.add`. It never changes.
 
     It keeps no reference to the message, and compiles a schema only when an object needs it. Its names are

@@ -20,7 +20,7 @@ from orchestra.objects.cel import (
     patterns,
 )
 from orchestra.objects.expressions.variables import AUTHORIZERS, as_field, declared, variables_type
-from orchestra.objects.inline_validation import IS_HURRIED, NeedsTime
+from orchestra.objects.inline_validation import IS_INLINE, TooSlowForInline
 
 # The expressions of one object together. The largest public policies have a tenth of this.
 CHARACTERS_MAX: Final = 256 << 10
@@ -118,7 +118,7 @@ class TooMuch(Exception):
 def compile_all(obj: Any) -> dict[int, Compiled]:
     """Returns the programs of a policy, or of each webhook of a configuration that has any, by its index.
 
-    Raises: TooMuch, NeedsTime.
+    Raises: TooMuch, TooSlowForInline.
     """
     if hasattr(obj, "webhooks"):
         hooks = enumerate(each.matchConditions for each in obj.webhooks)
@@ -132,8 +132,8 @@ def compile_all(obj: Any) -> dict[int, Compiled]:
     def spend(instructions: int) -> None:
         nonlocal spent
         spent = spent + instructions
-        if spent > QUICK_COST and IS_HURRIED.get():
-            raise NeedsTime
+        if spent > QUICK_COST and IS_INLINE.get():
+            raise TooSlowForInline
         if spent > INSTRUCTIONS_MAX:
             raise TooMuch(f"its patterns may compile to at most {INSTRUCTIONS_MAX} instructions together")
 

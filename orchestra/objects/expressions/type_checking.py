@@ -106,6 +106,6 @@ def _resolved(schema: Json) -> Json:
 
 def _schema(field: Field) -> Json:
     value = _SHAPES.get(field.shape, _ANY) if field.schema is None else {_MESSAGE: field.schema.message_type}
-    if field.mapping:
+    if field.is_map:
         return {"type": "object", "additionalProperties": value}
-    return {"type": "array", "items": value} if field.many else value
+    return {"type": "array", "items": value} if field.is_list else value

@@ -1,5 +1,6 @@
-"""What the API does with an object of any kind: it defaults, validates, stores, deletes and explains it.
+"""What the API does with an object of any kind: defaulting, validation, updates, deletion and documentation.
 
-These modules ask the kind's strategy for what is special about the kind. They stand above the strategies,
-and the helpers that the strategies share stand below.
+These modules take what is specific to a kind from its strategy, the kind's module in
+`orchestra.objects.strategies`. So they import the strategies, and no strategy may import them. Start with
+`lifecycle`, which describes the steps of a create and an update.
 """

@@ -1,4 +1,7 @@
-"""Gives an object of any kind the defaults that its strategy defines."""
+"""Sets the default values of an object of any kind, before it is validated and stored.
+
+The defaults themselves are in the kind's strategy, its module in `orchestra.objects.strategies`.
+"""
 
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject, ObjectT, kind_of
@@ -11,7 +14,7 @@ def set_defaults(obj: ApiObject) -> None:
 
 
 def with_defaults(obj: ObjectT) -> ObjectT:
-    """A copy with the defaults of this version. An object that an older one has stored may lack some."""
+    """Returns a copy with this release's defaults. An object stored by an older release may lack some."""
     copy = copy_of(obj)
     set_defaults(copy)
     return copy

@@ -1,7 +1,9 @@
-"""What a delete does: remove the object, or mark it until its grace period and its finalizers are over.
+"""Decides what a delete does: remove the object now, or only set its deletionTimestamp.
 
-`lifecycle` exports these functions beside those for create and update. Source: Kubernetes' rest.BeforeDelete
-and the generic registry's Delete (k8s.io/apiserver/pkg/registry).
+An object stays until its grace period is over and its finalizers are removed. The object store carries out
+the result, and the kind's strategy (its module in `orchestra.objects.strategies`) supplies the kind's own
+rules. Source: Kubernetes' rest.BeforeDelete and the generic registry's Delete
+(k8s.io/apiserver/pkg/registry).
 """
 
 from typing import Generic
@@ -21,18 +23,16 @@ PROPAGATION_POLICIES = ("Background", "Foreground", "Orphan")
 
 @dataclass(frozen=True, slots=True)
 class DeletePlan(Generic[ObjectT_co]):
-    """What a delete changes in the store.
+    """What a delete changes in the store."""
 
-    remove: the object is removed now. updated: otherwise, the object to store; None if it was deleted before
-    and nothing changes.
-    """
-
+    # Whether the object is removed now.
     remove: bool
+    # If it is not removed, the object to store. None if it was marked as deleted before and nothing changes.
     updated: ObjectT_co | None = None
 
 
 def plan_delete(obj: ObjectT, options: meta.DeleteOptions | None, now_ns: int) -> DeletePlan[ObjectT]:
-    """What deleting `obj` does now.
+    """Returns what deleting `obj` does now. `obj` is not changed.
 
     Raises: PreconditionFailed when the options demand another uid or resourceVersion; BadRequest for an
     unknown propagation policy.
@@ -43,14 +43,14 @@ def plan_delete(obj: ObjectT, options: meta.DeleteOptions | None, now_ns: int) -
     marked = type(obj)()
     marked.CopyFrom(obj)
     _set_finalizers(marked.metadata, _propagation(options))
-    _mark(kind, marked, options, now_ns)
-    if finalizers_done(marked):
+    _mark_as_deleted(kind, marked, options, now_ns)
+    if is_ready_for_removal(marked):
         return DeletePlan(remove=True)
     return DeletePlan(remove=False, updated=marked if marked != obj else None)
 
 
-def finalizers_done(obj: ApiObject) -> bool:
-    """Whether a deleted object can be removed: no finalizer and no grace period holds it."""
+def is_ready_for_removal(obj: ApiObject) -> bool:
+    """Whether an object is marked as deleted, and no finalizer, grace period or rule of its kind keeps it."""
     metadata = obj.metadata
     if (
         not metadata.HasField("deletionTimestamp")
@@ -64,11 +64,11 @@ def finalizers_done(obj: ApiObject) -> bool:
 def check_preconditions(kind: Kind, found: meta.ObjectMeta, options: meta.DeleteOptions) -> None:
     """Raises PreconditionFailed when the options demand another uid or resourceVersion."""
     for field in ("uid", "resourceVersion"):
-        demanded = getattr(options.preconditions, field)
+        expected = getattr(options.preconditions, field)
         actual = getattr(found, field)
-        if options.preconditions.HasField(field) and demanded != actual:
+        if options.preconditions.HasField(field) and expected != actual:
             raise PreconditionFailed(
-                f'{kind.resource} "{found.name}" was not deleted: the request demands {field} {demanded}, '
+                f'{kind.resource} "{found.name}" was not deleted: the request demands {field} {expected}, '
                 f"the object has {field} {actual}",
                 kind=kind.resource,
                 name=found.name,
@@ -76,7 +76,7 @@ def check_preconditions(kind: Kind, found: meta.ObjectMeta, options: meta.Delete
 
 
 def _propagation(options: meta.DeleteOptions) -> str:
-    """The policy that the options name, "" if none: the object's finalizers then decide."""
+    """Returns the requested propagation policy. With "", the object's existing finalizers decide."""
     policy = options.propagationPolicy
     if options.HasField("orphanDependents"):
         if policy:
@@ -91,6 +91,7 @@ def _propagation(options: meta.DeleteOptions) -> str:
 
 
 def _set_finalizers(metadata: meta.ObjectMeta, policy: str) -> None:
+    """Replaces the garbage collector's finalizers with the one that the policy needs, if any."""
     if not policy:
         return
     added = {"Foreground": FINALIZER_FOREGROUND, "Orphan": FINALIZER_ORPHAN}.get(policy)
@@ -102,7 +103,7 @@ def _set_finalizers(metadata: meta.ObjectMeta, policy: str) -> None:
         metadata.finalizers.extend(kept)
 
 
-def _mark(kind: Kind, obj: ApiObject, options: meta.DeleteOptions, now_ns: int) -> None:
+def _mark_as_deleted(kind: Kind, obj: ApiObject, options: meta.DeleteOptions, now_ns: int) -> None:
     metadata = obj.metadata
     grace = strategy_of(kind).grace_seconds(obj, options)
     if metadata.HasField("deletionTimestamp"):

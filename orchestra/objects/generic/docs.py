@@ -1,6 +1,7 @@
-"""Looks up what `explain` and the OpenAPI documents say of a message or a field.
+"""Looks up the description of a protobuf message or a field, for `orchestra explain` and OpenAPI.
 
-It asks the kind's strategy first, and then the texts that several kinds share.
+The descriptions in the kind's strategy (its module in `orchestra.objects.strategies`) come first, and then
+those in `orchestra.objects.docs`, which several kinds share.
 """
 
 from collections.abc import Iterator, Mapping
@@ -25,7 +26,7 @@ from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM, STATEFUL_SET, Kind
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.strategies.strategy import strategy_of
 
-# By message and field.
+# Each table has descriptions by message name and field name. The field "" describes the message itself.
 SHARED = (
     META_DOCS,
     POD_DOCS,
@@ -41,10 +42,11 @@ SHARED = (
     REFERENCE_DOCS,
     STORAGE_DOCS,
 )
-# Messages that have the fields of another one.
-_LIKE = {"EphemeralContainer": "Container"}
-# Fields of every object. Kubernetes' conformance suite looks for the first words of apiVersion and metadata.
-_OBJECT = {
+# Messages that share the fields and descriptions of another message.
+_SAME_FIELDS_AS = {"EphemeralContainer": "Container"}
+# The top-level fields of every object. Kubernetes' conformance suite looks for the first words of the
+# descriptions of apiVersion and metadata.
+_TOP_LEVEL_FIELDS = {
     "apiVersion": "APIVersion defines the API group and version of the object, such as v1 or apps/v1.",
     "kind": "The object's kind.",
     "metadata": "Standard object's metadata: its name, namespace, labels and more.",
@@ -52,7 +54,7 @@ _OBJECT = {
     "status": "The observed state, written by the system.",
 }
 # Fields that mean the same in every message.
-_ANY = {
+_COMMON_FIELDS = {
     "conditions": "Aspects of the state, each True, False or Unknown.",
     "lastProbeTime": "When the condition was last checked.",
     "lastUpdateTime": "When the condition was last written.",
@@ -66,33 +68,35 @@ _ANY = {
 
 
 def field_doc(kind: Kind | Resource | None, message: str, field: str) -> str:
-    """What a field of a message means in objects of a kind, "" if it is not documented.
+    """Returns the description of a message's field in objects of a kind, or "" if there is none.
 
-    Without a kind, only the shared texts count. The message "" stands for any whole object.
+    Without a kind, only the shared descriptions are searched. The message "" stands for any whole object.
     """
     for docs in _docs_of(kind):
         if found := docs.get(message, {}).get(field):
             return found
-    if message in _LIKE:
-        return field_doc(kind, _LIKE[message], field)
+    if message in _SAME_FIELDS_AS:
+        return field_doc(kind, _SAME_FIELDS_AS[message], field)
     if field == "type" and message.endswith("Condition"):
         return "The name of the condition."
     is_object = message in ("", PERSISTENT_VOLUME_CLAIM.kind) or (kind is not None and message == kind.kind)
-    return (_OBJECT if is_object else _ANY).get(field, "")
+    return (_TOP_LEVEL_FIELDS if is_object else _COMMON_FIELDS).get(field, "")
 
 
 def message_doc(kind: Kind | Resource | None, message: str) -> str:
-    """What a message is, "" if it is not documented."""
+    """Returns the description of a message, or "" if there is none."""
     return next((docs[message][""] for docs in _docs_of(kind) if "" in docs.get(message, {})), "")
 
 
 def choices(message: str, field: str) -> tuple[str, ...]:
-    """The values that a field or each of its items may have; none if any value may be right."""
-    return CHOICES.get(f"{_LIKE.get(message, message)}.{field}", ())
+    """Returns the enum values of a field or of its items. The result is empty if the field is no enum."""
+    return CHOICES.get(f"{_SAME_FIELDS_AS.get(message, message)}.{field}", ())
 
 
 def _docs_of(kind: Kind | Resource | None) -> Iterator[Mapping[str, Mapping[str, str]]]:
+    """Yields the tables of descriptions in the order in which they are searched."""
     if isinstance(kind, Resource):
+        # A view is another API version of a stored kind, with its own messages.
         if kind.view is not None:
             yield kind.view.docs
         kind = kind.stored
@@ -102,5 +106,5 @@ def _docs_of(kind: Kind | Resource | None) -> Iterator[Mapping[str, Mapping[str,
     yield REQUEST_DOCS
     yield REVIEW_DOCS
     if kind is STATEFUL_SET:
-        # Its claim templates are whole claims.
+        # A StatefulSet's volumeClaimTemplates are whole PersistentVolumeClaims.
         yield strategy_of(PERSISTENT_VOLUME_CLAIM).docs

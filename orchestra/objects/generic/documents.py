@@ -1,4 +1,8 @@
-"""Any object, built in or custom, as the JSON of Kubernetes' API and back: what a webhook or CEL sees."""
+"""Converts between stored objects and the JSON documents that admission webhooks and CEL expressions see.
+
+The kind may be built in or custom. `form` is the API group and version that the webhook or policy asks for,
+which may differ from the version in which the kind is stored.
+"""
 
 from typing import TYPE_CHECKING, Any, cast
 
@@ -14,22 +18,25 @@ if TYPE_CHECKING:
 
 
 def document_of(form: Resource, obj: ApiObject) -> dict[str, Any]:
-    """An object of the stored kind as the REST API serves it in a form, with apiVersion and kind.
+    """Returns a stored object as the REST API serves it in `form`, with apiVersion and kind.
 
-    A custom object keeps its own version: `ObjectStore.converted` gives it another one. The caller may change
-    the result.
+    A custom object keeps its own version; `ObjectStore.converted` converts it to another. The caller may
+    change the result.
     """
     api_version = form.api_version if form.stored.is_built_in else cast("custom.CustomObject", obj).apiVersion
+    # `public` expands the managed fields, which the store keeps in a compact encoding.
     return {"apiVersion": api_version, "kind": form.kind, **served_json(form.from_stored(public(obj)))}
 
 
 def object_of(form: Resource, document: dict[str, Any], *, strict: bool = False) -> Decoded[Any]:
-    """The object of the stored kind that a document in a form describes, and the document's mistakes.
+    """Decodes a document in `form`. Returns the object of the stored kind, and the decoding problems.
 
-    It does not check apiVersion and kind. Of a custom object it checks only the metadata: the chain prunes
-    and validates the rest. strict: unknown fields are mistakes. Raises: BadRequest.
+    It does not check apiVersion and kind. Of a custom object it checks only the metadata: the write path
+    prunes and validates the rest later. With `strict`, unknown fields are problems too. Raises: BadRequest.
     """
     body = {name: value for name, value in document.items() if name not in ("apiVersion", "kind")}
+    # `managedFields: []` asks for a reset. `with_visible_reset` keeps that request from being lost in
+    # protobuf, where an empty list is the same as none.
     decoded = decode(form.message, with_visible_reset(body), strict=strict)
     clear_zeros(decoded.message)
     return Decoded(form.to_stored(form.adopt(decoded.message)), decoded.problems)

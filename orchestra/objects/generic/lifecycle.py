@@ -1,9 +1,12 @@
-"""What a create, an update and a status update store.
+"""Computes the object that a create, an update or a binding stores.
 
-Pure functions of the objects, used by the store of typed objects. A create runs `defaults.set_defaults`,
-`prepare_create` and `validation.validate_create`. An update runs `set_defaults`, `prepare_update` and
-`validate_update`, or `validate_status_update`. What is special about a kind is in its strategy
-(`orchestra.objects.strategies`). No function here changes the object that it is given.
+The object store (`orchestra.store.objects`) calls these functions. A create runs `defaults.set_defaults`,
+`prepare_create` and `validation.validate_create`. An update runs `set_defaults`, `prepare_update`, and
+`validate_update` or `validate_status_update`. The rules that are specific to a kind are in its strategy, its
+module in `orchestra.objects.strategies`. No function here changes the object that it is given.
+
+Large objects are prepared in a worker thread. Each copy or comparison of one holds the GIL for tens of
+milliseconds, so `yield_to_loop_thread` lets the event loop's thread run in between.
 """
 
 from collections.abc import Callable
@@ -16,7 +19,12 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.codec.zero_values import keep_form, same
 from orchestra.objects.copying import copy_field, copy_of
 from orchestra.objects.generic.defaults import with_defaults
-from orchestra.objects.generic.deletion import DeletePlan, check_preconditions, finalizers_done, plan_delete
+from orchestra.objects.generic.deletion import (
+    DeletePlan,
+    check_preconditions,
+    is_ready_for_removal,
+    plan_delete,
+)
 from orchestra.objects.kinds import POD, Kind, ObjectT, kind_of
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.times import time_from_ns
@@ -29,12 +37,12 @@ if TYPE_CHECKING:
 
 __all__ = [
     "DeletePlan",
-    "check_has",
+    "check_has_subresource",
     "check_preconditions",
     "check_same_object",
-    "finalizers_done",
     "generate_name",
     "has_spec",
+    "is_ready_for_removal",
     "plan_delete",
     "prepare_binding",
     "prepare_create",
@@ -58,8 +66,8 @@ _SERVER_ONLY: Final = (
     "generation",
     "managedFields",
 )
-# Metadata that an update never changes.
-_CARRIED = (
+# Metadata that an update always takes from the stored object.
+_KEPT_BY_UPDATE = (
     "uid",
     "resourceVersion",
     "generation",
@@ -75,17 +83,17 @@ def has_spec(kind: Kind) -> bool:
 
 
 def generate_name(base: str, suffix: str) -> str:
-    """The name for `generateName: base`: the base, cut so that the name fits a DNS label, and the suffix."""
+    """Returns the name for `generateName: base`. The base is truncated so that the name fits a DNS label."""
     return base[: GENERATED_NAME_LENGTH_MAX - len(suffix)] + suffix
 
 
 def random_suffix(choices: Callable[..., list[str]]) -> str:
-    """The end of a generated name. `choices` is that method of a `random.Random`."""
+    """Returns the suffix of a generated name. `choices` is the method of that name of a `random.Random`."""
     return "".join(choices(SUFFIX_ALPHABET, k=GENERATED_SUFFIX_LENGTH))
 
 
 def prepare_create(obj: ObjectT, *, now_ns: int, uid: str, name_suffix: str) -> ObjectT:
-    """The object that a create stores: with an identity, without what only the server may set.
+    """Returns the object that a create stores: with a name and a uid, and without server-only fields.
 
     name_suffix: completes a generateName (`GENERATED_SUFFIX_LENGTH` characters).
     """
@@ -114,17 +122,17 @@ def prepare_create(obj: ObjectT, *, now_ns: int, uid: str, name_suffix: str) -> 
 
 
 def prepare_update(new: ObjectT, old: ObjectT, *, subresource: str, now_ns: int) -> ObjectT:
-    """The object that an update of `old` stores; equal to `old` when nothing changes.
+    """Returns the object that an update of `old` stores. It equals `old` if nothing changes.
 
-    subresource: "" for the object without its status, "status", or a part of the spec that the kind's
-    strategy names.
+    subresource: "" for the object without its status, "status", or a subresource of the kind's strategy that
+    writes a part of the spec, such as a pod's "resize".
 
     Raises: Conflict when `new` has another uid or resourceVersion than `old`; NotFound when the kind has no
     such subresource.
     """
     kind = kind_of(old)
     check_same_object(kind, old.metadata, new.metadata.uid, new.metadata.resourceVersion)
-    check_has(kind, subresource, old.metadata.name)
+    check_has_subresource(kind, subresource, old.metadata.name)
     updated: ObjectT
     if not subresource:
         updated = _content_replaced(kind, new, old, now_ns)
@@ -137,7 +145,7 @@ def prepare_update(new: ObjectT, old: ObjectT, *, subresource: str, now_ns: int)
     return updated
 
 
-def check_has(kind: Kind, subresource: str, name: str) -> None:
+def check_has_subresource(kind: Kind, subresource: str, name: str) -> None:
     """Raises NotFound when objects of the kind have no such subresource."""
     if not subresource or (subresource == "status" and kind.has_status):
         return
@@ -165,6 +173,7 @@ def _conflict(kind: Kind, name: str, why: str) -> Conflict:
 
 # The next helpers take `Any`, because only `kind` shows whether the objects have a spec or a status.
 def _status_replaced(kind: Kind, new: Any, old: Any) -> Any:
+    """Returns a copy of `old` with the status of `new`."""
     updated = copy_of(old)
     yield_to_loop_thread()
     if same(new.status, old.status):
@@ -175,6 +184,7 @@ def _status_replaced(kind: Kind, new: Any, old: Any) -> Any:
 
 
 def _part_replaced(kind: Kind, new: Any, old: Any, subresource: str) -> Any:
+    """Returns a copy of `old` with the fields of `new` that the subresource writes."""
     updated = copy_of(old)
     part = strategy_of(kind).subresources[subresource]
     part.copy(updated, new)
@@ -185,28 +195,31 @@ def _part_replaced(kind: Kind, new: Any, old: Any, subresource: str) -> Any:
 
 
 def _content_replaced(kind: Kind, new: Any, old: Any, now_ns: int) -> Any:
+    """Returns a copy of `new` with the status and the server's metadata of `old`."""
     updated = copy_of(new)
-    # Each copy or comparison of a large definition keeps the interpreter's lock for tens of milliseconds.
     yield_to_loop_thread()
     metadata = updated.metadata
     if kind.namespaced and not metadata.namespace:
         metadata.namespace = old.metadata.namespace
     metadata.ClearField("selfLink")
     metadata.ClearField("managedFields")
-    for field in _CARRIED:
+    for field in _KEPT_BY_UPDATE:
         copy_field(field, metadata, old.metadata)
     if kind.has_status:
         copy_field("status", updated, old)
+    # An unset field and its zero value often mean the same. Taking the stored form lets `==` find real
+    # changes.
     keep_form(updated, old)
     yield_to_loop_thread()
     strategy = strategy_of(kind)
     strategy.prepare_update(updated, old, now_ns)
     if kind in SLEEPING_KINDS and (ASLEEP in old.metadata.annotations or ASLEEP in metadata.annotations):
-        from orchestra.objects.workloads.scale_to_zero_updates import settle_update
+        # The workload was scaled to zero because it was idle, and this update may wake it.
+        from orchestra.objects.workloads.scale_to_zero_updates import update_sleep_state
 
-        settle_update(updated, old)
+        update_sleep_state(updated, old)
     if has_spec(kind) and updated.spec != old.spec and same(updated.spec, with_defaults(old).spec):
-        # A default that is newer than the object is no change.
+        # The only differences are defaults that were introduced after the object was stored.
         updated.spec.CopyFrom(old.spec)
     yield_to_loop_thread()
     if _has_generation(kind) and (
@@ -233,9 +246,10 @@ def _content_differs(kind: Kind, new: Any, old: Any) -> bool:
 
 
 def prepare_binding(pod: core.Pod, node_name: str, *, now_ns: int) -> core.Pod:
-    """The pod placed on a node, with its condition PodScheduled true.
+    """Returns a copy of the pod that is bound to the node, with the condition PodScheduled true.
 
-    Raises: Conflict when the pod has a node or gates, or is being deleted; BadRequest without a node name.
+    Raises: Conflict if the pod has a node or scheduling gates, or is being deleted; BadRequest without a node
+    name.
     """
     if not node_name:
         raise BadRequest("a binding needs the name of a node: set target.name")
@@ -249,22 +263,22 @@ def prepare_binding(pod: core.Pod, node_name: str, *, now_ns: int) -> core.Pod:
     bound: core.Pod = copy_of(pod)
     bound.spec.nodeName = node_name
     status = bound.status
-    scheduled = _scheduled(now_ns // NS_PER_SECOND)
+    scheduled = _scheduled_status(now_ns // NS_PER_SECOND)
     status.ClearField("nominatedNodeName")
-    if before := pod.status.conditions[:]:
-        known = next((each for each in before if each.type == "PodScheduled"), None)
-        if known is not None and known.status == "True" and known.HasField("lastTransitionTime"):
+    if conditions := pod.status.conditions[:]:
+        previous = next((each for each in conditions if each.type == "PodScheduled"), None)
+        if previous is not None and previous.status == "True" and previous.HasField("lastTransitionTime"):
             scheduled = copy_of(scheduled)
-            scheduled.conditions[0].lastTransitionTime.CopyFrom(known.lastTransitionTime)
+            scheduled.conditions[0].lastTransitionTime.CopyFrom(previous.lastTransitionTime)
         status.ClearField("conditions")
-        status.conditions.extend(each for each in before if each.type != "PodScheduled")
+        status.conditions.extend(each for each in conditions if each.type != "PodScheduled")
     status.MergeFrom(scheduled)
     return bound
 
 
 @lru_cache(1)
-def _scheduled(seconds: int) -> core.PodStatus:
-    """A status with only the condition of a pod that was bound in this second. It is shared."""
+def _scheduled_status(seconds: int) -> core.PodStatus:
+    """Returns a status with only the condition PodScheduled, true since this time. Do not change it."""
     since = meta.Time(seconds=seconds)
     return core.PodStatus(
         conditions=[core.PodCondition(type="PodScheduled", status="True", lastTransitionTime=since)]

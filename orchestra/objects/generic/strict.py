@@ -1,7 +1,9 @@
-"""Where Kubernetes judges or stores a write otherwise than 0.4.0 did.
+"""Rules of Kubernetes for writes that Orchestra 0.4.0 did not have.
 
-These rules hold for strict writes, which come through the REST API. Programs that call gRPC keep what they
-were written for. Source: k8s.io/apiserver/pkg/registry.
+They apply only to strict writes, which are those that come through the REST API. Writes through our gRPC API
+keep the earlier behaviour, on which existing programs rely. The object store and the REST API call these
+functions; a kind's strategy (its module in `orchestra.objects.strategies`) supplies the kind's own settings.
+The error messages are Kubernetes'. Source: k8s.io/apiserver/pkg/registry.
 """
 
 from collections.abc import Callable, Mapping
@@ -19,8 +21,9 @@ from orchestra.objects.validation.metadata import validate_metadata
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import meta
 
-# Annotations that give rights or steer agents. The right to write a subresource does not extend to them.
-_PROTECTED: Final = (
+# The prefixes of annotations that grant rights or control node agents. The right to write a subresource does
+# not extend to these annotations.
+_PROTECTED_PREFIXES: Final = (
     "orchestra.dev/",
     "kubernetes.io/config.",
     "container.apparmor.security.beta.kubernetes.io/",
@@ -36,25 +39,25 @@ def check_version_given(obj: ApiObject) -> None:
 
 
 def wrong_kind(stated: object, kind: str, name: str) -> Invalid:
-    """The error for a custom object that states another kind than its path has."""
+    """Returns the error for a custom object whose `kind` field (`stated`) is not the kind in the URL."""
     other = str(stated)[:100]
     return invalid(other, name, [Violation("kind", f'Invalid value: "{other}": must be {kind}')])
 
 
-def check_uid(kind: Kind, namespace: str, name: str, demanded: str, found: str) -> None:
-    """Raises Conflict if a write demands another uid than the object has."""
-    if demanded and demanded != found:
+def check_uid(kind: Kind, namespace: str, name: str, expected: str, found: str) -> None:
+    """Raises Conflict if a write has a uid precondition that the stored object does not meet."""
+    if expected and expected != found:
         raise _conflict(
             kind.resource,
             name,
             f"StorageError: invalid object, Code: 4, Key: {kind.key(namespace, name)}, ResourceVersion: 0, "
-            f"AdditionalErrorMsg: Precondition failed: UID in precondition: {demanded}, "
+            f"AdditionalErrorMsg: Precondition failed: UID in precondition: {expected}, "
             f"UID in object meta: {found}",
         )
 
 
 def check_same_name(new: meta.ObjectMeta, stored: meta.ObjectMeta) -> None:
-    """Raises BadRequest if a write names another object than its path does."""
+    """Raises BadRequest if the body of a write has another name or namespace than the URL."""
     if new.name != stored.name:
         raise BadRequest(
             f"the name of the object ({new.name}) does not match the name on the URL ({stored.name})"
@@ -66,13 +69,13 @@ def check_same_name(new: meta.ObjectMeta, stored: meta.ObjectMeta) -> None:
 
 
 def check_update(wanted: ApiObject, old: ApiObject, subresource: str) -> None:
-    """Refuses changes of metadata that only the server makes. Raises: BadRequest, Invalid."""
+    """Rejects changes to metadata that only the server may make. Raises: BadRequest, Invalid."""
     new = wanted.metadata
     stored = old.metadata
     errors = FieldErrors()
     check_same_name(new, stored)
     if new.resourceVersion not in ("", stored.resourceVersion):
-        # The writer has seen another state, and gets a Conflict.
+        # The client's copy is stale. A later step rejects the update with a Conflict.
         return
     if new.uid and new.uid != stored.uid:
         errors.immutable("metadata.uid", new.uid)
@@ -89,7 +92,7 @@ def check_update(wanted: ApiObject, old: ApiObject, subresource: str) -> None:
 
 
 def drop_repeated_owners(metadata: meta.ObjectMeta) -> str:
-    """Removes owner references that equal an earlier one. Returns a warning if there were any."""
+    """Removes duplicate owner references in place. Returns a warning, or "" if there were none."""
     owners = metadata.ownerReferences
     if len(owners) < 2:
         return ""
@@ -99,6 +102,8 @@ def drop_repeated_owners(metadata: meta.ObjectMeta) -> str:
         if (encoded := owner.SerializeToString(deterministic=True)) in seen:
             repeated.append(index)
         seen.add(encoded)
+    if not repeated:
+        return ""
     uids = ", ".join(dict.fromkeys(owners[index].uid for index in repeated))
     for index in reversed(repeated):
         del owners[index]
@@ -106,11 +111,11 @@ def drop_repeated_owners(metadata: meta.ObjectMeta) -> str:
         ".metadata.ownerReferences contains duplicate entries; API server dedups owner references in 1.20+, "
         f"and may reject such requests as early as 1.24; please fix your requests; "
         f"duplicate UID(s) observed: {uids}"
-    ) * bool(repeated)
+    )
 
 
 def write_metadata(updated: ApiObject, wanted: meta.ObjectMeta, subresource: str) -> None:
-    """Copies the metadata that a write of the subresource also changes."""
+    """Copies into `updated` those metadata fields of `wanted` that a write of the subresource may change."""
     strategy = strategy_of(kind_of(updated))
     metadata = updated.metadata
     fields = (
@@ -120,7 +125,7 @@ def write_metadata(updated: ApiObject, wanted: meta.ObjectMeta, subresource: str
     )
     for name in fields:
         if name == "annotations":
-            for key in [key for key in metadata.annotations if not key.startswith(_PROTECTED)]:
+            for key in [key for key in metadata.annotations if not key.startswith(_PROTECTED_PREFIXES)]:
                 del metadata.annotations[key]
             annotate(metadata, wanted.annotations)
         else:
@@ -129,27 +134,28 @@ def write_metadata(updated: ApiObject, wanted: meta.ObjectMeta, subresource: str
 
 
 def annotate(metadata: meta.ObjectMeta, annotations: Mapping[str, str]) -> None:
-    """Adds the annotations that a subresource may write."""
+    """Adds the annotations, except those that a write of a subresource may not set."""
     metadata.annotations.update(
-        {key: text for key, text in annotations.items() if not key.startswith(_PROTECTED)}
+        {key: text for key, text in annotations.items() if not key.startswith(_PROTECTED_PREFIXES)}
     )
 
 
 def metadata_violations(new: ApiObject, old: ApiObject) -> list[Violation]:
-    """What a write of a subresource has made wrong in the metadata."""
+    """Returns the violations in the metadata that a write of a subresource has introduced."""
     if new.metadata == old.metadata:
         return []
-    now = FieldErrors()
-    before = FieldErrors()
-    validate_metadata(now, new.metadata, kind_of(new), lambda name: None)
-    validate_metadata(before, old.metadata, kind_of(old), lambda name: None)
-    return [each for each in now.violations if each not in before.violations]
+    new_errors = FieldErrors()
+    old_errors = FieldErrors()
+    # The name cannot change, so its syntax check accepts everything.
+    validate_metadata(new_errors, new.metadata, kind_of(new), lambda name: None)
+    validate_metadata(old_errors, old.metadata, kind_of(old), lambda name: None)
+    return [each for each in new_errors.violations if each not in old_errors.violations]
 
 
 def delete_options(
     obj: ApiObject, options: meta.DeleteOptions | None, warn: Callable[[str], None]
 ) -> meta.DeleteOptions:
-    """Checks the preconditions of a delete, and returns its options with the kind's default policy.
+    """Checks the preconditions of a delete, and returns its options with the kind's default propagation.
 
     Raises: Conflict.
     """
@@ -157,24 +163,24 @@ def delete_options(
     metadata = obj.metadata
     checked: meta.DeleteOptions = copy_of(options or meta.DeleteOptions())
     policy = checked.propagationPolicy
-    for field, word, fate in (
+    for field, label, likely_cause in (
         ("uid", "UID", "deleted and then recreated"),
         ("resourceVersion", "ResourceVersion", "modified"),
     ):
-        demanded = getattr(checked.preconditions, field)
+        expected = getattr(checked.preconditions, field)
         actual = getattr(metadata, field)
-        if checked.preconditions.HasField(field) and demanded != actual:  # type: ignore[arg-type]
+        if checked.preconditions.HasField(field) and expected != actual:  # type: ignore[arg-type]
             raise _conflict(
                 ".".join(filter(None, (kind.kind, kind.group))),
                 metadata.name,
-                f"the {word} in the precondition ({demanded}) does not match the {word} in record "
-                f"({actual}). The object might have been {fate}",
+                f"the {label} in the precondition ({expected}) does not match the {label} in record "
+                f"({actual}). The object might have been {likely_cause}",
             )
-    is_open = (
+    uses_default_policy = (
         not policy and not checked.HasField("orphanDependents") and not metadata.HasField("deletionTimestamp")
     )
     if (
-        is_open
+        uses_default_policy
         and strategy_of(kind).orphans_by_default
         and not {FINALIZER_FOREGROUND, FINALIZER_ORPHAN} & set(metadata.finalizers)
     ):

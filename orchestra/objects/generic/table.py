@@ -1,4 +1,9 @@
-"""Kubernetes' Table (meta.k8s.io) of any kind, from the columns and rows that the command line prints."""
+"""Builds the columns and cells of Kubernetes' Table (meta.k8s.io), which kubectl requests to print a list.
+
+The REST API calls this module. The values come from the kind's strategy (its module in
+`orchestra.objects.strategies`), which has the upper-case headers and the text rows that our own command line
+prints. Here they get Kubernetes' column names, order and JSON types.
+"""
 
 from functools import cache
 from typing import Any, Final, NamedTuple
@@ -7,10 +12,11 @@ from orchestra.objects.docs.columns import COLUMN_DOCS
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.strategies.strategy import strategy_of
 
-_SPELT: Final = {name.upper(): name for name in COLUMN_DOCS}
+# Kubernetes' name of each column, by the command line's header.
+_NAME_BY_HEADER: Final = {name.upper(): name for name in COLUMN_DOCS}
 _REPLICAS: Final = dict.fromkeys(("Desired", "Current", "Ready"), "integer")
-# By resource, the types of the columns that are not plain text. Kubernetes declares some columns as strings
-# and fills them with numbers or booleans all the same: "string:integer" stands for that.
+# The types of the columns that are not plain text, by resource and column. Kubernetes declares some columns
+# with one type and fills them with another, which is written here as "DECLARED:ACTUAL".
 _TYPES: Final[dict[str, dict[str, str]]] = {
     "configmaps": {"Data": "string:integer"},
     "controllerrevisions.apps": {"Revision": "string:integer"},
@@ -39,22 +45,24 @@ _TYPES: Final[dict[str, dict[str, str]]] = {
     "validatingwebhookconfigurations.admissionregistration.k8s.io": {"Webhooks": "integer"},
     "volumeattachments.storage.k8s.io": {"Attached": "boolean"},
 }
-# Where the command line keeps the order of its first release, and Kubernetes has another. `*` marks the
-# columns that only `-o wide` shows.
+# Kubernetes' order of columns, for the resources where our command line keeps the order of its first release.
+# `*` marks the columns that only `-o wide` shows.
 _ORDERS: Final = {
     "events": "LAST SEEN,TYPE,REASON,OBJECT,SUBOBJECT*,SOURCE*,MESSAGE,FIRST SEEN*,COUNT*,NAME*",
     "serviceaccounts": "NAME,SECRETS,AGE",
 }
-_NAMES: Final = ("Name", "Attacher")
+# The columns that hold the object's name, and so have the format "name".
+_NAME_COLUMNS: Final = ("Name", "Attacher")
 
 
 class _Column(NamedTuple):
     name: str
-    # Its place in the strategy's row.
-    at: int
+    # The column's index in the strategy's row.
+    row_index: int
     is_wide: bool
-    declared: str
-    actual: str
+    # The JSON type in the column's definition, and the type that its cells really have.
+    declared_type: str
+    actual_type: str
 
 
 @cache
@@ -63,36 +71,38 @@ def _columns(kind: Kind) -> tuple[_Column, ...]:
     headers = (*strategy.columns, *strategy.wide_columns)
     order = [*strategy.columns, *(f"{header}*" for header in strategy.wide_columns)]
     types = {"Created At": "date", **_TYPES.get(kind.resource, {})}
+    if kind.resource in _ORDERS:
+        order = _ORDERS[kind.resource].split(",")
     columns = []
-    for marked in _ORDERS[kind.resource].split(",") if kind.resource in _ORDERS else order:
+    for marked in order:
         header = marked.removesuffix("*")
-        name = _SPELT[header]
+        name = _NAME_BY_HEADER[header]
         declared, _, actual = types.get(name, "string").partition(":")
         columns.append(_Column(name, headers.index(header), marked != header, declared, actual or declared))
     return tuple(columns)
 
 
 def column_definitions(kind: Kind) -> list[dict[str, Any]]:
-    """The `columnDefinitions` of the kind's Table. Those that `-o wide` adds have priority 1."""
+    """Returns the `columnDefinitions` of the kind's Table. Columns that `-o wide` adds have priority 1."""
     return [
         {
             "name": column.name,
-            "type": column.declared,
-            "format": "name" if column.name in _NAMES else "",
+            "type": column.declared_type,
+            "format": "name" if column.name in _NAME_COLUMNS else "",
             "description": COLUMN_DOCS[column.name],
-            "priority": int(column.is_wide),
+            "priority": 1 if column.is_wide else 0,
         }
         for column in _columns(kind)
     ]
 
 
 def cells(kind: Kind, obj: ApiObject, now_ns: int) -> list[Any]:
-    """The `cells` of an object's row, one for each column."""
+    """Returns the `cells` of an object's row, one for each column."""
     row = strategy_of(kind).table_row(obj, now_ns)
-    return [_typed(row[column.at], column.actual) for column in _columns(kind)]
+    return [_typed_cell(row[column.row_index], column.actual_type) for column in _columns(kind)]
 
 
-def _typed(text: str, of: str) -> str | int | bool:
-    if of == "integer" and text != "<none>":
+def _typed_cell(text: str, json_type: str) -> str | int | bool:
+    if json_type == "integer" and text != "<none>":
         return int(text)
-    return text == "true" if of == "boolean" else text
+    return text == "true" if json_type == "boolean" else text

@@ -1,4 +1,4 @@
-"""Finds the pod template in an object of any kind."""
+"""Finds the pod template in an object of any kind, by asking the kind's module in `objects.strategies`."""
 
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.strategies.strategy import strategy_of
@@ -6,5 +6,5 @@ from orchestra.pb import core
 
 
 def template_of(obj: ApiObject) -> core.PodTemplateSpec | None:
-    """The pod template of an object, None for a kind that has none."""
+    """Returns the pod template inside an object, or None if its kind has none."""
     return strategy_of(kind_of(obj)).pod_template(obj)

@@ -1,7 +1,10 @@
-"""Finds what is wrong with an object of any kind that is about to be created or updated.
+"""Validates an object of any kind that is about to be created or updated, and collects its warnings.
 
-The checks take objects that have their defaults, change nothing, and see no other object. The store checks
-what depends on other objects, such as a name that is taken. A check reports at most 1000 violations.
+This module checks the metadata, and leaves the rest to the kind's strategy, its module in
+`orchestra.objects.strategies`. The object store calls it for every write, and the command line for manifests.
+
+The checks expect objects that have their defaults. They change nothing, and see no other object: the store
+checks what depends on other objects, such as a name that is taken. A check reports at most 1000 violations.
 """
 
 from collections.abc import Iterator
@@ -20,19 +23,22 @@ from orchestra.objects.validation.workload.scale_to_zero import (
     validate_sleeping,
 )
 
-# A strategy is asked for no more warnings than this. Some are about pairs, so there could be millions.
+# The most warnings that are taken from a strategy. Some are about pairs of items, so there could be millions.
 WARNINGS_MAX = 200
 
 
 def validate_written(obj: ApiObject, old: ApiObject | None) -> list[Violation]:
-    """The violations of an object as its writer has sent it, which its defaults and `old` would hide."""
+    """Validates an object as the client sent it, before defaults or values from `old` hide its errors.
+
+    These violations are lenient: they reject a write through the REST API, and are only warnings over gRPC.
+    """
     errors = FieldErrors()
     strategy_of(kind_of(obj)).validate_before_defaults(errors.lenient, obj, old)
     return errors.violations
 
 
 def validate_create(obj: ApiObject, *, compiles: bool = True) -> list[Violation]:
-    """The violations of an object that is about to be created. compiles: also those of its CEL."""
+    """Validates an object that is about to be created. With `compiles`, also compiles its CEL expressions."""
     errors = FieldErrors(compiles=compiles)
     _validate_object(errors, obj)
     strategy_of(kind_of(obj)).validate_create(errors, obj)
@@ -40,18 +46,18 @@ def validate_create(obj: ApiObject, *, compiles: bool = True) -> list[Violation]
 
 
 def validate_update(new: ApiObject, old: ApiObject, subresource: str = "") -> list[Violation]:
-    """The violations of an object that is about to replace `old`.
+    """Validates an object that is about to replace `old`.
 
-    subresource: the part of the spec that was written, "" for the whole object. Violations that `old` has too
-    are not reported: an object that was stored before a rule existed can still be updated.
+    subresource: the subresource that was written, or "" for the whole object. Violations that `old` has too
+    are not reported, so that an object that was stored before a rule existed can still be updated.
     """
     errors = FieldErrors()
     strategy = strategy_of(kind_of(new))
     validate_metadata_update(errors, new.metadata, old.metadata)
     violations = _object_violations(new)
     if violations:
-        known = set(_object_violations(old))
-        errors.violations += [violation for violation in violations if violation not in known]
+        old_violations = set(_object_violations(old))
+        errors.violations += [violation for violation in violations if violation not in old_violations]
     if subresource:
         strategy.subresources[subresource].validate(errors, new, old)
     else:
@@ -61,7 +67,7 @@ def validate_update(new: ApiObject, old: ApiObject, subresource: str = "") -> li
 
 
 def validate_status_update(new: ApiObject, old: ApiObject) -> list[Violation]:
-    """The violations of a written status."""
+    """Validates a write of the status subresource."""
     errors = FieldErrors()
     validate_metadata_update(errors, new.metadata, old.metadata)
     strategy_of(kind_of(new)).validate_status_update(errors, new, old)
@@ -69,21 +75,28 @@ def validate_status_update(new: ApiObject, old: ApiObject) -> list[Violation]:
 
 
 def warnings_of(obj: ApiObject, old: ApiObject | None = None) -> list[Violation]:
-    """What is valid and does not work as its author may expect, in the order of the fields."""
+    """Returns warnings about fields that are valid but may not work as the user expects, in field order.
+
+    `old` is the stored object in an update, and None in a create.
+    """
     strategy = strategy_of(kind_of(obj))
     found = strategy.warnings(obj) if old is None else strategy.update_warnings(obj, old)
-    of_name = _name_warnings(obj.metadata.name, strategy.name_is_used_in) if old is None else ()
-    told = set() if old is None else set(sleeping_warnings(old, strategy.pod_template(old)))
-    of_sleep = [each for each in sleeping_warnings(obj, strategy.pod_template(obj)) if each not in told]
-    return [*of_sleep, *of_name, *islice(found, WARNINGS_MAX)]
+    about_name = _name_warnings(obj.metadata.name, strategy.name_is_used_in) if old is None else ()
+    # An update does not repeat the warnings about the scale-to-zero annotations that `old` had already.
+    earlier = set() if old is None else set(sleeping_warnings(old, strategy.pod_template(old)))
+    about_scale_to_zero = [
+        each for each in sleeping_warnings(obj, strategy.pod_template(obj)) if each not in earlier
+    ]
+    return [*about_scale_to_zero, *about_name, *islice(found, WARNINGS_MAX)]
 
 
 def status_warnings_of(obj: ApiObject) -> list[Violation]:
-    """The warnings of a write of the object's status."""
+    """Returns the warnings for a write of the object's status."""
     return list(islice(strategy_of(kind_of(obj)).status_warnings(obj), WARNINGS_MAX))
 
 
 def _name_warnings(name: str, used_in: str) -> Iterator[Violation]:
+    """Warns if the name is no DNS label. `used_in` says what is derived from it, or is ""."""
     if not used_in:
         return
     problems = []
@@ -109,4 +122,5 @@ def _validate_object(errors: FieldErrors, obj: ApiObject) -> None:
     validate_metadata(errors, obj.metadata, kind, getattr(names, strategy_of(kind).name_syntax))
     strategy_of(kind).validate(errors, obj)
     if kind in SLEEPING_KINDS:
+        # The annotations that scale an idle workload to zero.
         validate_sleeping(errors, obj)

@@ -1,8 +1,12 @@
-"""The kinds that every cluster has: their names, and lookups by name, number and object.
+"""The built-in kinds (POD, DEPLOYMENT, ...), and functions that find a kind by name, number or object.
 
-Nearly everything imports this, so it depends on no kind's rules: those are in `orchestra.objects.strategies`.
-A kind's message loads when it is first needed, so that looking up names costs little. What a master serves
-now, with views and added kinds, is in its `registry.Registry`.
+Nearly every module imports this one, so it has only the kinds' names. The rules of a kind (defaults,
+validation and so on) are called its strategy, and are in `orchestra.objects.strategies`. A kind's protobuf
+message class is imported when it is first needed, so that looking up names is cheap.
+
+`api.Kind` and `api.Object` below belong to our gRPC API: an enum of the kinds, and a oneof with a field for
+each kind. The submodule `resources` has the API versions in which a kind is served, and `registry` has what
+one master serves at the moment, including custom kinds.
 """
 
 import re
@@ -74,10 +78,10 @@ else:
     ObjectOrAnyT = TypeVar("ObjectOrAnyT")
 
 
-# The prefix of all objects' keys.
+# The prefix of the store keys of all objects.
 REGISTRY = "/registry/"
 # These kinds belong to the core group, but their messages are in `orchestra.pb.storage`.
-_KEPT_WITH_STORAGE = ("PersistentVolume", "PersistentVolumeClaim")
+_IN_STORAGE_MODULE = ("PersistentVolume", "PersistentVolumeClaim")
 
 
 class Kind(Generic[ObjectT_co]):
@@ -86,8 +90,8 @@ class Kind(Generic[ObjectT_co]):
     The type argument is the kind's message class: `POD` is a `Kind[core.Pod]`. Stores, caches and the client
     take the type of their results from it.
 
-    number: the kind's value in `api.Kind`, and the number of its field in `api.Object`.
-    scalable: the kind has the subresource `scale`: spec.replicas, and their counts in the status.
+    number: the kind's value in `api.Kind`, and the number of its field in `api.Object`. 0 for a custom kind.
+    scalable: the kind has the subresource `scale`, and so `spec.replicas` and replica counts in its status.
     """
 
     is_built_in = True
@@ -119,17 +123,17 @@ class Kind(Generic[ObjectT_co]):
 
     @cached_property
     def group(self) -> str:
-        """`apps`, and "" for the core group."""
+        """The API group, such as `apps`, or "" for the core group."""
         return self.api_version.rpartition("/")[0]
 
     @cached_property
     def version(self) -> str:
-        """`v1`."""
+        """The API version without the group, such as `v1`."""
         return self.api_version.rpartition("/")[2]
 
     @cached_property
     def singular(self) -> str:
-        """`configmap`."""
+        """The singular resource name, such as `configmap`."""
         return self.kind.lower()
 
     @cached_property
@@ -139,7 +143,7 @@ class Kind(Generic[ObjectT_co]):
 
     @cached_property
     def resource(self) -> str:
-        """`deployments.apps`, and `pods` for the core group: the name used in errors."""
+        """The resource name used in errors, such as `deployments.apps`, or `pods` in the core group."""
         return f"{self.plural}.{self.group}" if self.group else self.plural
 
     @cached_property
@@ -154,14 +158,14 @@ class Kind(Generic[ObjectT_co]):
     @cached_property
     def message(self) -> type[ObjectT_co]:
         """The generated class of the kind's objects, from the module of its API group in `orchestra.pb`."""
-        group = "storage" if self.kind in _KEPT_WITH_STORAGE else self.group.partition(".")[0] or "core"
+        group = "storage" if self.kind in _IN_STORAGE_MODULE else self.group.partition(".")[0] or "core"
         module = group if self.version == "v1" else f"{group}_{self.version}"
         found: type[ObjectT_co] = getattr(import_module(f"orchestra.pb.{module}"), self.kind)
         return found
 
     @cached_property
     def module(self) -> ModuleType:
-        """The module of the kind's strategy, which loads at the first call."""
+        """The module of the kind's strategy. It is imported at the first access."""
         name = self.oneof if self.is_built_in else "added_kinds"
         return import_module(f"orchestra.objects.strategies.{name}")
 
@@ -171,15 +175,17 @@ class Kind(Generic[ObjectT_co]):
         return "status" in self.message.DESCRIPTOR.fields_by_name
 
     def new(self) -> ObjectT_co:
-        """An empty object of the kind."""
+        """Returns an empty object of the kind."""
         return self.message()
 
 
 class AddedKind(Kind["custom.CustomObject"]):
-    """The names of a custom kind, from `added_kind`. Its keys have its group.
+    """A custom kind, which a CustomResourceDefinition has added to a master. Get it from `added_kind`.
 
-    It has no version and no rules: masters of several clusters share it, and it outlasts changes of its
-    definition. `Registry.definition` has those. Its objects are CustomObjects, each with its own apiVersion.
+    It has only names, and no version or schema, so the instance stays valid when the definition changes.
+    Masters of different clusters in one process can also share it. `Registry.definition` returns the current
+    versions and schemas. The objects are CustomObject messages, each with its own apiVersion. Their store
+    keys include the API group.
     """
 
     is_built_in = False
@@ -200,21 +206,31 @@ class AddedKind(Kind["custom.CustomObject"]):
         )
 
 
-_added: WeakValueDictionary[tuple[str, str, str, bool], AddedKind] = WeakValueDictionary()
-# A thread reads large definitions, and must not make a second instance of a kind.
-_adding = allocate_lock()
+# The custom kinds in use, by group, kind, plural, and whether they are namespaced.
+_added_kinds: WeakValueDictionary[tuple[str, str, str, bool], AddedKind] = WeakValueDictionary()
+# Large definitions are read in a worker thread. The lock prevents a second instance of a kind.
+_added_kinds_lock = allocate_lock()
 
 
 def added_kind(group: str, kind: str, plural: str, namespaced: bool = True) -> AddedKind:
-    """The kind with these names. Equal names yield the same instance, which is freed when nothing uses it."""
-    found = _added.get(names := (group, kind, plural, namespaced))
+    """Returns the custom kind with these names.
+
+    Equal names yield the same instance, which is freed when nothing uses it.
+    """
+    names = (group, kind, plural, namespaced)
+    found = _added_kinds.get(names)
     if found is None:
-        with _adding:
-            found = _added.setdefault(names, AddedKind(0, kind, plural, f"{group}/", namespaced=namespaced))
+        with _added_kinds_lock:
+            found = _added_kinds.setdefault(
+                names, AddedKind(0, kind, plural, f"{group}/", namespaced=namespaced)
+            )
     return found
 
 
-# A new kind is a row here, a strategy named after it, its message, and its number in api.Kind and api.Object.
+# To add a built-in kind, add a constant below, a strategy module named after the kind, its protobuf message,
+# and its number in api.Kind and api.Object.
+
+# The categories of the kinds that `kubectl get all` lists.
 _ALL = ("all",)
 _ADMISSION = "admissionregistration.k8s.io/v1"
 _CERTIFICATES = "certificates.k8s.io/v1"
@@ -223,7 +239,7 @@ _FLOW_CONTROL = "flowcontrol.apiserver.k8s.io/v1"
 _NETWORKING = "networking.k8s.io/v1"
 _RBAC = "rbac.authorization.k8s.io/v1"
 _STORAGE = "storage.k8s.io/v1"
-_extension: "partial[Kind[Any]]" = partial(Kind, namespaced=False, categories=("api-extensions",))
+_extension_kind: "partial[Kind[Any]]" = partial(Kind, namespaced=False, categories=("api-extensions",))
 
 NAMESPACE: "Kind[core.Namespace]" = Kind(1, "Namespace", "namespaces", namespaced=False, short_names=("ns",))
 NODE: "Kind[core.Node]" = Kind(2, "Node", "nodes", namespaced=False, short_names=("no",))
@@ -353,26 +369,26 @@ FLOW_SCHEMA: "Kind[flowcontrol.FlowSchema]" = Kind(
 PRIORITY_LEVEL_CONFIGURATION: "Kind[flowcontrol.PriorityLevelConfiguration]" = Kind(
     52, "PriorityLevelConfiguration", "prioritylevelconfigurations", _FLOW_CONTROL, namespaced=False
 )
-MUTATING_WEBHOOK_CONFIGURATION: "Kind[admissionregistration.MutatingWebhookConfiguration]" = _extension(
+MUTATING_WEBHOOK_CONFIGURATION: "Kind[admissionregistration.MutatingWebhookConfiguration]" = _extension_kind(
     53, "MutatingWebhookConfiguration", "mutatingwebhookconfigurations", _ADMISSION
 )
-VALIDATING_WEBHOOK_CONFIGURATION: "Kind[admissionregistration.ValidatingWebhookConfiguration]" = _extension(
-    54, "ValidatingWebhookConfiguration", "validatingwebhookconfigurations", _ADMISSION
+VALIDATING_WEBHOOK_CONFIGURATION: "Kind[admissionregistration.ValidatingWebhookConfiguration]" = (
+    _extension_kind(54, "ValidatingWebhookConfiguration", "validatingwebhookconfigurations", _ADMISSION)
 )
-VALIDATING_ADMISSION_POLICY: "Kind[admissionregistration.ValidatingAdmissionPolicy]" = _extension(
+VALIDATING_ADMISSION_POLICY: "Kind[admissionregistration.ValidatingAdmissionPolicy]" = _extension_kind(
     55, "ValidatingAdmissionPolicy", "validatingadmissionpolicies", _ADMISSION
 )
 VALIDATING_ADMISSION_POLICY_BINDING: "Kind[admissionregistration.ValidatingAdmissionPolicyBinding]" = (
-    _extension(56, "ValidatingAdmissionPolicyBinding", "validatingadmissionpolicybindings", _ADMISSION)
+    _extension_kind(56, "ValidatingAdmissionPolicyBinding", "validatingadmissionpolicybindings", _ADMISSION)
 )
-CUSTOM_RESOURCE_DEFINITION: "Kind[apiextensions.CustomResourceDefinition]" = _extension(
+CUSTOM_RESOURCE_DEFINITION: "Kind[apiextensions.CustomResourceDefinition]" = _extension_kind(
     57,
     "CustomResourceDefinition",
     "customresourcedefinitions",
     "apiextensions.k8s.io/v1",
     short_names=("crd", "crds"),
 )
-API_SERVICE: "Kind[apiregistration.APIService]" = _extension(
+API_SERVICE: "Kind[apiregistration.APIService]" = _extension_kind(
     58, "APIService", "apiservices", "apiregistration.k8s.io/v1"
 )
 
@@ -385,11 +401,11 @@ BY_PLURAL: Mapping[str, Kind] = {kind.plural: kind for kind in KINDS}
 
 
 class _ByMessage(dict["type[Message]", "Kind[Any] | None"]):
-    """Finds a message's kind by the message's name, once."""
+    """A cache of the kind of each message class. The value is None for a class that is not a kind."""
 
     def __missing__(self, message: "type[Message]") -> Kind | None:
         kind = BY_NAME.get(message.__name__)
-        # Parts of objects can have the name of a kind: core.ResourceClaim.
+        # A part of an object can have the same name as a kind, as core.ResourceClaim does.
         self[message] = found = kind if kind is not None and kind.message is message else None
         return found
 
@@ -398,16 +414,18 @@ _BY_MESSAGE = _ByMessage()
 
 
 def kind_of(obj: ObjectT) -> Kind[ObjectT]:
-    """The kind of an object. A CustomObject and a caller's ParsedObject state their own.
+    """Returns the kind of an object.
 
-    Raises: KeyError for a message that is only a part of objects.
+    Custom objects carry their kind with them: a master's CustomObject as well as a client's ParsedObject.
+
+    Raises: KeyError for a message that is only a part of an object, such as a PodSpec.
     """
     kind: Kind[ObjectT] | None = _BY_MESSAGE[type(obj)]
     return _custom_kind_of(obj) if kind is None else kind
 
 
 def _custom_kind_of(obj: Any) -> Kind[Any]:
-    # `isinstance` would have to load the class.
+    # `isinstance` would have to import the class, which slows the start of programs that never use it.
     if type(obj).__name__ == "CustomObject":
         return added_kind(obj.apiVersion.rpartition("/")[0], obj.kind, obj.plural, obj.namespaced)
     kind: Kind | None = getattr(obj, "custom_kind", None)
@@ -417,18 +435,18 @@ def _custom_kind_of(obj: Any) -> Kind[Any]:
 
 
 def api_version_of(obj: ApiObject) -> str:
-    """The apiVersion of an object: that of its kind, or a CustomObject's own."""
+    """Returns the apiVersion of an object: that of its kind, or a CustomObject's own."""
     kind = kind_of(obj)
     return kind.api_version if kind.is_built_in else cast("custom.CustomObject", obj).apiVersion
 
 
 def kind_of_message(message: "type[Message]") -> Kind | None:
-    """The kind whose objects have this class, None if there is none."""
+    """Returns the kind whose objects have this class, or None if there is none."""
     return _BY_MESSAGE[message]
 
 
 def kind_numbered(number: int) -> Kind:
-    """The kind with this value in `api.Kind`.
+    """Returns the kind with this value in `api.Kind`.
 
     Raises: NotFound if there is none.
     """
@@ -439,26 +457,28 @@ def kind_numbered(number: int) -> Kind:
 
 
 def kind_for(api_version: str, kind: str) -> Kind | None:
-    """The kind that a manifest names by apiVersion and kind, None if there is none."""
+    """Returns the built-in kind with this apiVersion and kind, or None if there is none."""
     found = BY_NAME.get(kind)
     return found if found is not None and found.api_version == api_version else None
 
 
 def kind_named(word: str) -> Kind | None:
-    """The kind that a user names: plural, singular, short name or Kind, also as `deployments.v1.apps`."""
-    name, dot, where = word.lower().partition(".")
+    """Returns the built-in kind that a user means, or None if there is none.
+
+    `word` is a plural, a singular, a short name or the kind's name. It may be qualified with a group, as in
+    `deployments.apps` or `deployments.v1.apps`.
+    """
+    name, dot, qualifier = word.lower().partition(".")
     for kind in KINDS:
         if name in (kind.plural, kind.singular, *kind.short_names):
-            return (
-                kind
-                if not dot or (kind.group and where in (kind.group, f"{kind.version}.{kind.group}"))
-                else None
-            )
+            if not dot or (kind.group and qualifier in (kind.group, f"{kind.version}.{kind.group}")):
+                return kind
+            return None
     return None
 
 
 def wrap(obj: ApiObject) -> "api.Object":
-    """A copy of the object in the API's oneof."""
+    """Returns an `api.Object` that holds a copy of the object."""
     from orchestra.pb import api_v1_pb2 as api
 
     envelope = api.Object()
@@ -467,7 +487,7 @@ def wrap(obj: ApiObject) -> "api.Object":
 
 
 def unwrap(envelope: "api.Object") -> Any:
-    """The object in the API's oneof, None if there is none. Only the caller knows which kind to expect."""
+    """Returns the object in an `api.Object`, or None. Only the caller knows which kind to expect."""
     which = envelope.WhichOneof("object")
     return getattr(envelope, which) if which else None
 
@@ -478,6 +498,6 @@ def metadata_of(obj: ApiObject) -> "meta.ObjectMeta":
 
 
 def name_of(obj: ApiObject) -> str:
-    """`namespace/name`, or `name` where the kind has no namespace: for logs."""
+    """Returns `namespace/name` for messages, or only the name of a cluster-scoped object."""
     found = obj.metadata
     return f"{found.namespace}/{found.name}" if found.namespace else found.name

@@ -1,4 +1,4 @@
-"""What a Registry needs to know of a kind that is defined while the process runs."""
+"""The interface through which a master's registry of served kinds sees a CustomResourceDefinition."""
 
 from collections.abc import Mapping, Sequence
 
@@ -6,15 +6,18 @@ from orchestra.objects.kinds import AddedKind
 from orchestra.objects.kinds.resources import Resource
 
 
-class Defined:
-    """One state of an added kind. `orchestra.objects.custom.Definition` makes it, and has the rules.
+class KindDefinition:
+    """The API versions of a custom kind, according to one revision of its CustomResourceDefinition.
 
-    A kind is only its names, and lasts. When its definition changes, a new Defined takes the old one's place.
+    A subclass in `orchestra.objects.custom.definition` sets these attributes, and adds the validation rules.
+    When the CustomResourceDefinition changes, a new instance replaces this one in the registry.
     """
 
+    # The kind's names. They stay the same across revisions of the definition.
     kind: AddedKind
-    # The forms that are served. There may be none.
+    # The versions that are served. There may be none.
     forms: Sequence[Resource]
-    # Every form by its apiVersion, served or not, and the one in which objects are written.
+    # Every version by its apiVersion, whether it is served or not.
     versions: Mapping[str, Resource]
+    # The storage version, in which objects are written.
     storage: Resource

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     # The kinds that create pods from `spec.template` and select them by `spec.selector`.
     WorkloadObject: TypeAlias = ScalableObject | apps.DaemonSet | batch.Job
 
-    # All that users think of as an application. A CronJob's pod template is in its Job template.
+    # Every kind that users think of as an application. A CronJob's pod template is in its Job template.
     WorkloadOrCronJob: TypeAlias = WorkloadObject | batch.CronJob
     # The kinds that roll out changes of their template, and keep a history of its revisions.
     RevisionedObject: TypeAlias = apps.Deployment | apps.StatefulSet | apps.DaemonSet

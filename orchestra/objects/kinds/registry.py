@@ -1,11 +1,16 @@
-"""The kinds that one API server has now, and the forms in which it serves them."""
+"""The registry of the kinds that one master serves at the moment, built-in and custom.
+
+The APIs look up the resource of each request in it, and build discovery from it. Custom kinds are added and
+removed as their CustomResourceDefinitions change. A form of a kind (a `Resource`) is one API group and
+version in which the kind is served; a stored kind can have several.
+"""
 
 import re
 from collections.abc import Callable, Sequence
 
 from orchestra.base.errors import AlreadyExists, BadRequest
 from orchestra.objects.kinds import KINDS, Kind
-from orchestra.objects.kinds.added import Defined
+from orchestra.objects.kinds.added import KindDefinition
 from orchestra.objects.kinds.resources import Resource, built_in
 
 # Kubernetes' order of groups in discovery. A client takes the first resource that has an ambiguous name.
@@ -35,119 +40,128 @@ GROUP_ORDER = (
 
 
 class Registry:
-    """Finds resources by group, version and plural, and tells its followers of kinds that come and go.
+    """Finds resources by their names, and notifies subscribers when a custom kind is added or removed.
 
-    version: grows at each change, so that what is derived from the registry can be cached by it.
-    Cost: a change costs as much as the changed kind has forms, however many kinds there are.
+    The cost of a change depends only on the number of forms of the changed kind, not on the number of kinds.
     """
 
     def __init__(self) -> None:
+        # Increases with each change, so that it can be the cache key of anything derived from the registry.
         self.version = 1
-        self._followers: dict[object, Callable[[Kind], None]] = {}
+        # The callbacks of `follow`, each under a unique token.
+        self._subscribers: dict[object, Callable[[Kind], None]] = {}
         self._forms: dict[Kind, tuple[Resource, ...]] = {}
-        self._defined: dict[Kind, Defined] = {}
+        self._definitions: dict[Kind, KindDefinition] = {}
+        # The forms in each API group. The inner dictionary is an ordered set.
         self._by_group: dict[str, dict[Resource, None]] = {}
+        # By group, version and plural.
         self._by_path: dict[tuple[str, str, str], Resource] = {}
+        # By apiVersion and kind.
         self._by_type: dict[tuple[str, str], Resource] = {}
-        # By group and plural, and by group and kind.
+        # By group and plural.
         self._by_plural: dict[tuple[str, str], Kind] = {}
+        # By group and kind.
         self._by_kind: dict[tuple[str, str], Kind] = {}
+        # The cached result of `resources()`, or None after a change.
         self._resources: Sequence[Resource] | None = None
         for kind in KINDS:
-            self._enter(kind, tuple(one for one in built_in() if one.stored is kind))
+            self._add_to_indexes(kind, tuple(form for form in built_in() if form.stored is kind))
 
     def __contains__(self, kind: Kind) -> bool:
         return kind in self._forms
 
     def find(self, group: str, version: str, plural: str) -> Resource | None:
-        """The resource that a path of the REST API names, None if there is none."""
+        """Returns the resource that a path of the REST API names, or None."""
         return self._by_path.get((group, version, plural))
 
     def named(self, api_version: str, kind: str) -> Resource | None:
-        """The resource that a manifest or an owner reference names, None if there is none."""
+        """Returns the resource that a manifest or an owner reference names, or None."""
         return self._by_type.get((api_version, kind))
 
     def in_group(self, group: str, kind: str) -> Kind | None:
-        """The stored kind of this name, in whichever versions it is served. None if there is none."""
+        """Returns the stored kind with this group and name, whatever its versions, or None."""
         return self._by_kind.get((group, kind))
 
     def resources(self, group: str | None = None) -> Sequence[Resource]:
-        """The served forms in the order of discovery: by group, the preferred version first, by name."""
+        """Returns the served forms in discovery order: by group, preferred version, and plural."""
         if group is not None:
-            return sorted(self._by_group.get(group, ()), key=_place_in_discovery)
+            return sorted(self._by_group.get(group, ()), key=_discovery_sort_key)
         if self._resources is None:
-            self._resources = tuple(sorted(self._by_path.values(), key=_place_in_discovery))
+            self._resources = tuple(sorted(self._by_path.values(), key=_discovery_sort_key))
         return self._resources
 
-    def definition(self, kind: Kind) -> Defined | None:
-        """What defines an added kind now; None for a built-in kind, and for one that is removed."""
-        return self._defined.get(kind)
+    def definition(self, kind: Kind) -> KindDefinition | None:
+        """Returns a custom kind's current definition, or None for a built-in or removed kind."""
+        return self._definitions.get(kind)
 
     def stored(self) -> Sequence[Kind]:
-        """The kinds that are stored: the built-in ones, and then the added ones."""
+        """Returns all stored kinds: the built-in kinds, and then the custom kinds."""
         return tuple(self._forms)
 
-    def add(self, defined: Defined) -> None:
+    def add(self, definition: KindDefinition) -> None:
         """Serves a custom kind. A second call for the same kind replaces its forms, and ends its watches.
 
         Raises: AlreadyExists if another kind has one of the names.
         """
-        kind = defined.kind
-        group = defined.kind.group
-        holders = self._by_plural.get((group, kind.plural)), self._by_kind.get((group, kind.kind))
-        if any(holder not in (None, kind) for holder in holders):
+        kind = definition.kind
+        group = definition.kind.group
+        name_owners = self._by_plural.get((group, kind.plural)), self._by_kind.get((group, kind.kind))
+        if any(owner not in (None, kind) for owner in name_owners):
             raise AlreadyExists(
                 f'{kind.resource} cannot be added: its names are taken in the group "{group}"'
             )
         if kind in self._forms:
-            self._leave(kind)
-        self._defined[kind] = defined
-        self._enter(kind, tuple(defined.forms))
-        self._changed(kind)
+            self._remove_from_indexes(kind)
+        self._definitions[kind] = definition
+        self._add_to_indexes(kind, tuple(definition.forms))
+        self._notify_change(kind)
 
     def remove(self, kind: Kind) -> None:
-        """Stops serving an added kind. Its objects stay in the store, and are back if it is added again.
+        """Stops serving a custom kind. Its objects stay in the store, and reappear if it is added again.
 
         Raises: BadRequest for a built-in kind.
         """
         if kind.is_built_in:
             raise BadRequest(f"{kind.resource} are built in, and cannot be removed")
         if kind in self._forms:
-            self._leave(kind)
-            del self._forms[kind], self._defined[kind]
-            self._changed(kind)
+            self._remove_from_indexes(kind)
+            del self._forms[kind], self._definitions[kind]
+            self._notify_change(kind)
 
     def follow(self, changed: Callable[[Kind], None]) -> Callable[[], object]:
-        """Calls `changed` with each kind that was added, replaced or removed. It must not block.
+        """Subscribes `changed` to each kind that is added, replaced or removed. The callback must not block.
 
-        Returns a function that ends the calls.
+        Returns a function that unsubscribes.
         """
-        self._followers[key := object()] = changed
-        return lambda: self._followers.pop(key)
+        key = object()
+        self._subscribers[key] = changed
+        return lambda: self._subscribers.pop(key)
 
-    def _enter(self, kind: Kind, forms: tuple[Resource, ...]) -> None:
+    def _add_to_indexes(self, kind: Kind, forms: tuple[Resource, ...]) -> None:
         self._forms[kind] = forms
         for group in _groups(kind, forms):
             self._by_plural[group, kind.plural] = self._by_kind[group, kind.kind] = kind
-        for one in forms:
-            self._by_group.setdefault(one.group, {})[one] = None
-            self._by_path[one.group, one.version, one.plural] = self._by_type[one.api_version, one.kind] = one
+        for form in forms:
+            self._by_group.setdefault(form.group, {})[form] = None
+            self._by_path[form.group, form.version, form.plural] = self._by_type[
+                form.api_version, form.kind
+            ] = form
 
-    def _leave(self, kind: Kind) -> None:
+    def _remove_from_indexes(self, kind: Kind) -> None:
         forms = self._forms[kind]
         for group in _groups(kind, forms):
             del self._by_plural[group, kind.plural], self._by_kind[group, kind.kind]
-        for one in forms:
-            self._by_path.pop((one.group, one.version, one.plural), None)
-            self._by_type.pop((one.api_version, one.kind), None)
-            del self._by_group[one.group][one]
-            if not self._by_group[one.group]:
-                del self._by_group[one.group]
+        for form in forms:
+            self._by_path.pop((form.group, form.version, form.plural), None)
+            self._by_type.pop((form.api_version, form.kind), None)
+            del self._by_group[form.group][form]
+            if not self._by_group[form.group]:
+                del self._by_group[form.group]
 
-    def _changed(self, kind: Kind) -> None:
+    def _notify_change(self, kind: Kind) -> None:
         self._resources = None
         self.version += 1
-        for changed in tuple(self._followers.values()):
+        for changed in tuple(self._subscribers.values()):
             changed(kind)
 
 
@@ -155,14 +169,14 @@ def _groups(kind: Kind, forms: Sequence[Resource]) -> list[str]:
     return sorted({kind.group, *(form.group for form in forms)})
 
 
-def _place_in_discovery(resource: Resource) -> tuple[int, str, tuple[int, int, int], str, str]:
+def _discovery_sort_key(resource: Resource) -> tuple[int, str, tuple[int, int, int], str, str]:
     group = resource.group
     rank = GROUP_ORDER.index(group) if group in GROUP_ORDER else len(GROUP_ORDER)
     return rank, group, version_rank(resource.version), resource.version, resource.plural
 
 
 def version_rank(version: str) -> tuple[int, int, int]:
-    """Orders versions as Kubernetes prefers them: v2, v1, v2beta1, v1beta2, v1alpha1, any other name."""
+    """Returns a sort key for Kubernetes' order of preference: v2, v1, v2beta1, v1beta2, v1alpha1, others."""
     parts = re.fullmatch(r"v(\d+)(?:(beta|alpha)(\d+))?", version)
     if parts is None:
         return 3, 0, 0

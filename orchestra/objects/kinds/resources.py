@@ -1,8 +1,9 @@
-"""The forms in which the API serves a stored kind.
+"""The forms in which the API serves a kind. A form (a `Resource`) is one API group and version of the kind.
 
-Most kinds are served as they are stored. A view is another form of the same objects, with a message of its
-own: `events.k8s.io/v1` shows the Events of the core group, and `autoscaling/v1` the autoscalers of
-`autoscaling/v2`.
+Most kinds have one form, which is also how they are stored. A view is a further form of the same objects,
+with its own protobuf message and conversions: `events.k8s.io/v1` shows the Events of the core group, and
+`autoscaling/v1` the HorizontalPodAutoscalers of `autoscaling/v2`. A custom kind has a form for each of its
+versions, which is a subclass of `Resource` in `orchestra.objects.custom`.
 """
 
 from collections.abc import Mapping
@@ -33,37 +34,39 @@ class View(Generic[_StoredT, _ServedT]):
     """Converts between a stored kind and another form of it. A conversion returns a new object."""
 
     message: type[_ServedT]
-    # What `explain` says of the view's messages and their fields.
+    # The descriptions for `explain` and OpenAPI, by message name and field name.
     docs: ClassVar[Mapping[str, Mapping[str, str]]] = {}
 
     def from_stored(self, obj: _StoredT) -> _ServedT:
-        """The stored object in the view's form."""
+        """Converts a stored object to the view's form."""
         raise NotImplementedError
 
     def to_stored(self, obj: _ServedT) -> _StoredT:
-        """An object of the view's form as it is stored."""
+        """Converts an object of the view's form to the stored form."""
         raise NotImplementedError
 
     def stored_selector(self, text: str) -> str:
-        """A field selector of the view, with the paths of the stored kind."""
+        """Translates the paths in a field selector from the view's field names to the stored kind's."""
         return text
 
     def violations(self, new: _StoredT, old: _StoredT | None) -> "list[Violation]":
-        """Checks what holds only for writes through the view. Both objects have the stored form."""
+        """Checks the rules that apply only to writes through the view. Both objects have the stored form."""
         return []
 
 
 class Resource:
     """One served form of a stored kind: a resource in one version of one API group.
 
-    view: a View, or the name of the module in `orchestra.objects.views` that has it and loads at first use.
+    view: None if the kind is served as it is stored. Otherwise a View, or the name of its module in
+    `orchestra.objects.views`, which is imported at first use.
     """
 
-    # What every request for this form is told: that it is deprecated.
+    # The deprecation warning that every request for this form gets, or "".
     warning = ""
-    # Tells the form from all that its kind has had before, for caches. A built-in form never changes.
+    # A cache key that distinguishes this form from those of earlier definitions of the same custom kind. It
+    # is 0 for a built-in form, which never changes.
     serial = 0
-    # The fields beside the name and the namespace by which a custom kind's objects are selected.
+    # A custom kind's `selectableFields`: what field selectors support besides the name and the namespace.
     selectable: tuple[str, ...] = ()
 
     def __init__(
@@ -84,7 +87,7 @@ class Resource:
         self.list_kind = f"{stored.kind}List"
         self.plural = stored.plural
         self.singular = stored.singular
-        # `deployments.apps`, and `pods` for the core group: the name used in errors.
+        # The name used in errors, such as `deployments.apps`, or `pods` in the core group.
         self.resource = f"{self.plural}.{self.group}" if self.group else self.plural
         self.namespaced = stored.namespaced
         self.short_names = short_names or stored.short_names
@@ -115,26 +118,32 @@ class Resource:
 
     @property
     def is_slow_to_load(self) -> bool:
-        """Whether the next object that is decoded or written has a large schema compiled."""
+        """Whether a large custom schema has yet to be compiled, which the next decode or write will do."""
         return False
 
     def adopt(self, obj: ObjectT) -> ObjectT:
-        """Returns a newly decoded `message`, which knows its kind afterwards. Only a custom one does not."""
+        """Marks a newly decoded object as belonging to this kind, and returns it.
+
+        Only custom forms override this, because all custom kinds share one message class.
+        """
         return obj
 
     def check_applied(self, obj: ApiObject, config: Mapping[str, object], subresource: str) -> None:
-        """Raises Invalid for what a server-side apply may not have put into an object, and an update may."""
+        """Raises Invalid for content that server-side apply rejects, although an update accepts it.
+
+        `obj` is the result of applying `config`. Only custom forms have such rules.
+        """
 
     def from_stored(self, obj: ApiObject) -> ApiObject:
-        """A stored object in this form; `obj` itself unless this is a view."""
+        """Converts a stored object to this form. Returns `obj` itself unless this is a view."""
         return obj if self.view is None else self.view.from_stored(obj)
 
     def to_stored(self, obj: ApiObject) -> ApiObject:
-        """An object of this form as it is stored; `obj` itself unless this is a view."""
+        """Converts an object of this form to the stored form. Returns `obj` itself unless this is a view."""
         return obj if self.view is None else self.view.to_stored(obj)
 
     def stored_selector(self, text: str) -> str:
-        """A field selector of this form, with the paths of the stored kind.
+        """Translates the paths in a field selector from this form's field names to the stored kind's.
 
         Raises: BadRequest if it is malformed, or names a field that the view does not have.
         """
@@ -148,30 +157,38 @@ VIEWS = (
 
 
 def view_for(api_version: str, kind: str) -> Resource | None:
-    """The built-in view that a manifest names by apiVersion and kind, None if there is none."""
-    return next((one for one in VIEWS if (one.api_version, one.kind) == (api_version, kind)), None)
+    """Returns the built-in view with this apiVersion and kind, or None."""
+    return next(
+        (resource for resource in VIEWS if (resource.api_version, resource.kind) == (api_version, kind)), None
+    )
 
 
 def view_of_message(message: "type[Message]") -> Resource | None:
-    """The built-in view whose objects have this class, None if there is none."""
+    """Returns the built-in view whose objects have this class, or None."""
     return next(
-        (one for one in VIEWS if one.kind == message.DESCRIPTOR.name and one.message is message), None
+        (
+            resource
+            for resource in VIEWS
+            if resource.kind == message.DESCRIPTOR.name and resource.message is message
+        ),
+        None,
     )
 
 
 def view_named(word: str) -> Resource | None:
-    """The built-in view that a user names, as in `hpa.v1.autoscaling` or `events.events.k8s.io`."""
-    name, _, where = word.lower().partition(".")
-    for one in VIEWS:
-        is_own_group = where == one.group != one.stored.group
-        if name in (one.plural, one.singular, *one.short_names) and (
-            is_own_group or where == f"{one.version}.{one.group}"
+    """Returns the built-in view that a user means by `hpa.v1.autoscaling` or `events.events.k8s.io`."""
+    name, _, qualifier = word.lower().partition(".")
+    for resource in VIEWS:
+        # Without a version, the group identifies the view only if the stored kind is in another group.
+        is_own_group = qualifier == resource.group != resource.stored.group
+        if name in (resource.plural, resource.singular, *resource.short_names) and (
+            is_own_group or qualifier == f"{resource.version}.{resource.group}"
         ):
-            return one
+            return resource
     return None
 
 
 @cache
 def built_in() -> tuple[Resource, ...]:
-    """Every form of the kinds that each cluster has."""
+    """Returns every form of the built-in kinds, including the views."""
     return (*map(Resource, KINDS), *VIEWS)

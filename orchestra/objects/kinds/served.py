@@ -1,6 +1,7 @@
-"""Custom kinds and their objects as a caller of the API sees them: in one served version, as plain JSON.
+"""Custom kinds and their objects as an API client sees them: in one served version, with JSON content.
 
-A caller has no registry. It learns the names of a kind from a master, and leaves the rules to it.
+The client library and the command line do not read CustomResourceDefinitions. They get a kind's names from a
+master (the gRPC message `api.ServedKind`), and leave defaulting and validation to the master.
 """
 
 from collections.abc import Iterable
@@ -33,7 +34,7 @@ class CustomKind(Kind["ParsedObject"]):
             scalable="scale" in served.subresources,
         )
         self.served = served
-        # The compiled schema, once a caller has needed it.
+        # The compiled schema for the command line's own validation. It is None until first needed.
         self.schema: Any = None
         self.singular = served.singular or served.kind.lower()
 
@@ -44,7 +45,7 @@ class CustomKind(Kind["ParsedObject"]):
 class ParsedObject:
     """A custom object with `metadata` and a kind, so that code for objects of any kind can handle it.
 
-    content: all its other fields but apiVersion and kind.
+    content: the object's top-level JSON fields other than apiVersion, kind and metadata.
     """
 
     __slots__ = ("content", "custom_kind", "metadata")
@@ -55,29 +56,37 @@ class ParsedObject:
         self.content = content
 
 
-N = TypeVar("N", Kind, "Resource")
+_KindOrResourceT = TypeVar("_KindOrResourceT", Kind, "Resource")
 
 
-def served_named(served: Iterable[N], word: str) -> N | None:
-    """The first of the served forms that a user names: `wg`, `widgets.example.com`, `Widget.v1.example.com`.
+def served_named(served: Iterable[_KindOrResourceT], word: str) -> _KindOrResourceT | None:
+    """Returns the kind that a user means by `wg`, `widgets.example.com` or `Widget.v1.example.com`.
 
-    As with kubectl, the beginning of a group is enough, and a short name counts only if no other name fits.
+    As with kubectl, a prefix of the group is enough, and a short name counts only if no other name fits. Of
+    equally good matches, the first one wins. Returns None if nothing matches.
     """
-    name, _, where = word.partition(".")
+    name, _, qualifier = word.partition(".")
     lowered = name.lower()
-    where = where.lower()
+    qualifier = qualifier.lower()
 
-    fitting = []
-    for one in served:
-        places = [
-            where == f"{one.version}.{one.group}",
-            where == one.group != "",
-            one.group.startswith(where),
+    matches = []
+    for candidate in served:
+        # The ways in which the part after the dot can match, the best first.
+        group_matches = [
+            qualifier == f"{candidate.version}.{candidate.group}",
+            qualifier == candidate.group != "",
+            candidate.group.startswith(qualifier),
         ]
-        is_long = lowered in (one.plural, one.singular, one.kind.lower())
-        if any(places) and (is_long or lowered in one.short_names):
-            fitting.append(((places.index(True), not is_long, name not in (one.kind, one.plural)), one))
-    return min(fitting, key=lambda pair: pair[0])[1] if fitting else None
+        is_full_name = lowered in (candidate.plural, candidate.singular, candidate.kind.lower())
+        if any(group_matches) and (is_full_name or lowered in candidate.short_names):
+            # A lower rank is better. The last element prefers a name in its exact letter case.
+            rank = (
+                group_matches.index(True),
+                not is_full_name,
+                name not in (candidate.kind, candidate.plural),
+            )
+            matches.append((rank, candidate))
+    return min(matches, key=lambda pair: pair[0])[1] if matches else None
 
 
 def is_custom(manifest: Any) -> bool:

@@ -97,15 +97,15 @@ def _layout(one: Field) -> Layout:
         single = _LEAVES.get(one.shape, STRING)
     else:
         single = Layout((dict,), "map", one.atomic, _fields[one.schema])
-    if one.mapping:
+    if one.is_map:
         return Layout((dict,), "map", one.atomic, items=single)
-    if not one.many:
+    if not one.is_list:
         return single
     keys = {name: _default(one.schema.by_name[name]) for name in one.map_keys} if one.schema else {}
     return Layout((list,), "list", not (keys or one.list_set), items=single, keys=keys)
 
 
 def _default(key: Field) -> Any:
-    if key.key_default or key.written:
+    if key.key_default or key.always_written:
         return key.key_default if key.shape is Shape.STRING else 0
     return None

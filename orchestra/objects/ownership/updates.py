@@ -48,10 +48,12 @@ def _differing(schema: Schema, old: Any, new: Any) -> tuple[dict[str, Any], dict
         name = field.name
         if name == "managedFields" or was == now:
             continue
-        if field.many and was and now and not (field.map_keys or field.list_set):
+        if field.is_list and was and now and not (field.map_keys or field.list_set):
             was, now = _telling_apart(was, now)
-        is_in_both = field.inline or (field.plain and field.written) or (was is not None and now is not None)
-        if field.schema is None or field.many or field.mapping or field.atomic or not is_in_both:
+        is_in_both = (
+            field.inline or (field.plain and field.always_written) or (was is not None and now is not None)
+        )
+        if field.schema is None or field.is_list or field.is_map or field.atomic or not is_in_both:
             _put(left, field, was)
             _put(right, field, now)
             continue
@@ -77,5 +79,5 @@ def _put(data: dict[str, Any], field: Field, value: Any) -> None:
     shown = None if value is None or (field.plain and not value) else served_converter(field)(value)
     if shown is not None:
         data[field.name] = shown
-    elif field.written:
+    elif field.always_written:
         data[field.name] = served_zero(field)

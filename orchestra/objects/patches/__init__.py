@@ -1,7 +1,9 @@
-"""Patches on JSON values: merge (RFC 7386), JSON (RFC 6902), strategic merge, and apply's three-way diff.
+"""Patches on JSON values: merge patch (RFC 7386), JSON patch (RFC 6902), and strategic merge patch.
 
-Pure: no input is changed, and no output shares a list or an object with an input. Size and depth are bounded.
-How lists merge comes from the fields' options; the codec and validation check the result.
+The object store applies them for PATCH requests. The command line computes them with a three-way diff, as
+`kubectl apply` does. No input is changed, and no output shares a list or an object with an input. Size and
+depth are limited. How a list is merged comes from the options of its protobuf field. The result is not
+checked here: the caller decodes and validates it.
 """
 
 from orchestra.objects.patches.diff import three_way

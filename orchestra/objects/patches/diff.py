@@ -1,4 +1,8 @@
-"""Apply's three-way diff: a patch from the last applied, the new and the current configuration.
+"""Computes a strategic merge patch by a three-way diff, as client-side apply does.
+
+The three inputs are `original` (the last applied configuration), `modified` (the new configuration) and
+`current` (the live object). In the helpers, `wanted` is a part of `modified`, and `present` the same part of
+`current`. The helpers that return nothing add their result to `patch` under `key`.
 
 Source: Kubernetes, apimachinery/pkg/util/strategicpatch/patch.go (CreateThreeWayMergePatch), with two
 differences: the patch has no changes without effect, and a list in which two items have the same merge key
@@ -15,23 +19,24 @@ from orchestra.objects.patches.values import check_size, clone, identity, same
 
 
 def three_way(message_type: type[Message], original: Any, modified: Any, current: Any) -> dict[str, Any]:
-    """The strategic merge patch that turns `current` into `modified`; {} if nothing differs.
+    """Returns the strategic merge patch that turns `current` into `modified`, or {} if nothing differs.
 
-    It deletes fields that `original` has and `modified` lacks, and those that are null in `modified`; it
-    keeps fields that only `current` has.
-    Raises: BadRequest for values beyond the bounds of patches.
+    The patch deletes fields that `original` has and `modified` lacks, and those that are null in `modified`.
+    It keeps fields that only `current` has.
+
+    Raises: BadRequest for a value that is too large or nested too deeply.
     """
     for value in (original, modified, current):
         check_size(value)
     return _diff_objects(
         schema_of(message_type),
-        _object(original),
-        _object(modified),
-        _object(current),
+        _object_or_empty(original),
+        _object_or_empty(modified),
+        _object_or_empty(current),
     )
 
 
-def _object(value: Any) -> dict[str, Any]:
+def _object_or_empty(value: Any) -> dict[str, Any]:
     return value if isinstance(value, dict) else {}
 
 
@@ -48,10 +53,10 @@ def _diff_objects(
                 patch[key] = None
         elif present is None:
             value = plain_copy(wanted)
-            if not _is_unset(field, wanted, value):
+            if not _has_no_effect(field, wanted, value):
                 patch[key] = value
         elif isinstance(wanted, dict) and isinstance(present, dict):
-            _diff_values(field, patch, key, _object(original.get(key)), wanted, present)
+            _diff_values(field, patch, key, _object_or_empty(original.get(key)), wanted, present)
         elif isinstance(wanted, list) and isinstance(present, list):
             before = original.get(key)
             _diff_lists(field, patch, key, before if isinstance(before, list) else [], wanted, present)
@@ -63,14 +68,14 @@ def _diff_objects(
     return patch
 
 
-def _is_unset(field: Field | None, wanted: Any, value: Any) -> bool:
-    """Whether setting `value` would change nothing. value: `wanted` without nulls.
+def _has_no_effect(field: Field | None, wanted: Any, value: Any) -> bool:
+    """Whether setting an absent field to `value`, which is `wanted` without its nulls, would change nothing.
 
-    So it is with an empty list or map, and with a message that holds only nulls.
+    That is the case for an empty list or map, and for an object that holds only nulls.
     """
     if not isinstance(value, list | dict) or value:
         return False
-    return bool(wanted) or (field is not None and (field.many or field.mapping))
+    return bool(wanted) or (field is not None and (field.is_list or field.is_map))
 
 
 def _diff_values(
@@ -81,6 +86,7 @@ def _diff_values(
     wanted: dict[str, Any],
     present: dict[str, Any],
 ) -> None:
+    """Diffs a field whose value is a JSON object."""
     if field is not None and field.replace:
         value = plain_copy(wanted)
         if not same(value, present):
@@ -90,11 +96,11 @@ def _diff_values(
     changes = _diff_objects(schema, original, wanted, present)
     if changes:
         if field is not None and field.retain_keys:
-            changes[RETAIN_KEYS] = _keys(wanted)
+            changes[RETAIN_KEYS] = _retained_keys(wanted)
         patch[key] = changes
 
 
-def _keys(wanted: dict[str, Any]) -> list[str]:
+def _retained_keys(wanted: dict[str, Any]) -> list[str]:
     return sorted(key for key, value in wanted.items() if value is not None)
 
 
@@ -119,13 +125,14 @@ def _diff_lists(
 def _diff_sets(
     patch: dict[str, Any], key: str, original: list[Any], wanted: list[Any], present: list[Any]
 ) -> None:
+    """Diffs a list of scalars that is merged as a set."""
     current_set = {identity(value): value for value in present}
     wanted_set = {identity(value): value for value in wanted}
-    added = [value for one, value in wanted_set.items() if one not in current_set]
+    added = [value for item_id, value in wanted_set.items() if item_id not in current_set]
     deleted = [
         value for value in original if identity(value) in current_set and identity(value) not in wanted_set
     ]
-    kept = [one for one in current_set if one in wanted_set]
+    kept = [item_id for item_id in current_set if item_id in wanted_set]
     if not added and not deleted and kept == list(wanted_set):
         return
     patch[SET_ORDER + key] = clone(list(wanted_set.values()))
@@ -138,6 +145,7 @@ def _diff_sets(
 def _diff_items(
     field: Field, patch: dict[str, Any], key: str, original: list[Any], wanted: list[Any], present: list[Any]
 ) -> None:
+    """Diffs a list of objects that are identified by a merge key."""
     merge_key = field.merge_key
     wanted_items = _by_merge_key(merge_key, wanted)
     current_items = _by_merge_key(merge_key, present)
@@ -148,21 +156,23 @@ def _diff_items(
         return
     before = _by_merge_key(merge_key, original) or {}
     changes: list[dict[str, Any]] = []
-    for one, item in wanted_items.items():
-        if one not in current_items:
+    for item_id, item in wanted_items.items():
+        if item_id not in current_items:
             changes.append(plain_copy(item))
             continue
-        change = _diff_objects(field.schema, before.get(one, {}), item, current_items[one])
+        change = _diff_objects(field.schema, before.get(item_id, {}), item, current_items[item_id])
         if change:
             if field.retain_keys:
-                change[RETAIN_KEYS] = _keys(item)
+                change[RETAIN_KEYS] = _retained_keys(item)
             changes.append({merge_key: item[merge_key], **change})
     changes.extend(
         {PATCH: "delete", merge_key: item[merge_key]}
-        for one, item in before.items()
-        if one in current_items and one not in wanted_items
+        for item_id, item in before.items()
+        if item_id in current_items and item_id not in wanted_items
     )
-    if not changes and [one for one in current_items if one in wanted_items] == list(wanted_items):
+    if not changes and [item_id for item_id in current_items if item_id in wanted_items] == list(
+        wanted_items
+    ):
         return
     patch[SET_ORDER + key] = [{merge_key: item[merge_key]} for item in wanted_items.values()]
     if changes:
@@ -170,7 +180,7 @@ def _diff_items(
 
 
 def _by_merge_key(key: str, items: list[Any]) -> dict[Any, dict[str, Any]] | None:
-    """The items by the value of their merge key; None if one has none or two have the same."""
+    """Returns the items by their merge key, or None if an item lacks the key or two have the same."""
     found: dict[Any, dict[str, Any]] = {}
     for item in items:
         if not isinstance(item, dict) or item.get(key) is None:

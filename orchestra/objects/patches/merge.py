@@ -9,10 +9,10 @@ from orchestra.objects.patches.values import check_size, clone, same
 
 
 def merge_patch(target: Any, patch: Any, *, prunes_lists: bool = False) -> Any:
-    """The target with the patch's fields set, and without those that are null in the patch.
+    """Returns the target with the patch's fields set, and without the fields that are null in the patch.
 
     prunes_lists: also drops the null fields of objects inside the patch's lists, as kube-apiserver does.
-    Raises: BadRequest for a patch beyond the bounds.
+    Raises: BadRequest for a patch that is too large or nested too deeply.
     """
     check_size(patch)
     return _merged(target, patch, prunes_lists)
@@ -39,9 +39,13 @@ def _without_null_fields(value: Any) -> Any:
 
 
 def three_way_merge(original: Any, modified: Any, current: Any) -> dict[str, Any]:
-    """`three_way` for custom objects: a merge patch, in which no key is a directive and no list is merged.
+    """Returns the merge patch that applies the configuration `modified` to the live object `current`.
 
-    Raises: BadRequest for values beyond the bounds.
+    It deletes the fields that the last applied configuration, `original`, has and `modified` lacks. Custom
+    objects need it instead of a strategic merge patch: it has no `$` directives, and replaces lists as a
+    whole.
+
+    Raises: BadRequest for a value that is too large or nested too deeply.
     """
     for value in (original, modified, current):
         check_size(value)

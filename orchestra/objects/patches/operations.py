@@ -1,4 +1,4 @@
-"""JSON patch: a list of operations, from a PATCH request or from a mutating webhook.
+"""Applies a JSON patch: a list of operations, from a PATCH request or from a mutating webhook.
 
 The rules are those of evanphx/json-patch v4, the library of kube-apiserver. It accepts more than RFC 6902,
 and clients such as Terraform's provider rely on that:
@@ -6,7 +6,7 @@ and clients such as Terraform's provider rely on that:
 - A key that an object lacks reads as null, so it can be replaced, copied, and tested against null.
 - An operation without a "value" writes null.
 - A list index may have a sign and leading zeros. A negative one counts from the end.
-- Whatever precedes the first "/" of a path is ignored, and a "~" that is no escape stands for itself.
+- Whatever precedes the first "/" of a path is ignored, and a "~" that starts no escape stands for itself.
 """
 
 import re
@@ -27,8 +27,8 @@ def json_patch(target: Any, ops: Any, *, copies_max: int = PATCH_BYTES_MAX) -> A
     """Returns the target after all operations.
 
     copies_max: how many bytes all "copy" operations together may copy.
-    Raises: BadRequest if the patch is no list of operations, Invalid if an operation cannot be carried out.
-    Bound: OPERATIONS_MAX operations, and PATCH_BYTES_MAX for their values.
+    Raises: BadRequest if the patch is not a list of operations, or has more than PATCH_BYTES_MAX; TooLarge
+    beyond OPERATIONS_MAX operations; Invalid if an operation cannot be carried out.
     """
     if ops is None:
         ops = []
@@ -145,7 +145,7 @@ class _Patched:
 
     def _replace(self, path: list[str], value: Any, where: str) -> None:
         if not path:
-            # The library skips the operation if the value cannot be a document.
+            # evanphx/json-patch skips the operation if the value cannot be a whole document.
             if isinstance(value, dict | list):
                 self.document = value
             return
@@ -167,7 +167,7 @@ def _pointer(op: dict[str, Any], field: str, where: str) -> list[str]:
 
 
 def _index(step: str, count: int, where: str) -> int:
-    """Returns which of `count` positions a step of a path names."""
+    """Converts a step of a path to a list index from 0 to `count` - 1. Raises: Invalid."""
     if not _INDEX.fullmatch(step):
         raise Invalid(f'{where}: "{step[:64]}" is not a list index')
     index = int(step)

@@ -1,8 +1,12 @@
 """Strategic merge patch, which merges lists item by item where a field has a merge key.
 
-It serves PATCH requests and `orchestra apply`. The results are kube-apiserver's, including the order of list
-items and what becomes of a directive that has nothing to act on: a `$patch` discards its whole object
-where the target has no such value, and other directives stay in the result, as unknown fields.
+It serves PATCH requests and `orchestra apply`. The results are the same as kube-apiserver's, including the
+order of list items. That also holds for a directive under a field that the target lacks: an object with a
+`$patch` is then discarded as a whole, and other directives stay in the result, as unknown fields.
+
+In the helpers, `path` is the location in the object, for error messages. A `schema` or `field` of None means
+that the value has no known type, and so no merge rules.
+
 Source: Kubernetes, apimachinery/pkg/util/strategicpatch/patch.go.
 """
 
@@ -30,7 +34,7 @@ _Identify = Callable[[Any], Hashable]
 def strategic_merge(message_type: type[Message], target: Any, patch: Any) -> dict[str, Any]:
     """Merges a patch into an object's JSON. The patch `null` changes nothing.
 
-    Raises: BadRequest for a malformed patch. Bound: PATCH_BYTES_MAX, DEPTH_MAX, REPEATS_MAX.
+    Raises: BadRequest for a malformed patch, and beyond PATCH_BYTES_MAX, DEPTH_MAX or REPEATS_MAX.
     """
     if not isinstance(patch, dict | None):
         raise BadRequest("a strategic merge patch is an object")
@@ -46,7 +50,7 @@ def _merge_object(
     if PATCH in patch:
         directive = patch.pop(PATCH)
         if directive not in ("replace", "delete"):
-            raise BadRequest(f'{_at(path, PATCH)}: expected "replace" or "delete"')
+            raise BadRequest(f'{_join_path(path, PATCH)}: expected "replace" or "delete"')
         return patch if directive == "replace" else {}
     if RETAIN_KEYS in patch:
         _retain_keys(target, patch, path)
@@ -56,35 +60,37 @@ def _merge_object(
         _merge_ordered(fields.get(name), target, patch, name, path)
     for key, value in patch.items():
         if not key.startswith(DELETE_FROM):
-            _merge_field(fields.get(key), target, key, value, _at(path, key))
+            _merge_field(fields.get(key), target, key, value, _join_path(path, key))
     for key, value in patch.items():
         if key.startswith(DELETE_FROM):
-            _delete_from(target, key.removeprefix(DELETE_FROM), value, _at(path, key))
+            _delete_from(target, key.removeprefix(DELETE_FROM), value, _join_path(path, key))
     return target
 
 
 def _retain_keys(target: dict[str, Any], patch: dict[str, Any], path: str) -> None:
     keys = patch.pop(RETAIN_KEYS)
     if not isinstance(keys, list):
-        raise BadRequest(f"{_at(path, RETAIN_KEYS)}: expected a list of keys")
+        raise BadRequest(f"{_join_path(path, RETAIN_KEYS)}: expected a list of keys")
     retained = {key for key in keys if isinstance(key, str)}
     for key, value in patch.items():
         if value is not None and not is_directive(key) and key not in retained:
-            raise BadRequest(f'{_at(path, RETAIN_KEYS)}: it must name "{key[:64]}", which the patch sets')
+            raise BadRequest(
+                f'{_join_path(path, RETAIN_KEYS)}: it must name "{key[:64]}", which the patch sets'
+            )
     for key in [key for key in target if key not in retained]:
         del target[key]
 
 
 def _merge_field(field: Field | None, target: dict[str, Any], key: str, value: Any, path: str) -> None:
     current = target.get(key)
-    if current is None and field is not None and field.schema and field.plain and field.written:
+    if current is None and field is not None and field.schema and field.plain and field.always_written:
         # Kubernetes' JSON always has this object, even when it is empty.
         current = {}
     if isinstance(value, dict) and isinstance(current, dict):
         if field is not None and field.replace:
             target[key] = value
         else:
-            schema = field.schema if field is not None and not (field.many or field.mapping) else None
+            schema = field.schema if field is not None and not (field.is_list or field.is_map) else None
             target[key] = _merge_object(schema, current, value, path)
     elif isinstance(value, list) and isinstance(current, list):
         target[key] = _merge_list(field, current, value, path)[0]
@@ -97,7 +103,7 @@ def _merge_field(field: Field | None, target: dict[str, Any], key: str, value: A
 def _merge_list(
     field: Field | None, current: list[Any], patch: list[Any], path: str
 ) -> tuple[list[Any], list[Any]]:
-    """Returns the merged list in its final order, and the list that counts as the original for ordering."""
+    """Returns the merged list in its final order, and the original list as `$setElementOrder` sees it."""
     if field is None or not (field.merge_key or field.merge_set):
         return patch, current
     if field.merge_key:
@@ -126,13 +132,13 @@ def _merge_items(
         else:
             base = merged[at] if isinstance(merged[at], dict) else {}
             merged[at] = _merge_object(field.schema, base, item, f"{path}[{at}]")
-    # Kubernetes merges in place, so for a $setElementOrder the first new items count as original ones: they
-    # have taken the slots that the deleted items have left at the end.
+    # Kubernetes merges in place, so the first new items take the slots at the end of the original list that
+    # the deleted items have freed. A $setElementOrder therefore counts these new items as original ones.
     return _in_order(merged, changes, kept, identify), merged[: len(current)]
 
 
 def _check_repeats(changes: list[dict[str, Any]], identify: _Identify, path: str) -> None:
-    """Bounds the work: each repetition of an item merges and sorts the lists inside of it again."""
+    """Limits the work: each repetition of an item merges and sorts the lists inside that item again."""
     nested = (item for item in changes if any(isinstance(value, dict | list) for value in item.values()))
     if max(Counter(map(identify, nested)).values(), default=0) > REPEATS_MAX:
         raise BadRequest(f"{path}: the patch has the same item more than {REPEATS_MAX} times: join them")
@@ -149,7 +155,7 @@ def _split_items(key: str, patch: list[Any], path: str) -> tuple[bool, set[Hasha
             raise BadRequest(f"{item_path}: expected an object")
         directive = item.get(PATCH)
         if directive == "replace":
-            # Such an item only marks the list.
+            # Such an item is only a marker, and is not itself added to the list.
             is_replaced = True
             continue
         if PATCH in item and directive != "delete":
@@ -167,11 +173,11 @@ def _merge_ordered(
     field: Field | None, target: dict[str, Any], patch: dict[str, Any], name: str, path: str
 ) -> None:
     """Merges one list, and sorts its items by its $setElementOrder. Takes both out of the patch."""
-    order_path = _at(path, SET_ORDER + name)
+    order_path = _join_path(path, SET_ORDER + name)
     order = patch.pop(SET_ORDER + name)
     if not isinstance(order, list):
         raise BadRequest(f"{order_path}: expected a list")
-    if field is None or not field.many:
+    if field is None or not field.is_list:
         raise BadRequest(f"{order_path}: the object has no such list")
     if name not in target and name not in patch:
         return
@@ -183,7 +189,7 @@ def _merge_ordered(
     current = target.get(name, [])
     changes = patch.get(name, [])
     if not isinstance(current, list) or not isinstance(changes, list):
-        raise BadRequest(f"{_at(path, name)}: expected a list")
+        raise BadRequest(f"{_join_path(path, name)}: expected a list")
     identify = _identity_by(key)
     _check_order(identify, changes, order, order_path)
     if name not in patch:
@@ -192,7 +198,7 @@ def _merge_ordered(
         items = _as_new_value(changes)
         original = []
     else:
-        items, original = _merge_list(field, current, changes, _at(path, name))
+        items, original = _merge_list(field, current, changes, _join_path(path, name))
     patch.pop(name, None)
     target[name] = _in_order(items, order, original, identify)
 
@@ -211,7 +217,8 @@ def _check_order(identify: _Identify, changes: list[Any], order: list[Any], orde
         # Kubernetes also refuses a `$patch: replace` that follows the last item of the order.
         if at == len(order):
             raise BadRequest(f"{order_path}: the list in the patch has other items or another order")
-        at += 0 if is_marker else 1
+        if not is_marker:
+            at += 1
 
 
 def _delete_from(target: dict[str, Any], name: str, values: Any, path: str) -> None:
@@ -263,13 +270,13 @@ def _identity_by(key: str) -> _Identify:
 def _positions(identities: Iterable[Hashable]) -> dict[Hashable, int]:
     """Returns the first position of each identity."""
     positions: dict[Hashable, int] = {}
-    for at, one in enumerate(identities):
-        positions.setdefault(one, at)
+    for at, item_id in enumerate(identities):
+        positions.setdefault(item_id, at)
     return positions
 
 
 def _as_new_value(value: Any) -> Any:
-    """Returns the value for a field that the target lacks: without nulls, and objects with a `$patch`."""
+    """Returns the value for a field that the target lacks. Drops nulls, and objects that have a `$patch`."""
     if isinstance(value, dict):
         return {
             key: _as_new_value(item)
@@ -303,5 +310,5 @@ def is_directive(key: str) -> bool:
     return key in (PATCH, RETAIN_KEYS) or key.startswith((SET_ORDER, DELETE_FROM))
 
 
-def _at(path: str, key: str) -> str:
+def _join_path(path: str, key: str) -> str:
     return f"{path}.{key}" if path else key

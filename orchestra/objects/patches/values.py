@@ -1,4 +1,4 @@
-"""Copies and compares JSON values, and limits their size."""
+"""Helpers for all kinds of patches: parses a patch, limits its size, and copies and compares JSON values."""
 
 from collections.abc import Hashable
 from typing import Any, Final
@@ -12,9 +12,10 @@ DEPTH_MAX: Final = 64
 
 
 def load_patch(data: bytes, repeated: list[TreePath] | None = None) -> Any:
-    """Parses a patch, and adds the paths of the keys that it repeats to `repeated`.
+    """Parses a patch, and adds the paths of its duplicate keys to `repeated`.
 
-    Raises: BadRequest if it is not JSON. Bound: PATCH_BYTES_MAX, and the limits of `load_json`.
+    Raises: BadRequest if it is not JSON or exceeds the limits of `load_json`; TooLarge beyond
+    PATCH_BYTES_MAX.
     """
     if len(data) > PATCH_BYTES_MAX:
         raise TooLarge(f"the patch has {len(data)} bytes; at most {PATCH_BYTES_MAX} are accepted")
@@ -29,8 +30,8 @@ def check_size(patch: Any) -> None:
     json_size(patch, PATCH_BYTES_MAX)
 
 
-def is_longer(value: Any, size: int) -> bool:
-    """Whether json_size() refuses a value with this limit. It takes time for at most that many bytes."""
+def exceeds_size(value: Any, size: int) -> bool:
+    """Whether json_size() rejects the value with this limit. It inspects at most about `size` bytes."""
     try:
         json_size(value, size)
     except BadRequest:
@@ -39,7 +40,7 @@ def is_longer(value: Any, size: int) -> bool:
 
 
 def json_size(value: Any, limit: int) -> int:
-    """The approximate size of the value as JSON, in bytes.
+    """Returns the approximate size of the value as JSON, in bytes.
 
     Raises: BadRequest beyond `limit`, for nesting beyond DEPTH_MAX, and for keys that are not strings.
     """
@@ -48,6 +49,7 @@ def json_size(value: Any, limit: int) -> int:
     for _ in range(DEPTH_MAX):
         below: list[Any] = []
         for one in level:
+            # Quotes, brackets or separators.
             total += 2
             if isinstance(one, dict):
                 for key in one:
@@ -68,7 +70,7 @@ def json_size(value: Any, limit: int) -> int:
 
 
 def clone(value: Any) -> Any:
-    """A deep copy."""
+    """Returns a deep copy of a JSON value."""
     if isinstance(value, dict):
         return {key: clone(item) for key, item in value.items()}
     if isinstance(value, list):
@@ -92,7 +94,7 @@ def same(one: Any, other: Any) -> bool:
 
 
 def identity(value: Any) -> Hashable:
-    """A hashable stand-in: equal exactly for values that are the same()."""
+    """Returns a hashable key for a JSON value. Two keys are equal exactly if same() holds for the values."""
     if isinstance(value, bool):
         return "bool", value
     if isinstance(value, list):

@@ -57,12 +57,12 @@ def describe_fields(
     """
     for name in sorted(values):
         field = schema.by_name.get(name) if schema is not None else None
-        nested_schema = field.schema if field is not None and not field.mapping else None
+        nested_schema = field.schema if field is not None and not field.is_map else None
         label = field_title(name) if schema is not None else name
         value = values[name]
         if isinstance(value, Mapping):
             out.line(f"{label}:", level)
-            if field is not None and field.mapping and field.schema is not None:
+            if field is not None and field.is_map and field.schema is not None:
                 # A map whose values are messages.
                 for key in sorted(value):
                     out.line(f"{key}:", level + 1)

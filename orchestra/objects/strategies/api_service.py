@@ -1,7 +1,7 @@
 """APIService: names the server of one version of an API group."""
 
 from orchestra.objects import names
-from orchestra.objects.aggregation import AVAILABLE, LOCAL, availability
+from orchestra.objects.aggregation import AVAILABLE, LOCAL_REASON_AND_MESSAGE, available_condition
 from orchestra.objects.docs.extensions import API_SERVICE_DOCS
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
@@ -30,7 +30,7 @@ class ApiServiceStrategy(Strategy[Service]):
     def prepare_create(self, obj: Service, now_ns: int) -> None:
         # An APIService without a Service is served by the masters themselves, so it is always available.
         if not obj.spec.HasField("service"):
-            reason, message = LOCAL
+            reason, message = LOCAL_REASON_AND_MESSAGE
             since = time_from_ns(now_ns)
             obj.status.conditions.add(
                 type=AVAILABLE, status="True", lastTransitionTime=since, reason=reason, message=message
@@ -75,7 +75,7 @@ class ApiServiceStrategy(Strategy[Service]):
     def table_row(self, obj: Service, now_ns: int) -> list[str]:
         service = obj.spec.service
         available = "Unknown"
-        condition = availability(obj)
+        condition = available_condition(obj)
         if condition is not None:
             available = condition.status
             if condition.status != "True" and condition.reason:

@@ -164,7 +164,7 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
                 each.lastTransitionTime.CopyFrom(before if before is not None and before.seconds else now)
 
     def validate_create(self, errors: FieldErrors, obj: Request) -> None:
-        from orchestra.objects.certificate_requests import applicant_of
+        from orchestra.objects.certificate_requests import parse_certificate_request
 
         spec = obj.spec
         seen = set[str]()
@@ -174,7 +174,9 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
             elif b"PRIVATE KEY-----" in spec.request:
                 errors.forbidden("spec.request", "it has a private key in it: send only the request")
             else:
-                applicant_of(spec.request)  # Parses the PEM request, and raises ValueError if it is invalid.
+                parse_certificate_request(
+                    spec.request
+                )  # Parses the PEM request, and raises ValueError if it is invalid.
         except ValueError as problem:
             errors.invalid("spec.request", f"{len(spec.request)} bytes", str(problem))
         errors.check_required(
@@ -215,7 +217,7 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
         return [obj.metadata.name, age(obj.metadata, now_ns), *about]
 
     def describe(self, out: Description, obj: Request, related: Sequence[ApiObject]) -> None:
-        from orchestra.objects.certificate_requests import applicant_of
+        from orchestra.objects.certificate_requests import parse_certificate_request
 
         out.metadata(obj.metadata)
         out.field("CreationTimestamp", timestamp_text(obj.metadata.creationTimestamp))
@@ -227,7 +229,7 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
         for each in obj.status.conditions:
             out.field(each.type, each.message or each.reason or each.status, 1)
         try:
-            applicant = applicant_of(obj.spec.request)
+            applicant = parse_certificate_request(obj.spec.request)
         except ValueError as problem:
             out.field("Subject", f"<the request {problem}>")
             return

@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.defaults import default_text
-from orchestra.objects.definition_status import CLEANUP, DELETION_PENDING, set_condition
+from orchestra.objects.definition_status import CLEANUP_FINALIZER, DELETION_PENDING, set_condition
 from orchestra.objects.docs.extensions import DEFINITION_DOCS
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.syntax.tree import VALUES_MAX
@@ -78,8 +78,8 @@ class DefinitionStrategy(Strategy[Definition]):
         metadata.generation = max(metadata.generation - 1, 0)
         metadata.ClearField("deletionGracePeriodSeconds")
         # This finalizer keeps the definition until all of its custom objects are deleted.
-        if CLEANUP not in metadata.finalizers:
-            metadata.finalizers.append(CLEANUP)
+        if CLEANUP_FINALIZER not in metadata.finalizers:
+            metadata.finalizers.append(CLEANUP_FINALIZER)
         set_condition(obj, DELETION_PENDING, ns_of(metadata.deletionTimestamp))
 
     def validate(self, errors: FieldErrors, obj: Definition) -> None:

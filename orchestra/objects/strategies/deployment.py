@@ -204,10 +204,10 @@ def _describe_replica_sets(
     out: Description, obj: apps.Deployment, related: Sequence[apps.ReplicaSet]
 ) -> None:
     """Writes the ReplicaSet of the current template, and the older ReplicaSets that still have pods."""
-    from orchestra.objects.workloads.revisions import newest_of, owned_sets
+    from orchestra.objects.workloads.revisions import current_replica_set, owned_replica_sets
 
-    owned = owned_sets(obj, related)
-    new = newest_of(obj, owned)
+    owned = owned_replica_sets(obj, related)
+    new = current_replica_set(obj, owned)
     old = [each for each in owned if each is not new and each.spec.replicas + each.status.replicas != 0]
     if old or new is not None:
         out.field("OldReplicaSets", _set_texts(old))

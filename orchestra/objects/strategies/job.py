@@ -184,7 +184,7 @@ def _generate_labels(job: batch.Job) -> None:
 
 
 def _state(job: batch.Job) -> str:
-    found = jobs.end_of(job)
+    found = jobs.finished_condition(job)
     if found is None and job.metadata.HasField("deletionTimestamp"):
         return "Terminating"
     found = found or jobs.true_condition(
@@ -196,7 +196,7 @@ def _state(job: batch.Job) -> str:
 def _duration(job: batch.Job, now_ns: int) -> str:
     if not job.status.HasField("startTime"):
         return ""
-    end = jobs.end_of(job)
+    end = jobs.finished_condition(job)
     until = end.lastTransitionTime.seconds if end else now_ns // NS_PER_SECOND
     return human_duration(until - job.status.startTime.seconds)
 

@@ -28,7 +28,7 @@ from orchestra.objects.validation.services import (
     validate_service_status,
 )
 from orchestra.objects.validation.violations import FieldErrors
-from orchestra.objects.workloads.scale_to_zero import is_waiting
+from orchestra.objects.workloads.scale_to_zero import are_connections_held
 from orchestra.pb import core, discovery
 
 DOCS = {
@@ -286,7 +286,9 @@ def endpoints_text(slices: Sequence[discovery.EndpointSlice], port_name: str) ->
         if not endpoint.conditions.HasField("ready") or endpoint.conditions.ready
         for address in endpoint.addresses
     ]
-    return "<asleep or waking: connections are held>" if is_waiting(slices) else first_few(addresses)
+    return (
+        "<asleep or waking: connections are held>" if are_connections_held(slices) else first_few(addresses)
+    )
 
 
 STRATEGY = ServiceStrategy()

@@ -1,4 +1,5 @@
-"""The forms of stored kinds that have a message of their own, with their conversions.
+"""Views: further API versions of a stored kind, each with its own protobuf message and conversions.
 
-Each module has a `VIEW`, and a row in `orchestra.objects.kinds.resources`. It loads when it is first needed.
+Each module defines a `VIEW`, and is listed in `VIEWS` in `orchestra.objects.kinds.resources`, which imports
+it when it is first needed.
 """

@@ -1,7 +1,8 @@
-"""autoscaling/v1: autoscalers with a target for cpu only.
+"""Converts HorizontalPodAutoscalers between autoscaling/v2, as they are stored, and autoscaling/v1.
 
-What that form cannot say travels as JSON in annotations, so that a client which reads an autoscaler and
-writes it back loses nothing. The annotations and their shapes are Kubernetes' own.
+v1 has only a target for CPU utilization. All other metrics, the behavior and the conditions are carried as
+JSON in annotations, so that a v1 client that reads an autoscaler and writes it back loses nothing. The
+annotations and their formats are Kubernetes' own.
 """
 
 import json
@@ -17,15 +18,16 @@ from orchestra.pb import autoscaling as v1
 from orchestra.pb import autoscaling_v2 as v2
 
 _Json: TypeAlias = dict[str, Any]
-# By source of a metric: each field in an annotation, and its path in v2. `!`: is there even if unset.
-_Shapes: TypeAlias = Mapping[str, Mapping[str, str]]
+# For each metric source: the fields in the annotation, each with its path in v2. A path that ends with `!` is
+# written even if it is unset, as "0".
+_FieldPaths: TypeAlias = Mapping[str, Mapping[str, str]]
 
-_OF_RESOURCE: Final = {
+_RESOURCE_TARGET_PATHS: Final = {
     "name": "name",
     "targetAverageUtilization": "target.averageUtilization",
     "targetAverageValue": "target.averageValue",
 }
-_SPECS: Final[_Shapes] = {
+_SPEC_PATHS: Final[_FieldPaths] = {
     "object": {
         "target": "describedObject",
         "metricName": "metric.name",
@@ -38,8 +40,8 @@ _SPECS: Final[_Shapes] = {
         "targetAverageValue": "target.averageValue!",
         "selector": "metric.selector",
     },
-    "resource": _OF_RESOURCE,
-    "containerResource": {**_OF_RESOURCE, "container": "container"},
+    "resource": _RESOURCE_TARGET_PATHS,
+    "containerResource": {**_RESOURCE_TARGET_PATHS, "container": "container"},
     "external": {
         "metricName": "metric.name",
         "metricSelector": "metric.selector",
@@ -47,12 +49,12 @@ _SPECS: Final[_Shapes] = {
         "targetAverageValue": "target.averageValue",
     },
 }
-_USE_OF_RESOURCE: Final = {
+_RESOURCE_STATUS_PATHS: Final = {
     "name": "name",
     "currentAverageUtilization": "current.averageUtilization",
     "currentAverageValue": "current.averageValue!",
 }
-_STATUSES: Final[_Shapes] = {
+_STATUS_PATHS: Final[_FieldPaths] = {
     "object": {
         "target": "describedObject",
         "metricName": "metric.name",
@@ -65,8 +67,8 @@ _STATUSES: Final[_Shapes] = {
         "currentAverageValue": "current.averageValue!",
         "selector": "metric.selector",
     },
-    "resource": _USE_OF_RESOURCE,
-    "containerResource": {**_USE_OF_RESOURCE, "container": "container"},
+    "resource": _RESOURCE_STATUS_PATHS,
+    "containerResource": {**_RESOURCE_STATUS_PATHS, "container": "container"},
     "external": {
         "metricName": "metric.name",
         "metricSelector": "metric.selector",
@@ -74,76 +76,86 @@ _STATUSES: Final[_Shapes] = {
         "currentAverageValue": "current.averageValue",
     },
 }
+# The fields of the scaling rules for one direction of `spec.behavior`.
 _RULES: Final = ("stabilizationWindowSeconds", "selectPolicy", "policies", "tolerance")
+# The keys of the annotations for other metrics, current metrics, conditions and behavior.
 _METRICS, _CURRENT, _CONDITIONS, _BEHAVIOR = ROUND_TRIP[:4]
 _SAME_IN_STATUS: Final = ("observedGeneration", "lastScaleTime", "currentReplicas", "desiredReplicas")
 
 
 class AutoscalersView(View[v2.HorizontalPodAutoscaler, v1.HorizontalPodAutoscaler]):
-    """An annotation that cannot be read is ignored, as in Kubernetes."""
+    """The conversion to and from v1. As in Kubernetes, a malformed annotation is ignored."""
 
     message = v1.HorizontalPodAutoscaler
     docs = AUTOSCALER_V1_DOCS
 
     def from_stored(self, obj: v2.HorizontalPodAutoscaler) -> v1.HorizontalPodAutoscaler:
-        made = v1.HorizontalPodAutoscaler(**_common(obj))
+        converted = v1.HorizontalPodAutoscaler(**_common_fields(obj))
         spec = obj.spec
         status = obj.status
         if (cpu := next(filter(_is_cpu, spec.metrics), None)) is not None:
-            made.spec.targetCPUUtilizationPercentage = cpu.resource.target.averageUtilization
+            converted.spec.targetCPUUtilizationPercentage = cpu.resource.target.averageUtilization
         for metric in status.currentMetrics:
             if metric.resource.name == "cpu" and metric.resource.current.HasField("averageUtilization"):
-                made.status.currentCPUUtilizationPercentage = metric.resource.current.averageUtilization
-        rest = {
-            _METRICS: [_flat(to_json(each), _SPECS) for each in spec.metrics if not _is_cpu(each)],
-            _CURRENT: [_flat(to_json(each), _STATUSES) for each in status.currentMetrics],
+                converted.status.currentCPUUtilizationPercentage = metric.resource.current.averageUtilization
+        annotation_values = {
+            _METRICS: [_flat(to_json(each), _SPEC_PATHS) for each in spec.metrics if not _is_cpu(each)],
+            _CURRENT: [_flat(to_json(each), _STATUS_PATHS) for each in status.currentMetrics],
             _CONDITIONS: [to_json(each) for each in status.conditions],
             _BEHAVIOR: _behavior(spec.behavior) if spec.HasField("behavior") else None,
         }
-        for key, value in rest.items():
+        for key, value in annotation_values.items():
             if value:
-                made.metadata.annotations[key] = json.dumps(value, separators=(",", ":"), ensure_ascii=False)
-        return made
+                converted.metadata.annotations[key] = json.dumps(
+                    value, separators=(",", ":"), ensure_ascii=False
+                )
+        return converted
 
     def to_stored(self, obj: v1.HorizontalPodAutoscaler) -> v2.HorizontalPodAutoscaler:
-        made = v2.HorizontalPodAutoscaler(**_common(obj))
-        notes = obj.metadata.annotations
+        converted = v2.HorizontalPodAutoscaler(**_common_fields(obj))
+        annotations = obj.metadata.annotations
         for key in ROUND_TRIP:
-            if key in notes:
-                del made.metadata.annotations[key]
-        if others := _read(notes, _METRICS, v2.HorizontalPodAutoscalerSpec, _spec_of).metrics:
-            made.spec.metrics.extend(others)
+            if key in annotations:
+                del converted.metadata.annotations[key]
+        if others := _decode_annotation(
+            annotations, _METRICS, v2.HorizontalPodAutoscalerSpec, _spec_of
+        ).metrics:
+            converted.spec.metrics.extend(others)
         if obj.spec.HasField("targetCPUUtilizationPercentage"):
-            made.spec.metrics.append(cpu_target(obj.spec.targetCPUUtilizationPercentage))
-        behavior = _read(notes, _BEHAVIOR, v2.HorizontalPodAutoscalerBehavior, _uncapitalized)
+            converted.spec.metrics.append(cpu_target(obj.spec.targetCPUUtilizationPercentage))
+        behavior = _decode_annotation(
+            annotations, _BEHAVIOR, v2.HorizontalPodAutoscalerBehavior, _uncapitalized
+        )
         if behavior.ListFields():
-            made.spec.behavior.CopyFrom(behavior)
-        status = _read(notes, _CURRENT, v2.HorizontalPodAutoscalerStatus, _status_of)
+            converted.spec.behavior.CopyFrom(behavior)
+        status = _decode_annotation(annotations, _CURRENT, v2.HorizontalPodAutoscalerStatus, _status_of)
         if not status.currentMetrics and obj.status.HasField("currentCPUUtilizationPercentage"):
             resource = status.currentMetrics.add(type="Resource").resource
             resource.name = "cpu"
             resource.current.averageUtilization = obj.status.currentCPUUtilizationPercentage
-        status.MergeFrom(_read(notes, _CONDITIONS, v2.HorizontalPodAutoscalerStatus, _conditions_of))
+        status.MergeFrom(
+            _decode_annotation(annotations, _CONDITIONS, v2.HorizontalPodAutoscalerStatus, _conditions_of)
+        )
         if status.ListFields():
-            made.status.MergeFrom(status)
-        return made
+            converted.status.MergeFrom(status)
+        return converted
 
 
-def _common(obj: Any) -> _Json:
-    """The fields that both versions have, as arguments of either message."""
-    fields = _picked(obj, ("metadata",))
+def _common_fields(obj: Any) -> _Json:
+    """Returns the fields that both versions have, as constructor arguments for either message."""
+    fields = _set_fields(obj, ("metadata",))
     if obj.HasField("spec"):
-        fields["spec"] = _picked(obj.spec, ("minReplicas", "maxReplicas"))
+        fields["spec"] = _set_fields(obj.spec, ("minReplicas", "maxReplicas"))
         if obj.spec.HasField("scaleTargetRef"):
-            fields["spec"]["scaleTargetRef"] = _picked(
+            fields["spec"]["scaleTargetRef"] = _set_fields(
                 obj.spec.scaleTargetRef, ("kind", "name", "apiVersion")
             )
     if obj.HasField("status"):
-        fields["status"] = _picked(obj.status, _SAME_IN_STATUS)
+        fields["status"] = _set_fields(obj.status, _SAME_IN_STATUS)
     return fields
 
 
-def _picked(message: Any, names: tuple[str, ...]) -> _Json:
+def _set_fields(message: Any, names: tuple[str, ...]) -> _Json:
     return {name: getattr(message, name) for name in names if message.HasField(name)}
 
 
@@ -156,12 +168,13 @@ def _is_cpu(metric: v2.MetricSpec) -> bool:
     )
 
 
-def _flat(metric: _Json, shapes: _Shapes) -> _Json:
+def _flat(metric: _Json, paths_by_source: _FieldPaths) -> _Json:
+    """Converts the JSON of a v2 metric to its flat form in an annotation."""
     flat = {"type": metric["type"]}
-    for source, shape in shapes.items():
+    for source, paths in paths_by_source.items():
         if source in metric:
             flat[source] = {}
-            for name, path in shape.items():
+            for name, path in paths.items():
                 first, _, second = path.removesuffix("!").partition(".")
                 value = metric[source][first].get(second) if second else metric[source][first]
                 if value is not None or path.endswith("!"):
@@ -169,25 +182,32 @@ def _flat(metric: _Json, shapes: _Shapes) -> _Json:
     return flat
 
 
-def _nested(flat: _Json, shapes: _Shapes) -> _Json:
+def _nested(flat: _Json, paths_by_source: _FieldPaths) -> _Json:
+    """Converts a metric in an annotation to v2's nested JSON."""
     metric = {"type": flat.get("type")}
-    for source, shape in shapes.items():
+    for source, paths in paths_by_source.items():
         if flat.get(source) is not None:
             fields = metric[source] = dict[str, Any]()
-            for name, path in shape.items():
+            for name, path in paths.items():
                 first, _, second = path.removesuffix("!").partition(".")
-                if (value := flat[source].get(name)) is not None:
-                    (fields.setdefault(first, {}) if second else fields)[second or first] = value
+                value = flat[source].get(name)
+                if value is None:
+                    continue
+                if second:
+                    fields.setdefault(first, {})[second] = value
+                else:
+                    fields[first] = value
     return metric
 
 
-def _spec_of(flats: list[_Json]) -> _Json:
-    metrics = [_nested(flat, _SPECS) for flat in flats]
+def _spec_of(flat_metrics: list[_Json]) -> _Json:
+    """Converts the annotation of metrics to a v2 spec. v1 has no target type, so that is inferred."""
+    metrics = [_nested(flat, _SPEC_PATHS) for flat in flat_metrics]
     for metric in metrics:
-        for source in _SPECS.keys() & metric.keys():
+        for source in _SPEC_PATHS.keys() & metric.keys():
             target = metric[source].setdefault("target", {})
             if source == "object" and "averageValue" in target and target.get("value") == "0":
-                # It stands for no value. Kubernetes keeps it, and then refuses its own annotation.
+                # This 0 stands for no value. Kubernetes keeps it, and then rejects its own annotation.
                 del target["value"]
             is_total = "value" in target and (source == "external" or "averageValue" not in target)
             by_value = "Value" if is_total else "AverageValue"
@@ -195,8 +215,8 @@ def _spec_of(flats: list[_Json]) -> _Json:
     return {"metrics": metrics}
 
 
-def _status_of(flats: list[_Json]) -> _Json:
-    return {"currentMetrics": [_nested(flat, _STATUSES) for flat in flats]}
+def _status_of(flat_metrics: list[_Json]) -> _Json:
+    return {"currentMetrics": [_nested(flat, _STATUS_PATHS) for flat in flat_metrics]}
 
 
 def _conditions_of(conditions: list[_Json]) -> _Json:
@@ -204,12 +224,17 @@ def _conditions_of(conditions: list[_Json]) -> _Json:
 
 
 def _behavior(behavior: v2.HorizontalPodAutoscalerBehavior) -> Any:
-    """Kubernetes writes this annotation from a Go type without JSON tags: capitals, and null for unset."""
-    given = to_json(behavior)
+    """Returns the JSON of the behavior annotation.
+
+    Kubernetes writes it from a Go type without JSON tags, so keys are capitalized and unset fields are null.
+    """
+    behavior_json = to_json(behavior)
     return _with_keys(
         {
-            way: {name: given[way].get(name) for name in _RULES} if way in given else None
-            for way in ("scaleUp", "scaleDown")
+            direction: {name: behavior_json[direction].get(name) for name in _RULES}
+            if direction in behavior_json
+            else None
+            for direction in ("scaleUp", "scaleDown")
         },
         str.upper,
     )
@@ -220,15 +245,21 @@ def _uncapitalized(value: Any) -> Any:
 
 
 def _with_keys(value: Any, initial: Callable[[str], str]) -> Any:
+    """Returns a JSON value in which `initial` has been applied to the first letter of every key."""
     if isinstance(value, dict):
         return {initial(key[:1]) + key[1:]: _with_keys(item, initial) for key, item in value.items()}
     return [_with_keys(item, initial) for item in value] if isinstance(value, list) else value
 
 
-def _read(notes: Mapping[str, str], key: str, message: Any, reshape: Callable[[Any], Any]) -> Any:
-    """The message in an annotation; an empty one if there is no such annotation, or it has another shape."""
+def _decode_annotation(
+    annotations: Mapping[str, str], key: str, message: Any, reshape: Callable[[Any], Any]
+) -> Any:
+    """Decodes an annotation into a message of the class `message`, after `reshape` has made it v2's JSON.
+
+    Returns an empty message if the annotation is missing or malformed.
+    """
     try:
-        decoded = decode(message, reshape(large_json.loads(notes.get(key, ""))), strict=False)
+        decoded = decode(message, reshape(large_json.loads(annotations.get(key, ""))), strict=False)
     except (ValueError, TypeError, AttributeError, RecursionError):
         return message()
     return message() if decoded.problems else decoded.message

@@ -1,4 +1,7 @@
-"""events.k8s.io/v1: the core group's Events, with other names for some fields and stricter rules."""
+"""Serves the stored Events of the core group as events.k8s.io/v1.
+
+That API version (the view) has other names for some fields, and stricter validation.
+"""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -14,7 +17,7 @@ from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core, events
 
 # The view's fields that have another name in the store.
-_STORED: Final = {
+_STORED_NAMES: Final = {
     "regarding": "involvedObject",
     "note": "message",
     "reportingController": "reportingComponent",
@@ -23,38 +26,42 @@ _STORED: Final = {
     "deprecatedLastTimestamp": "lastTimestamp",
     "deprecatedCount": "count",
 }
-_SERVED: Final = {stored: served for served, stored in _STORED.items()}
+_SERVED_NAMES: Final = {stored: served for served, stored in _STORED_NAMES.items()}
+# The only fields that an update through the view may change.
 _CHANGEABLE: Final = ("metadata", "series")
 
 
 class EventsView(View[core.Event, events.Event]):
-    """An event that was written through this view only ever gets a longer series.
+    """Converts and validates Events for events.k8s.io/v1.
 
-    The schema requires an eventTime, which events of the older form lack. Kubernetes serves null, and its
-    Python client then refuses the whole list. So they show when they first occurred, which is not stored.
+    That API requires an eventTime, which legacy events (written through the core group) lack. Kubernetes
+    serves null, and its Python client then rejects the whole list. So a legacy event is served with the time
+    of its first occurrence as its eventTime, and that value is dropped again when the event is written back.
     """
 
     message = events.Event
     docs = EVENT_DOCS
 
     def from_stored(self, obj: core.Event) -> events.Event:
-        served = events.Event(**_renamed(obj, _SERVED))
-        if is_unset(obj.eventTime) and _is_older(obj) and (seconds := _first_seen(obj)):
-            served.eventTime.seconds = seconds
+        served = events.Event(**_renamed(obj, _SERVED_NAMES))
+        if is_unset(obj.eventTime) and _is_legacy(obj):
+            seconds = _first_seen(obj)
+            if seconds:
+                served.eventTime.seconds = seconds
         return served
 
     def to_stored(self, obj: events.Event) -> core.Event:
-        stored = core.Event(**_renamed(obj, _STORED))
-        if _is_older(stored) and (obj.eventTime.seconds, obj.eventTime.nanos) == (_first_seen(stored), 0):
+        stored = core.Event(**_renamed(obj, _STORED_NAMES))
+        if _is_legacy(stored) and (obj.eventTime.seconds, obj.eventTime.nanos) == (_first_seen(stored), 0):
             stored.ClearField("eventTime")
         return stored
 
     def stored_selector(self, text: str) -> str:
         requirements = []
-        for one in parse_field_selector(text, events.Event).requirements:
-            first, dot, rest = one.path.partition(".")
-            path = _STORED.get(first, first) + dot + rest
-            requirements.append(FieldRequirement(path, one.value, one.negated))
+        for requirement in parse_field_selector(text, events.Event).requirements:
+            first, dot, rest = requirement.path.partition(".")
+            path = _STORED_NAMES.get(first, first) + dot + rest
+            requirements.append(FieldRequirement(path, requirement.value, requirement.negated))
         return ",".join(map(str, requirements))
 
     def violations(self, new: core.Event, old: core.Event | None) -> list[Violation]:
@@ -70,13 +77,13 @@ class EventsView(View[core.Event, events.Event]):
             for field in core.Event.DESCRIPTOR.fields_by_name:
                 if field not in _CHANGEABLE and not same(_only(new, field), _only(old, field)):
                     errors.immutable(
-                        _SERVED[field] if field == "reportingComponent" else field, getattr(new, field)
+                        _SERVED_NAMES[field] if field == "reportingComponent" else field, getattr(new, field)
                     )
         return errors.violations
 
 
-def _is_older(event: core.Event) -> bool:
-    """Whether the event lacks what each one with an eventTime of its own must have."""
+def _is_legacy(event: core.Event) -> bool:
+    """Whether the event lacks one of the fields that are required in an event with its own eventTime."""
     return not (event.action and event.reportingInstance)
 
 
@@ -87,12 +94,13 @@ def _first_seen(event: core.Event) -> int:
 def _renamed(obj: Any, renames: Mapping[str, str]) -> dict[str, Any]:
     fields = {renames.get(field.name, field.name): value for field, value in obj.ListFields()}
     if "series" in fields:
-        # Each group has a message of its own for it.
+        # Each API group has its own EventSeries message, so the value is passed as a dictionary.
         fields["series"] = {field.name: value for field, value in obj.series.ListFields()}
     return fields
 
 
 def _only(event: Any, field: str) -> core.Event:
+    """Returns an Event that has only this field of `event`, for comparison."""
     return core.Event(**{field: getattr(event, field)}) if event.HasField(field) else core.Event()
 
 

@@ -1,6 +1,7 @@
-"""The revisions of StatefulSets and DaemonSets.
+"""Reads and writes ControllerRevisions, which hold the template history of StatefulSets and DaemonSets.
 
-A ControllerRevision holds a pod template as a strategic merge patch of its owner, as kubectl expects it.
+A ControllerRevision holds a pod template as a strategic merge patch of its owner, as kubectl expects it. The
+controllers of these kinds and the `rollout` commands use this module.
 """
 
 import json
@@ -14,10 +15,11 @@ from orchestra.pb import apps, core, meta
 # On a revision, this label holds the hash that its name ends with. On a pod, it says which revision the pod
 # was made from.
 REVISION_LABEL: Final = "controller-revision-hash"
+# A table for str.translate with the characters that Go's JSON encoder escapes and Python's does not.
 _ESCAPED_BY_GO: Final = {code: f"\\u{code:04x}" for code in map(ord, "<>&\u2028\u2029")}
 
 
-def data_of(template: core.PodTemplateSpec) -> meta.RawExtension:
+def revision_data(template: core.PodTemplateSpec) -> meta.RawExtension:
     """Returns the data of the revision that holds a template.
 
     It has the very bytes that Go would write, because kubectl finds a workload's revision by comparing them.
@@ -28,7 +30,7 @@ def data_of(template: core.PodTemplateSpec) -> meta.RawExtension:
 
 
 def patch_in(revision: apps.ControllerRevision) -> dict[str, Any] | None:
-    """The revision's data, None if it is no JSON object."""
+    """Returns the revision's parsed data, or None if that is not a JSON object."""
     try:
         patch = json.loads(revision.data.raw)
     except (ValueError, RecursionError):
@@ -37,7 +39,7 @@ def patch_in(revision: apps.ControllerRevision) -> dict[str, Any] | None:
 
 
 def template_in(revision: apps.ControllerRevision) -> core.PodTemplateSpec | None:
-    """Returns the revision's pod template, or None if it holds other data, as another program's may."""
+    """Returns the revision's pod template, or None if it holds other data, as a third-party revision may."""
     spec = (patch_in(revision) or {}).get("spec")
     template = spec.get("template") if isinstance(spec, dict) else None
     if not isinstance(template, dict):
@@ -48,22 +50,25 @@ def template_in(revision: apps.ControllerRevision) -> core.PodTemplateSpec | Non
 
 
 def hash_of(revision: apps.ControllerRevision) -> str:
-    """The hash of the revision's template."""
+    """Returns the hash of the revision's template, from its label or else from its name."""
     return revision.metadata.labels.get(REVISION_LABEL) or revision.metadata.name.rpartition("-")[2]
 
 
-def in_order(revisions: Iterable[apps.ControllerRevision]) -> list[apps.ControllerRevision]:
-    """Sorts the oldest revision first."""
+def oldest_first(revisions: Iterable[apps.ControllerRevision]) -> list[apps.ControllerRevision]:
+    """Returns the revisions sorted, oldest first."""
     return sorted(
-        revisions, key=lambda r: (r.revision, r.metadata.creationTimestamp.seconds, r.metadata.name)
+        revisions,
+        key=lambda each: (each.revision, each.metadata.creationTimestamp.seconds, each.metadata.name),
     )
 
 
 def owned_revisions(
     owner: ApiObject, revisions: Iterable[apps.ControllerRevision]
 ) -> list[apps.ControllerRevision]:
-    """The revisions that a workload controls, oldest first."""
+    """Returns the revisions that a workload controls, oldest first."""
     uid = owner.metadata.uid
-    return in_order(
-        r for r in revisions if any(o.controller and o.uid == uid for o in r.metadata.ownerReferences)
+    return oldest_first(
+        each
+        for each in revisions
+        if any(reference.controller and reference.uid == uid for reference in each.metadata.ownerReferences)
     )

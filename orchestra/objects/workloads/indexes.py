@@ -1,4 +1,7 @@
-"""Sets of completion indexes, as a Job writes them: `1,3-5,7`. A range costs as much as one index."""
+"""Sets of completion indexes of an Indexed Job, written as in `status.completedIndexes`: `1,3-5,7`.
+
+The Job controller and the validation of Jobs use them. A range takes as much memory as a single index.
+"""
 
 import re
 from bisect import bisect_right
@@ -13,6 +16,7 @@ class Indexes:
     """An immutable set of numbers, stored as sorted ranges."""
 
     def __init__(self, ranges: Iterable[range] = ()) -> None:
+        # The ranges are not empty, are in ascending order, and neither overlap nor touch.
         self._ranges: list[range] = []
         for each in sorted(filter(None, ranges), key=lambda each: each.start):
             if self._ranges and each.start <= self._ranges[-1].stop:
@@ -28,8 +32,10 @@ class Indexes:
     @classmethod
     def parse(cls, text: str) -> "Indexes":
         """Parses a text such as `1,3-5,7`. Raises: ValueError with a message for the user."""
+        if not text:
+            return cls()
         ranges: list[range] = []
-        for part in text.split(",") if text else ():
+        for part in text.split(","):
             found = _RANGE.fullmatch(part)
             each = range(int(found[1]), int(found[2] or found[1]) + 1) if found else range(0)
             if not each or (ranges and each.start < ranges[-1].stop):
@@ -50,12 +56,12 @@ class Indexes:
     def __or__(self, other: "Indexes") -> "Indexes":
         return Indexes(self._ranges + other._ranges)
 
-    def shared(self, other: "Indexes") -> int:
-        """How many numbers are in both sets."""
+    def overlap_count(self, other: "Indexes") -> int:
+        """Returns how many numbers are in both sets."""
         return len(self) + len(other) - len(self | other)
 
     def below(self, limit: int) -> "Indexes":
-        """The numbers less than a limit."""
+        """Returns the subset of the numbers that are less than `limit`."""
         return Indexes(range(each.start, min(each.stop, limit)) for each in self._ranges)
 
     def missing(self, limit: int) -> Iterator[int]:

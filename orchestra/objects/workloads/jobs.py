@@ -1,14 +1,14 @@
-"""Labels, conditions and states of Jobs, for their rules, their controllers and the command line."""
+"""The labels, annotations and conditions of Jobs, shared by validation, controllers and the command line."""
 
 from typing import Final
 
 from orchestra.pb import batch
 
 # This finalizer keeps a pod until its Job has counted it.
-TRACKING: Final = "batch.kubernetes.io/job-tracking"
+TRACKING_FINALIZER: Final = "batch.kubernetes.io/job-tracking"
 NAME_LABEL: Final = "batch.kubernetes.io/job-name"
 UID_LABEL: Final = "batch.kubernetes.io/controller-uid"
-# A pod's completion index stands both in a label and in an annotation of this name.
+# The key of both the label and the annotation that hold a pod's completion index.
 INDEX: Final = "batch.kubernetes.io/job-completion-index"
 INDEX_FAILURES: Final = "batch.kubernetes.io/job-index-failure-count"
 INDEX_IGNORED_FAILURES: Final = "batch.kubernetes.io/job-index-ignored-failure-count"
@@ -23,18 +23,18 @@ FAILURE_TARGET: Final = "FailureTarget"
 
 
 def true_condition(status: batch.JobStatus, *types: str) -> batch.JobCondition | None:
-    """The first true condition of one of the types."""
+    """Returns the first condition with the status "True" and one of these types, or None."""
     return next((each for each in status.conditions if each.type in types and each.status == "True"), None)
 
 
-def end_of(job: batch.Job) -> batch.JobCondition | None:
-    """The condition Complete or Failed, None for a Job that has not finished."""
+def finished_condition(job: batch.Job) -> batch.JobCondition | None:
+    """Returns the condition Complete or Failed, or None if the Job has not finished."""
     return true_condition(job.status, COMPLETE, FAILED)
 
 
-def is_open(job: batch.Job) -> bool:
+def may_run_pods(job: batch.Job) -> bool:
     """Whether the Job may still run pods: it has not finished and is not being deleted."""
-    return end_of(job) is None and not job.metadata.HasField("deletionTimestamp")
+    return finished_condition(job) is None and not job.metadata.HasField("deletionTimestamp")
 
 
 def is_indexed(spec: batch.JobSpec) -> bool:
@@ -42,20 +42,20 @@ def is_indexed(spec: batch.JobSpec) -> bool:
     return spec.completionMode == "Indexed"
 
 
-def is_managed_here(job: batch.Job) -> bool:
+def has_built_in_controller(job: batch.Job) -> bool:
     """Whether the built-in controller runs the Job."""
     return job.spec.managedBy in ("", "kubernetes.io/job-controller")
 
 
 def generated_labels(job: batch.Job) -> dict[str, str]:
-    """The labels that a Job's template gets unless it has manualSelector."""
+    """Returns the labels that a Job's pod template gets unless the Job has manualSelector."""
     name = job.metadata.name
     uid = job.metadata.uid
     return {NAME_LABEL: name, "job-name": name, UID_LABEL: uid, "controller-uid": uid}
 
 
 def job_from(cron_job: batch.CronJob, name: str) -> batch.Job:
-    """The Job of a CronJob's template, controlled by the CronJob."""
+    """Returns a new Job from a CronJob's template, with the CronJob as its controller."""
     template = cron_job.spec.jobTemplate
     owner = cron_job.metadata
     job = batch.Job(spec=template.spec)

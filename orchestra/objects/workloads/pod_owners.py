@@ -1,4 +1,4 @@
-"""The kinds whose objects make pods from a template."""
+"""Lists the kinds whose objects create pods from a template, for the dashboard and `orchestra why`."""
 
 from typing import TYPE_CHECKING, Final
 

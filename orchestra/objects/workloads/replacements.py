@@ -1,4 +1,8 @@
-"""Tells how far a workload has come in replacing evicted pods, for drains, reboots and rebalancing."""
+"""Reports how far a workload has come in replacing its evicted pods.
+
+Node drains, node reboots, the node autoscaler and the rebalancer evict pods step by step. They use this
+module to wait until the replacements are ready, and to tell the user what they are waiting for.
+"""
 
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, NamedTuple
@@ -12,8 +16,8 @@ if TYPE_CHECKING:
     from orchestra.objects.kinds.families import ScalableObject
 
 
-class Owner(NamedTuple):
-    """The controller of a pod."""
+class PodOwner(NamedTuple):
+    """Identifies the object that controls a pod, such as its ReplicaSet."""
 
     kind: str
     namespace: str
@@ -21,11 +25,11 @@ class Owner(NamedTuple):
     uid: str
 
 
-def owner_of(pod: ApiObject) -> Owner | None:
+def owner_of(pod: ApiObject) -> PodOwner | None:
     """Returns the pod's controller, or None if it has none and so would not be replaced."""
     for each in pod.metadata.ownerReferences:
         if each.controller:
-            return Owner(each.kind, pod.metadata.namespace, each.name, each.uid)
+            return PodOwner(each.kind, pod.metadata.namespace, each.name, each.uid)
     return None
 
 
@@ -35,7 +39,8 @@ def is_daemon(pod: core.Pod) -> bool:
     return pod.status.phase not in FINISHED and owner is not None and owner.kind == "DaemonSet"
 
 
-def _why_unplaced(pod: core.Pod) -> str:
+def _unschedulable_message(pod: core.Pod) -> str:
+    """Returns a message if the scheduler has found no node for the pod, otherwise ""."""
     if not pod.spec.nodeName and not pod.status.nominatedNodeName:
         for each in pod.status.conditions:
             if (each.type, each.status) == ("PodScheduled", "False"):
@@ -43,8 +48,13 @@ def _why_unplaced(pod: core.Pod) -> str:
     return ""
 
 
+def _is_controlled_by(pod: core.Pod, workload: ApiObject) -> bool:
+    controller = owner_of(pod)
+    return controller is not None and controller.uid == workload.metadata.uid
+
+
 class Workload:
-    """A controller with replicas, and its pods, at one moment.
+    """A snapshot of a workload that has replicas, such as a ReplicaSet, and of its pods.
 
     `pods` may include the pods of other controllers, which are ignored.
     """
@@ -52,22 +62,21 @@ class Workload:
     def __init__(self, owner: "ScalableObject", pods: Iterable[core.Pod]) -> None:
         self.owner = owner
         self.replicas: int = 0 if owner.metadata.HasField("deletionTimestamp") else owner.spec.replicas
+        # The workload's pods that have not finished, including those that are being deleted.
         self.pods = [
-            pod
-            for pod in pods
-            if pod.status.phase not in FINISHED and (its := owner_of(pod)) and its.uid == owner.metadata.uid
+            pod for pod in pods if pod.status.phase not in FINISHED and _is_controlled_by(pod, owner)
         ]
         active = [pod for pod in self.pods if not pod.metadata.HasField("deletionTimestamp")]
         self.ready = [pod for pod in active if is_healthy(pod)]
         # A message about a pod that cannot be scheduled, or "" if there is none.
-        self.stuck: str = next(filter(None, map(_why_unplaced, active)), "")
+        self.unschedulable_message: str = next(filter(None, map(_unschedulable_message, active)), "")
         # A message about a pod that is worth waiting for, because it is starting or yet to be created, or "".
-        self.coming = ""
-        if starting := [pod for pod in active if not is_healthy(pod) and not _why_unplaced(pod)]:
-            self.coming = f"pod {name_of(starting[0])} is not ready yet"
-        elif len(active) < self.replicas and not self.stuck:
+        self.pending_message = ""
+        if starting := [pod for pod in active if not is_healthy(pod) and not _unschedulable_message(pod)]:
+            self.pending_message = f"pod {name_of(starting[0])} is not ready yet"
+        elif len(active) < self.replicas and not self.unschedulable_message:
             # Waiting helps here too: a back-off ends, and a quota has room again once the old pod is gone.
-            self.coming = f"{name_of(owner)} has {len(active)} of {self.replicas} pods"
+            self.pending_message = f"{name_of(owner)} has {len(active)} of {self.replicas} pods"
 
     @property
     def is_settled(self) -> bool:
@@ -79,12 +88,12 @@ class Workload:
         """Whether a pod may be evicted merely to give it a better node."""
         return self.is_settled and self.replicas > 1
 
-    def lacks(self, ready_before: int) -> bool:
-        """Whether fewer pods are ready than before. Pods that were broken already do not count."""
+    def has_fewer_ready_pods(self, ready_before: int) -> bool:
+        """Whether fewer pods are ready than before the eviction, or than the workload now wants if less."""
         return len(self.ready) < min(ready_before, self.replicas)
 
-    def why_kept(self, pod: core.Pod) -> str:
-        """Why the pod should not be evicted yet; "" if waiting gains nothing."""
-        if self.coming and [each.metadata.uid for each in self.ready] == [pod.metadata.uid]:
+    def why_not_to_evict(self, pod: core.Pod) -> str:
+        """Returns why the pod should not be evicted yet, or "" if waiting would not help."""
+        if self.pending_message and [each.metadata.uid for each in self.ready] == [pod.metadata.uid]:
             return f"it is the last ready pod of {name_of(self.owner)}"
         return ""

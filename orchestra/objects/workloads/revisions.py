@@ -1,37 +1,44 @@
-"""The replica sets of a deployment, which hold its revisions."""
+"""Reads a Deployment's revisions from its ReplicaSets, and reports the status of its rollout.
+
+The `rollout` commands, `describe` and the dashboard use it.
+"""
 
 from collections.abc import Sequence
 
 from orchestra.objects.workloads.templates import same_template
 from orchestra.pb import apps
 
+# The keys of annotations: a ReplicaSet's revision number, the reason for a change, and the time in a pod
+# template by which `rollout restart` forces a new revision.
 REVISION = "deployment.kubernetes.io/revision"
 CHANGE_CAUSE = "kubernetes.io/change-cause"
 RESTARTED_AT = "kubectl.kubernetes.io/restartedAt"
 
 
-def owned_sets(deployment: apps.Deployment, sets: Sequence[apps.ReplicaSet]) -> list[apps.ReplicaSet]:
-    """The replica sets that the deployment controls, oldest revision first."""
+def owned_replica_sets(deployment: apps.Deployment, sets: Sequence[apps.ReplicaSet]) -> list[apps.ReplicaSet]:
+    """Returns the ReplicaSets that the Deployment controls, oldest revision first."""
     uid = deployment.metadata.uid
     own = [s for s in sets if any(o.controller and o.uid == uid for o in s.metadata.ownerReferences)]
     return sorted(own, key=revision_of)
 
 
 def revision_of(replica_set: apps.ReplicaSet) -> int:
-    """The revision number; 0 while the controller has not given it one."""
+    """Returns the revision number, or 0 if the controller has not set one yet."""
     text = replica_set.metadata.annotations.get(REVISION, "")
     return int(text) if text.isdecimal() else 0
 
 
-def newest_of(deployment: apps.Deployment, sets: Sequence[apps.ReplicaSet]) -> apps.ReplicaSet | None:
-    """The replica set with the deployment's current template."""
+def current_replica_set(
+    deployment: apps.Deployment, sets: Sequence[apps.ReplicaSet]
+) -> apps.ReplicaSet | None:
+    """Returns the ReplicaSet that has the Deployment's current pod template, or None."""
     return next((s for s in sets if same_template(s.spec.template, deployment.spec.template)), None)
 
 
-def status_of(deployment: apps.Deployment) -> tuple[str, bool]:
-    """The state of a rollout as kubectl prints it, and whether the rollout is done.
+def deployment_rollout_status(deployment: apps.Deployment) -> tuple[str, bool]:
+    """Returns the state of a rollout as kubectl prints it, and whether the rollout is done.
 
-    Raises: ValueError when it has exceeded its progress deadline.
+    Raises: ValueError if the rollout has exceeded its progress deadline.
     """
     name = deployment.metadata.name
     spec = deployment.spec

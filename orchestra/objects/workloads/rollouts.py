@@ -1,19 +1,22 @@
-"""How far a workload is from its spec, as its status tells."""
+"""Computes from a workload's status how far its rollout has come.
+
+`orchestra rollout status`, the client's functions that wait for readiness, and the dashboard use it.
+"""
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from orchestra.objects.kinds import DAEMON_SET, DEPLOYMENT, STATEFUL_SET, Kind
-from orchestra.objects.workloads.revisions import status_of
+from orchestra.objects.workloads.revisions import deployment_rollout_status
 from orchestra.pb import apps
 
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import RevisionedObject, ScalableObject
 
 # The kinds that replace their pods when the template changes, and keep revisions.
-ROLLED_OUT: "Final[tuple[Kind[RevisionedObject], ...]]" = (DEPLOYMENT, DAEMON_SET, STATEFUL_SET)
+ROLLOUT_KINDS: "Final[tuple[Kind[RevisionedObject], ...]]" = (DEPLOYMENT, DAEMON_SET, STATEFUL_SET)
 
 
-class Progress(NamedTuple):
+class RolloutProgress(NamedTuple):
     """How many of a workload's wanted pods are available."""
 
     available: int
@@ -23,16 +26,16 @@ class Progress(NamedTuple):
 
 
 def keeps_pods(kind: Kind) -> bool:
-    """Whether objects of a kind keep pods running."""
+    """Whether objects of this kind keep a number of pods running. Jobs do not, because their pods finish."""
     return (kind.scalable and kind.is_built_in) or kind is DAEMON_SET
 
 
-def progress_of(obj: "ScalableObject | apps.DaemonSet") -> Progress:
-    """The progress of an object that keeps pods running."""
+def progress_of(obj: "ScalableObject | apps.DaemonSet") -> RolloutProgress:
+    """Returns the progress of a workload. Of a Deployment, at most the updated pods count as available."""
     if isinstance(obj, apps.DaemonSet):
         available = obj.status.numberAvailable
         wanted = obj.status.desiredNumberScheduled
-        replaced = not _rolls(obj) or obj.status.updatedNumberScheduled >= wanted
+        replaced = not _has_rolling_update(obj) or obj.status.updatedNumberScheduled >= wanted
     else:
         available = obj.status.availableReplicas
         wanted = obj.spec.replicas
@@ -41,19 +44,21 @@ def progress_of(obj: "ScalableObject | apps.DaemonSet") -> Progress:
         available = min(available, obj.status.updatedReplicas)
         replaced = obj.status.replicas == obj.status.updatedReplicas
     elif isinstance(obj, apps.StatefulSet):
-        replaced = obj.status.replicas <= wanted and (not _rolls(obj) or _stateful_set_status(obj)[1])
+        replaced = obj.status.replicas <= wanted and (
+            not _has_rolling_update(obj) or _stateful_set_status(obj)[1]
+        )
     observed = obj.status.observedGeneration >= obj.metadata.generation
-    return Progress(available, wanted, observed and replaced and available >= wanted)
+    return RolloutProgress(available, wanted, observed and replaced and available >= wanted)
 
 
 def rollout_status(obj: "RevisionedObject") -> tuple[str, bool]:
-    """The state of a rollout as kubectl prints it, and whether the rollout is done.
+    """Returns the state of a rollout as kubectl prints it, and whether the rollout is done.
 
-    Raises: ValueError when it will not end by itself.
+    Raises: ValueError if the rollout will not finish by itself.
     """
     if isinstance(obj, apps.Deployment):
-        return status_of(obj)
-    if not _rolls(obj):
+        return deployment_rollout_status(obj)
+    if not _has_rolling_update(obj):
         raise ValueError(
             "rollout status is only available for RollingUpdate strategy type: "
             "with OnDelete a pod is updated when you delete it"
@@ -61,7 +66,7 @@ def rollout_status(obj: "RevisionedObject") -> tuple[str, bool]:
     return _daemon_set_status(obj) if isinstance(obj, apps.DaemonSet) else _stateful_set_status(obj)
 
 
-def _rolls(obj: apps.DaemonSet | apps.StatefulSet) -> bool:
+def _has_rolling_update(obj: apps.DaemonSet | apps.StatefulSet) -> bool:
     return obj.spec.updateStrategy.type == "RollingUpdate"
 
 
@@ -96,7 +101,8 @@ def _stateful_set_status(obj: apps.StatefulSet) -> tuple[str, bool]:
             return f"Waiting for partitioned roll out to finish: {counts}...", False
         return f"partitioned roll out complete: {updated} new pods have been updated...", True
     counts = f"{updated} pods at revision {status.updateRevision}..."
-    # currentRevision cannot tell, because it equals updateRevision as soon as an unfinished update is undone.
+    # kubectl compares currentRevision with updateRevision here. That is unreliable, because the two are equal
+    # as soon as an unfinished update is undone.
     if updated < max(wanted, status.replicas):
         return f"waiting for statefulset rolling update to complete {counts}", False
     return f"statefulset rolling update complete {counts}", True

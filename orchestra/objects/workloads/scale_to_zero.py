@@ -1,52 +1,61 @@
-"""The annotations by which a workload goes to zero replicas while it is unused, and wakes at a connection."""
+"""The annotations of scale to zero, an Orchestra feature (docs/scale-to-zero.md), and helpers to read them.
+
+A workload that opts in is scaled to zero replicas when its Services have been idle for a while. It is then
+said to sleep. When a connection arrives, the node's agent holds the connection, and the workload wakes: it
+gets its replicas back. The controllers, the agents, the APIs and the command line share this module.
+"""
 
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
-# On a workload: the idle time after which it goes to zero, such as "10m".
+# On a workload: the idle time after which it is scaled to zero, such as "10m".
 SLEEP_AFTER: Final = "orchestra.dev/sleep-after"
-# On a workload that was put to sleep: the number of replicas with which it wakes.
+# On a sleeping workload: the number of replicas with which it wakes.
 ASLEEP: Final = "orchestra.dev/asleep"
-# A write sets ASLEEP to this when its user asks for 0 replicas. It is never stored.
+# When a user explicitly asks for 0 replicas, the write path sets ASLEEP to this value. The update then
+# removes the annotation, so that no connection wakes the workload. The value is never stored.
 STAYS_DOWN: Final = "0"
-# "true" on each EndpointSlice of a Service whose pods may sleep, whether they run or not. Agents watch the
-# use of such a Service, and hold its connections while it has no ready endpoint.
+# Is "true" on each EndpointSlice of a Service whose workload may sleep, whether it sleeps now or not. Agents
+# track the traffic of such a Service, and hold its connections while it has no ready endpoint.
 WAKES: Final = "orchestra.dev/wakes"
 # An agent holds a connection for at most this long.
 HOLD_SECONDS: Final = 120
 
 
-def replicas_in(text: str) -> int:
-    """The number in a value of ASLEEP, or 0 if it is no number of replicas."""
+def parse_replicas(text: str) -> int:
+    """Parses a value of the annotation ASLEEP. Returns 0 if it is not a valid number of replicas."""
     return int(text) if text.isascii() and text.isdecimal() and len(text) < 10 else 0
 
 
 def waking_replicas(workload: Any) -> int:
-    """The number of replicas with which a sleeping workload wakes, or 0 if it does not sleep."""
-    replicas = replicas_in(workload.metadata.annotations.get(ASLEEP, ""))
+    """Returns the number of replicas with which a sleeping workload wakes, or 0 if it does not sleep."""
+    replicas = parse_replicas(workload.metadata.annotations.get(ASLEEP, ""))
     return replicas if replicas and not workload.spec.replicas else 0
 
 
 def sleep_text(workload: Any) -> str:
-    """Says that a workload sleeps and how it wakes, or is "" if it does not sleep."""
+    """Returns a description of a sleeping workload for users, or "" if it does not sleep."""
     replicas = waking_replicas(workload)
-    return (
-        f"asleep, and wakes with {replicas} replica{'s' * (replicas > 1)} at a connection" if replicas else ""
-    )
+    if not replicas:
+        return ""
+    noun = "replicas" if replicas > 1 else "replica"
+    return f"asleep, and wakes with {replicas} {noun} at a connection"
 
 
-def wakes(slices: Iterable[Any]) -> bool:
-    """Whether these are the EndpointSlices of a Service whose pods may sleep."""
+def service_may_sleep(slices: Iterable[Any]) -> bool:
+    """Whether these are the EndpointSlices of a Service whose workload may sleep."""
     return any(each.metadata.annotations.get(WAKES) == "true" for each in slices)
 
 
-def is_waiting(slices: Sequence[Any]) -> bool:
-    """Whether a connection to the Service of these slices would be held: its pods sleep, or are waking."""
-    return wakes(slices) and not any(it.conditions.ready for each in slices for it in each.endpoints)
+def are_connections_held(slices: Sequence[Any]) -> bool:
+    """Whether connections to the Service of these slices are held: its workload sleeps or is waking."""
+    return service_may_sleep(slices) and not any(
+        endpoint.conditions.ready for each in slices for endpoint in each.endpoints
+    )
 
 
 def wake(workload: Any) -> bool:
-    """Gives a sleeping workload its replicas back, in place. Returns whether it slept."""
+    """Gives a sleeping workload its replicas back, in place. Returns whether it was sleeping."""
     replicas = waking_replicas(workload)
     if replicas:
         workload.spec.replicas = replicas

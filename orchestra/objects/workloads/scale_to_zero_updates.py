@@ -1,4 +1,9 @@
-"""What a user's write means for a workload that sleeps."""
+"""Decides what a user's update does to a workload that was scaled to zero because it was idle.
+
+Such a workload is said to sleep (docs/scale-to-zero.md). It has 0 replicas, and the annotation ASLEEP holds
+the number of replicas with which the next connection wakes it. The object store calls this module for updates
+and for server-side apply.
+"""
 
 import json
 from contextlib import suppress
@@ -10,34 +15,38 @@ from orchestra.objects.workloads.scale_to_zero import ASLEEP, STAYS_DOWN, waking
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import ScalableObject
 
-_NOTHING: Final[dict[str, Any]] = {}
+_EMPTY: Final[dict[str, Any]] = {}
 
 
-def asks_for_none(manifest: Any) -> bool:
-    """Whether an applied manifest sets 0 replicas itself, and is no copy of a workload that sleeps."""
+def sets_zero_replicas(manifest: Any) -> bool:
+    """Whether an applied manifest explicitly sets 0 replicas, and is not an export of a sleeping workload."""
     with suppress(AttributeError):
-        annotations = manifest.get("metadata", _NOTHING).get("annotations") or _NOTHING
-        return bool(manifest.get("spec", _NOTHING).get("replicas") == 0 and annotations.get(ASLEEP) is None)
+        annotations = manifest.get("metadata", _EMPTY).get("annotations") or _EMPTY
+        return bool(manifest.get("spec", _EMPTY).get("replicas") == 0 and annotations.get(ASLEEP) is None)
     return False
 
 
-def settle_update(new: "ScalableObject", old: "ScalableObject") -> None:
-    """Ends the sleep of a workload, in place, if an update gives it replicas, none, or a new template.
+def update_sleep_state(new: "ScalableObject", old: "ScalableObject") -> None:
+    """Ends the sleep of a workload if the update sets its replicas or changes its template. Changes `new`.
 
-    A new template runs at once, so that its rollout shows whether it works. `rollout undo` also replaces
-    the annotations, which is why the number of replicas comes from the stored object.
+    With an explicit 0, the workload stays at zero and no longer wakes. With a new template it wakes at once,
+    so that the rollout shows whether the template works. The number of replicas then comes from `old`,
+    because `rollout undo` also replaces the annotations.
     """
     annotations = new.metadata.annotations
-    if new.spec.replicas or annotations.get(ASLEEP) == STAYS_DOWN or _applies_none(new, old):
+    if new.spec.replicas or annotations.get(ASLEEP) == STAYS_DOWN or _applies_zero_replicas(new, old):
         annotations.pop(ASLEEP, None)
-    elif new.spec.template != old.spec.template and (replicas := waking_replicas(old)):
-        new.spec.replicas = replicas
-        annotations.pop(ASLEEP, None)
+    elif new.spec.template != old.spec.template:
+        replicas = waking_replicas(old)
+        if replicas:
+            new.spec.replicas = replicas
+            annotations.pop(ASLEEP, None)
 
 
-def _applies_none(new: "ScalableObject", old: "ScalableObject") -> bool:
+def _applies_zero_replicas(new: "ScalableObject", old: "ScalableObject") -> bool:
+    """Whether the update is a client-side apply of a changed manifest that sets 0 replicas."""
     text = new.metadata.annotations.get(LAST_APPLIED, "")
     if text != old.metadata.annotations.get(LAST_APPLIED, ""):
         with suppress(ValueError, RecursionError):
-            return asks_for_none(json.loads(text))
+            return sets_zero_replicas(json.loads(text))
     return False

@@ -1,4 +1,4 @@
-"""The names of a StatefulSet's pods and claims."""
+"""The ordinals and names of a StatefulSet's pods and volume claims, for controllers and validation."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -19,7 +19,7 @@ def split_ordinal(name: str) -> tuple[str, int]:
 
 
 def ordinals_of(owner: apps.StatefulSet) -> range:
-    """The ordinals that are to have a pod."""
+    """Returns the ordinals for which the StatefulSet should have a pod."""
     return range(owner.spec.ordinals.start, owner.spec.ordinals.start + owner.spec.replicas)
 
 

@@ -1,4 +1,8 @@
-"""Compares pod templates, and drops what the server has added to them."""
+"""Compares pod templates, ignoring what the server has added to them.
+
+The workload controllers use the comparison to decide whether a template is a new revision. The object
+store calls `forget_copied_requests` for a patch of a template.
+"""
 
 from collections.abc import Iterator
 
@@ -10,9 +14,9 @@ HASH_LABEL = "pod-template-hash"
 
 
 def same_template(one: core.PodTemplateSpec, other: core.PodTemplateSpec) -> bool:
-    """Whether pods of both templates are equal.
+    """Whether both templates result in equal pods.
 
-    A request that equals its limit makes no difference: it is the default of a pod.
+    A resource request that equals its limit makes no difference, because a pod gets that request by default.
     """
     if one.spec == other.spec and bare_template(one) == bare_template(other):
         return True
@@ -20,7 +24,7 @@ def same_template(one: core.PodTemplateSpec, other: core.PodTemplateSpec) -> boo
 
 
 def comparable_pod(template: core.PodTemplateSpec) -> core.Pod:
-    """The template as a pod with all defaults, whichever version has stored it."""
+    """Returns the template as a pod with all defaults, regardless of which release has stored it."""
     bare = bare_template(template)
     pod = core.Pod(metadata=bare.metadata, spec=bare.spec)
     set_pod_defaults(pod)
@@ -28,7 +32,7 @@ def comparable_pod(template: core.PodTemplateSpec) -> core.Pod:
 
 
 def bare_template(template: core.PodTemplateSpec) -> core.PodTemplateSpec:
-    """The template without the label pod-template-hash and without a creationTimestamp."""
+    """Returns a copy of the template without the label pod-template-hash and without a creationTimestamp."""
     bare = core.PodTemplateSpec()
     bare.CopyFrom(template)
     bare.metadata.labels.pop(HASH_LABEL, None)
@@ -39,10 +43,11 @@ def bare_template(template: core.PodTemplateSpec) -> core.PodTemplateSpec:
 def forget_copied_requests(
     new: core.PodTemplateSpec, old: core.PodTemplateSpec, stated: core.PodTemplateSpec
 ) -> None:
-    """Removes from `new` requests that are copies of limits which change.
+    """Removes from `new` each resource request that is only a copy of a limit which the update changes.
 
-    Templates that old versions stored may hold such copies. They would keep a limit from being lowered, and
-    would not follow when it is raised. stated: the template as written by the user, whose requests stay.
+    Earlier releases copied limits into missing requests when they stored a template. Such a copy would
+    prevent lowering the limit, and would not follow when the limit is raised. `old` is the stored template.
+    `stated` is the template as the user wrote it; the requests in it always stay.
     """
     before = {container.name: container.resources for container in _containers(old)}
     written = {container.name: container.resources for container in _containers(stated)}

@@ -219,10 +219,10 @@ def _decode_definition(kv: KeyValue, before: "Definition | None") -> DefinitionS
     Raises: UnreadableObject, BadRequest.
     """
     from orchestra.objects.custom import Definition
-    from orchestra.objects.definition_status import ESTABLISHED, holds
+    from orchestra.objects.definition_status import ESTABLISHED, is_condition_true
 
     stored = ObjectDecoder().decode(CUSTOM_RESOURCE_DEFINITION, kv)
-    if not holds(stored, ESTABLISHED):
+    if not is_condition_true(stored, ESTABLISHED):
         return DefinitionState(kv.mod_revision)
     definition = before if before is not None and before.describes(stored) else Definition(stored)
     if definition_key(definition.kind) != kv.key:

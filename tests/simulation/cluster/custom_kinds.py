@@ -11,7 +11,7 @@ from orchestra.base.errors import (
     NotFound,
     Unavailable,
 )
-from orchestra.objects.definition_status import ESTABLISHED, holds
+from orchestra.objects.definition_status import ESTABLISHED, is_condition_true
 from orchestra.objects.kinds import CONFIG_MAP, Kind
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION as CRD
 from orchestra.pb import core, meta
@@ -35,12 +35,14 @@ def check(state: State, kind: Kind, old: Any, new: Any) -> None:
         its = CUSTOM[(new or old).spec.names.plural]
         if new is None and state.of(its):
             raise Violation(f"{title(old)} is gone, and {title(state.of(its)[0])} is still there")
-        names = [each.status.acceptedNames.kind for each in state.of(CRD) if holds(each, ESTABLISHED)]
+        names = [
+            each.status.acceptedNames.kind for each in state.of(CRD) if is_condition_true(each, ESTABLISHED)
+        ]
         if len(set(names)) < len(names):
             raise Violation(f"two definitions are established with one kind: {names}")
     elif not kind.is_built_in and old is None:
         definition = state.get(CRD, "", kind.resource)
-        if definition is None or is_deleting(definition) or not holds(definition, ESTABLISHED):
+        if definition is None or is_deleting(definition) or not is_condition_true(definition, ESTABLISHED):
             raise Violation(f"{title(new)} was created without a definition that is in force")
     elif kind is CONFIG_MAP and new is None and old.metadata.name.startswith(PART):
         owners = [state.by_uid(each.uid) for each in old.metadata.ownerReferences]
@@ -50,7 +52,9 @@ def check(state: State, kind: Kind, old: Any, new: Any) -> None:
 
 def unserved(world: "World") -> list[str]:
     """The masters whose kinds are not those of the established definitions, and unfinished deletions."""
-    wanted = sorted(each.metadata.name for each in world.state.of(CRD) if holds(each, ESTABLISHED))
+    wanted = sorted(
+        each.metadata.name for each in world.state.of(CRD) if is_condition_true(each, ESTABLISHED)
+    )
     missing = [f"{title(each)} is still being deleted" for each in world.state.of(CRD) if is_deleting(each)]
     for master in world.masters.nodes.values():
         stored = master.objects.kinds.stored() if master.objects else ()
@@ -114,7 +118,7 @@ class KindsWorkload:
             await self._user.create(crd(kind=kind.kind, plural=kind.plural, group=GROUP))
         for _ in range(5):
             seen = await self._user.anywhere(lambda objects: objects.get(CRD, "", kind.resource))
-            if holds(seen, ESTABLISHED):
+            if is_condition_true(seen, ESTABLISHED):
                 is_served = await self._user.anywhere(lambda objects: _caught_up(objects, kind))
                 if not is_served and self._world.state.by_uid(seen.metadata.uid) is not None:
                     raise Violation(f"{title(seen)} is established, and a master does not serve it")

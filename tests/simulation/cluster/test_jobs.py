@@ -62,7 +62,7 @@ class Ledger:
             if time in self.times:
                 raise Violation(f"{title(new)}: its time is run twice")
             self.times.append(time)
-        elif kind is JOB and new is not None and jobs.end_of(new):
+        elif kind is JOB and new is not None and jobs.finished_condition(new):
             made, status = self._made[new.metadata.uid], new.status
             if (status.succeeded, status.succeeded + status.failed) != (new.spec.completions, made):
                 raise Violation(f"{title(new)} had {made} pods, and counts {status}")
@@ -84,7 +84,7 @@ class Ledger:
 async def finish(world: World) -> None:
     await world.user.mutate(CRON_JOB, "default", "tick", lambda live: setattr(live.spec, "suspend", True))
     await world.until(
-        lambda: [title(each) for each in world.state.of(JOB) if not jobs.end_of(each)], 400.0, 0.5
+        lambda: [title(each) for each in world.state.of(JOB) if not jobs.finished_condition(each)], 400.0, 0.5
     )
     await world.converge()
     await world.stay_quiet(2.0)
@@ -179,7 +179,9 @@ def test_neither_a_lost_node_nor_a_suspension_uses_up_a_retry() -> None:
                 10.0,
             )
         await world.nodes[pods(world, "work")[0].spec.nodeName].lose_power(silently=False)
-        await world.until(wants(lambda: bool(jobs.end_of(world.state.of(JOB)[0])), "its end"), 30.0)
+        await world.until(
+            wants(lambda: bool(jobs.finished_condition(world.state.of(JOB)[0])), "its end"), 30.0
+        )
         status = world.state.of(JOB)[0].status
         assert (status.succeeded, status.failed) == (1, 0)
 
@@ -205,7 +207,9 @@ def test_a_create_that_succeeds_after_its_timeout_makes_no_second_pod(
     async def story(world: World) -> None:
         Ledger(world)
         await world.user.create(job("work", 3000))
-        await world.until(wants(lambda: bool(jobs.end_of(world.state.of(JOB)[0])), "its end"), 30.0)
+        await world.until(
+            wants(lambda: bool(jobs.finished_condition(world.state.of(JOB)[0])), "its end"), 30.0
+        )
         late[0].result()
 
     monkeypatch.setattr(PodSeries, "create", create)

@@ -8,7 +8,7 @@ import pytest
 
 from orchestra.control.agents.delivery import rounds
 from orchestra.control.controllers.scale_to_zero import plans
-from orchestra.objects.workloads.scale_to_zero import SLEEP_AFTER, wakes, waking_replicas
+from orchestra.objects.workloads.scale_to_zero import SLEEP_AFTER, service_may_sleep, waking_replicas
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import discovery
 from tests.simulation.cluster import builders
@@ -58,7 +58,7 @@ class Kernel:
         world, began, woken_at = self._world, self._world.now(), -1.0
         self._open += 1
         while not (ready := self._ready()):
-            assert wakes(self._slices.values()), "a connection was refused"
+            assert service_may_sleep(self._slices.values()), "a connection was refused"
             assert world.now() < began + 30, "a connection was held in vain"
             if self._node.session is not None and world.now() >= woken_at + 1:
                 self._node.session.outbox.wake(WEB)

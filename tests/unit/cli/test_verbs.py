@@ -9,7 +9,11 @@ from orchestra.cli.verbs.edit import editor_command, patch_between, with_header,
 from orchestra.cli.verbs.label import KeyEdits, _merge_patch_for, split_names_and_edits
 from orchestra.cli.verbs.wait import parse_condition
 from orchestra.objects.syntax.yaml_writer import yaml_text
-from orchestra.objects.workloads.revisions import newest_of, owned_sets, status_of
+from orchestra.objects.workloads.revisions import (
+    current_replica_set,
+    deployment_rollout_status,
+    owned_replica_sets,
+)
 from orchestra.objects.workloads.templates import same_template
 from orchestra.pb import apps
 from tests.unit.cli.written import obj
@@ -88,7 +92,7 @@ WAITING = 'Waiting for deployment "web" rollout to finish: '
     ],
 )
 def test_rollout_status_line(status: str, said: str, done: bool) -> None:
-    assert status_of(deployment(status)) == (said, done)
+    assert deployment_rollout_status(deployment(status)) == (said, done)
 
 
 def test_exceeded_deadline_fails_the_rollout() -> None:
@@ -97,7 +101,7 @@ def test_exceeded_deadline_fails_the_rollout() -> None:
         "reason: ProgressDeadlineExceeded}]}"
     )
     with pytest.raises(ValueError, match='deployment "web" exceeded its progress deadline'):
-        status_of(made)
+        deployment_rollout_status(made)
 
 
 def replica_set(name: str, revision: str, image: str = "", owner: str = "u") -> apps.ReplicaSet:
@@ -121,9 +125,9 @@ def replica_set(name: str, revision: str, image: str = "", owner: str = "u") -> 
 def test_owned_replica_sets_are_sorted_by_revision() -> None:
     sets = [replica_set("c", "10", "x"), replica_set("b", "9"), replica_set("a", "1", owner="other")]
     web = deployment("{}")
-    own = owned_sets(web, sets)
+    own = owned_replica_sets(web, sets)
     assert [found.metadata.name for found in own] == ["b", "c"]
-    newest = newest_of(web, own)
+    newest = current_replica_set(web, own)
     assert newest is not None
     assert newest.metadata.name == "b"
     assert same_template(own[0].spec.template, web.spec.template)

@@ -19,7 +19,7 @@ from orchestra.base.errors import ApiError, BadRequest, Unauthorized, UsageError
 from orchestra.cli.daemons import network_flags
 from orchestra.cli.flags import parse
 from orchestra.linux import arp_ndp
-from orchestra.objects.certificate_requests import applicant_of, client_refusal
+from orchestra.objects.certificate_requests import client_refusal, parse_certificate_request
 from orchestra.objects.codec import to_manifest
 from orchestra.objects.field_selectors import parse_field_selector
 from orchestra.objects.generic.defaults import set_defaults
@@ -99,7 +99,7 @@ def signing_requests(data):
     pem = b"-----BEGIN CERTIFICATE REQUEST-----\n%s-----END CERTIFICATE REQUEST-----\n"
     with warnings.catch_warnings(action="ignore"):
         try:
-            found = applicant_of(pem % base64.encodebytes(data))
+            found = parse_certificate_request(pem % base64.encodebytes(data))
         except ValueError:
             return
     if not client_refusal(found, ["client auth"]):

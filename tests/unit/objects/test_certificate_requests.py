@@ -5,7 +5,7 @@ import base64
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from orchestra.objects.certificate_requests import applicant_of, client_refusal
+from orchestra.objects.certificate_requests import client_refusal, parse_certificate_request
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.validation import validate_create, validate_status_update, validate_update
 from tests.signing_requests import KEY, authority, signing_request, trust_bundle
@@ -59,7 +59,7 @@ def test_a_wrong_request_is_refused(spec, why):
     ],
 )
 def test_what_the_masters_do_not_sign(subject, key, usages, why):
-    applicant = applicant_of(signing_request("r", subject, key).spec.request)
+    applicant = parse_certificate_request(signing_request("r", subject, key).spec.request)
     assert why in client_refusal(applicant, ["client auth", *usages])
 
 

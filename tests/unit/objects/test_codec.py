@@ -70,9 +70,9 @@ def put(message: Any, field: Field, table: dict[Shape, Any]) -> None:
     holder = getattr(message, field.name)
     if field.shape is Shape.OBJECT:
         assert field.schema is not None
-        if field.mapping:
+        if field.is_map:
             fill(holder["key"], field.schema, table)
-        elif field.many:
+        elif field.is_list:
             fill(holder.add(), field.schema, ONE)
             fill(holder.add(), field.schema, OTHER)
         else:
@@ -80,13 +80,13 @@ def put(message: Any, field: Field, table: dict[Shape, Any]) -> None:
             holder.SetInParent()
         return
     value = table[field.shape]
-    if field.mapping:
+    if field.is_map:
         for key in ("a", "example.com/b"):
             if isinstance(value, Message):
                 holder[key].CopyFrom(value)
             else:
                 holder[key] = value
-    elif field.many:
+    elif field.is_list:
         holder.extend([ONE[field.shape], OTHER[field.shape]])
     elif field.shape is Shape.RAW:
         setattr(holder, holder.DESCRIPTOR.fields[0].name, value)
@@ -175,9 +175,9 @@ def objects(draw: st.DrawFn, schema: Schema, depth: int = 0) -> dict[str, Any]:
     for name in chosen:
         field = schema.by_name[name]
         item = objects(field.schema, depth + 1) if field.schema is not None else scalars(field)
-        if field.many:
+        if field.is_list:
             data[name] = draw(st.lists(item, min_size=1, max_size=2))
-        elif field.mapping:
+        elif field.is_map:
             data[name] = draw(st.dictionaries(st.text("abc/.", max_size=4), item, min_size=1, max_size=2))
         else:
             data[name] = draw(item)

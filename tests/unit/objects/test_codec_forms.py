@@ -38,8 +38,8 @@ def with_zeros(original: Any) -> Any:
 def _add_zeros(message: Any) -> None:
     for field in schema_of(type(message)).direct.values():
         value = getattr(message, field.name)
-        if field.many or field.mapping:
-            for item in (value.values() if field.mapping else value) if field.schema else ():
+        if field.is_list or field.is_map:
+            for item in (value.values() if field.is_map else value) if field.schema else ():
                 _add_zeros(item)
         elif not field.plain and not message.HasField(field.name):
             continue

@@ -1,6 +1,6 @@
 """The data of a ControllerRevision is what kubectl computes from its workload."""
 
-from orchestra.objects.workloads.controller_revisions import data_of
+from orchestra.objects.workloads.controller_revisions import revision_data
 from orchestra.pb import core
 
 
@@ -11,4 +11,4 @@ def test_the_data_has_the_bytes_that_go_writes():
     wanted = (
         '{"spec":{"template":{"$patch":"replace","metadata":{},"spec":{"containers":[' + container + "]}}}}"
     )
-    assert data_of(template).raw.decode() == wanted
+    assert revision_data(template).raw.decode() == wanted

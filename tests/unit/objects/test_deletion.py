@@ -3,7 +3,7 @@
 import pytest
 
 from orchestra.base.errors import BadRequest, PreconditionFailed
-from orchestra.objects.generic.lifecycle import DeletePlan, finalizers_done, plan_delete
+from orchestra.objects.generic.lifecycle import DeletePlan, is_ready_for_removal, plan_delete
 from orchestra.pb import apps, core, meta
 
 NOW_NS = 1_800_000_000_123_456_789
@@ -136,10 +136,10 @@ def test_namespace_terminates_until_finalized():
     )
     terminating = plan_delete(namespace, None, NOW_NS).updated
     assert terminating.status.phase == "Terminating"
-    assert not finalizers_done(terminating)
+    assert not is_ready_for_removal(terminating)
     assert plan_delete(terminating, None, NOW_NS) == DeletePlan(remove=False)
     terminating.spec.ClearField("finalizers")
-    assert finalizers_done(terminating)
+    assert is_ready_for_removal(terminating)
 
 
 @pytest.mark.parametrize(
@@ -153,4 +153,4 @@ def test_namespace_terminates_until_finalized():
     ],
 )
 def test_finalizers_done(metadata, expected):
-    assert finalizers_done(core.Pod(metadata=metadata)) is expected
+    assert is_ready_for_removal(core.Pod(metadata=metadata)) is expected

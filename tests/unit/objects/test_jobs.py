@@ -34,7 +34,7 @@ def stored(kind: Kind, **spec: Any) -> Any:
 def test_indexes_behave_as_sets(one: set[int], other: set[int], limit: int) -> None:
     left, right = Indexes.parse(str(Indexes.of(one))), Indexes.of(other)
     assert {index for index in range(22) if index in left | right} == one | other
-    assert left.shared(right) == len(one & other)
+    assert left.overlap_count(right) == len(one & other)
     assert list(left.missing(limit)) == sorted(set(range(limit)) - one)
     assert len(left.below(limit)) == len(one & set(range(limit)))
 

@@ -5,14 +5,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.base.errors import BadRequest
+from orchestra.objects import names
 from orchestra.objects.pods.placement import term_matches
 from orchestra.objects.selectors import (
     EVERYTHING,
     NOTHING,
     Requirement,
     Selector,
-    check_label_key,
-    check_label_value,
     parse_label_selector,
     requirement,
     selector_from,
@@ -140,10 +139,10 @@ def test_everything_and_nothing() -> None:
 
 
 def test_checks() -> None:
-    assert check_label_key("example.com/a") is None
-    assert check_label_key("A/b") is not None
-    assert check_label_value("") is None
-    assert check_label_value("a b") is not None
+    assert names.qualified_name("example.com/a") is None
+    assert names.qualified_name("A/b") is not None
+    assert names.label_value("") is None
+    assert names.label_value("a b") is not None
 
 
 keys = st.sampled_from(["a", "b", "example.com/c", "in", "notin"])

@@ -1,4 +1,4 @@
-"""A stencil writes what the plain encoder writes, or declines."""
+"""A template writes what the plain encoder writes, or declines."""
 
 import json
 import random
@@ -8,7 +8,7 @@ from google.protobuf.message import DecodeError
 
 from orchestra.objects.codec import schema_of, served_json, text
 from orchestra.objects.codec.encode import compact
-from orchestra.objects.codec.json_templates import stencil_of
+from orchestra.objects.codec.json_templates import make_template
 from orchestra.objects.kinds import KINDS
 from orchestra.pb import core, meta
 from tests.unit.objects.test_any_object import fill
@@ -18,8 +18,8 @@ def plain(message_type):
     return lambda data: compact(served_json(message_type.FromString(data)))
 
 
-def stencil_for(sample):
-    return stencil_of(schema_of(type(sample)), sample.SerializeToString(), plain(type(sample)))
+def template_for(sample):
+    return make_template(schema_of(type(sample)), sample.SerializeToString(), plain(type(sample)))
 
 
 def metadata(name="web-1", seconds=1_800_000_000, raw=b'{"f:a": {}}', **more):
@@ -48,12 +48,12 @@ def metadata(name="web-1", seconds=1_800_000_000, raw=b'{"f:a": {}}', **more):
 def test_a_message_of_the_same_length(other, fits):
     data = other.SerializeToString()
     assert len(data) == metadata().ByteSize()
-    assert stencil_for(metadata()).fill(data) == (plain(meta.ObjectMeta)(data) if fits else None)
+    assert template_for(metadata()).fill(data) == (plain(meta.ObjectMeta)(data) if fits else None)
 
 
 @pytest.mark.parametrize("key", ["\ue0000\ue001", "\ue0001\ue001"])
 def test_a_key_that_looks_like_a_marker_stays_text(key):
-    assert stencil_for(meta.ObjectMeta(name="a", uid="b", labels={key: ""})) is None
+    assert template_for(meta.ObjectMeta(name="a", uid="b", labels={key: ""})) is None
 
 
 @pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.kind)
@@ -63,17 +63,17 @@ def test_any_changed_byte_is_written_rightly_or_declined(kind):
     for _ in range(3):
         fill(sample := kind.new(), rng)
         sample.metadata.name, sample.metadata.uid = "a", "b"
-        data, stencil = sample.SerializeToString(), stencil_for(sample)
-        for at in rng.choices(range(len(data)), k=100) if stencil else ():
+        data, template = sample.SerializeToString(), template_for(sample)
+        for at in rng.choices(range(len(data)), k=100) if template else ():
             changed = data[:at] + bytes([rng.choice((rng.randrange(256), 0x61))]) + data[at + 1 :]
-            if (written := stencil.fill(changed)) is not None:
+            if (written := template.fill(changed)) is not None:
                 assert written == write(changed)
                 fitted += 1
     assert fitted
 
 
 def test_the_pods_of_a_workload_need_no_step_for_each_field():
-    memory = text._memory
+    memory = text._cache_budget
     # It forgets all that other tests have left.
     memory.keep({}, 0, 0, text.MEMORY_BYTES_MAX)
 
@@ -86,7 +86,7 @@ def test_the_pods_of_a_workload_need_no_step_for_each_field():
             assert json.loads(text.json_of(core.Pod, pod.SerializeToString())) == served_json(pod)
         return (memory.misses - before) / len(numbers)
 
-    first, later = misses(range(100, 100 + text.STENCIL_AFTER)), misses(range(200, 300))
+    first, later = misses(range(100, 100 + text.MISFITS_BEFORE_TEMPLATE)), misses(range(200, 300))
     assert first > 12
     assert later == 6, "each of a pod's three parts counts twice"
 

@@ -17,7 +17,7 @@ from ipaddress import ip_address
 from typing import Final
 
 from orchestra.base.records import dataclass
-from orchestra.objects.workloads.scale_to_zero import wakes
+from orchestra.objects.workloads.scale_to_zero import service_may_sleep
 from orchestra.pb import core, discovery
 from orchestra_agent.network.kernel.sockets import bind_error
 from orchestra_agent.network.services.catalog import ServiceKey
@@ -142,7 +142,9 @@ class LoopbackAddresses:
             # Until there is an endpoint, it is unknown whether the Service's own pods need the port, so the
             # proxy does not take it. A Service that can scale to zero is an exception: only a connection
             # starts its pods.
-            elif error != errno.EADDRINUSE and (any(each.endpoints for each in slices) or wakes(slices)):
+            elif error != errno.EADDRINUSE and (
+                any(each.endpoints for each in slices) or service_may_sleep(slices)
+            ):
                 pod_hosts |= {place.host for place in awaited if is_same_port(place, own)}
                 # Leave the port free until a pod that needs it has bound it.
                 bind_errors = {bind_error(host, own.port, own.protocol) for host in pod_hosts}

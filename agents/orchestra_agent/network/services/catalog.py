@@ -7,7 +7,7 @@ disk, so that Services keep working when the agent starts while no master is rea
 
 from collections.abc import Callable, Collection
 
-from orchestra.objects.workloads.scale_to_zero import wakes
+from orchestra.objects.workloads.scale_to_zero import service_may_sleep
 from orchestra.pb import core, discovery
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL, is_asleep
 from orchestra_agent.network.services.serialization import decode_services, encode_services
@@ -54,8 +54,8 @@ class ServiceCatalog:
 
     def scales_to_zero(self, key: ServiceKey) -> bool:
         """Whether a Service's workload scales to zero when idle, whether or not it has pods right now."""
-        # `wakes` checks for the annotation that marks the slices of such a Service.
-        return self.service(key) is not None and wakes(self.slices(key))
+        # `service_may_sleep` checks for the annotation that marks the slices of such a Service.
+        return self.service(key) is not None and service_may_sleep(self.slices(key))
 
     def is_asleep(self, key: ServiceKey) -> bool:
         """Whether a Service scales to zero and has no ready endpoint, so that new connections must wait."""

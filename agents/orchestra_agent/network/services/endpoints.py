@@ -3,8 +3,8 @@
 `endpoints_of` serves the nftables rules, the ingress proxy and the userspace proxy. The userspace proxy runs
 inside the agent, and forwards connections where nftables cannot. `routes_of` computes its configuration.
 
-A Service scales to zero if its workload is stopped when idle; the imported `wakes` tests for that. While it
-has no ready endpoint it is asleep, and the nodes hold new connections until a pod has started.
+A Service scales to zero if its workload is stopped when idle; the imported `service_may_sleep` tests for
+that. While it has no ready endpoint it is asleep, and the nodes hold new connections until a pod has started.
 
 Source: Kubernetes, "Virtual IPs and Service Proxies".
 """
@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from orchestra.base.records import dataclass
 from orchestra.objects.network.endpoint_conditions import is_last_resort, is_ready
-from orchestra.objects.workloads.scale_to_zero import wakes
+from orchestra.objects.workloads.scale_to_zero import service_may_sleep
 from orchestra.pb import core, discovery
 
 SERVICE_NAME_LABEL = "kubernetes.io/service-name"
@@ -99,7 +99,7 @@ def routes_of(
         policy = spec.internalTrafficPolicy if proxy_port.host else spec.externalTrafficPolicy
         is_local = policy == "Local"
         addresses = endpoints_of(port, slices, node, zone=zone, local_only=is_local, offline=offline)
-        if is_local and not addresses and wakes(slices):
+        if is_local and not addresses and service_may_sleep(slices):
             # After scaling from zero, the pod may run on another node than the one that holds the connection.
             addresses = endpoints_of(port, slices, node, zone=zone, offline=offline)
         routes.append(ProxyRoute(proxy_port, key, addresses, affinity_seconds(service)))
@@ -134,7 +134,7 @@ def endpoints_of(
     name_and_protocol = (port.name, port.protocol or "TCP")
     # A Service that scales to zero holds connections for its next pod, which is safer than sending them to a
     # pod that is stopping.
-    uses_terminating = not wakes(slices)
+    uses_terminating = not service_may_sleep(slices)
     # Each candidate is an endpoint and its port number.
     candidates = [
         (endpoint, slice_port.port)
@@ -158,7 +158,7 @@ def endpoints_of(
 
 def is_asleep(slices: Collection[discovery.EndpointSlice]) -> bool:
     """Returns whether the Service of these slices scales to zero, and has no ready endpoint on any node."""
-    return wakes(slices) and not has_ready_endpoints(slices)
+    return service_may_sleep(slices) and not has_ready_endpoints(slices)
 
 
 def has_ready_endpoints(slices: Iterable[discovery.EndpointSlice]) -> bool:

@@ -6,7 +6,7 @@ Service, and writes the result to nftables. Text that users wrote reaches nftabl
 and only as parsed addresses and numbers. This module does no I/O.
 
 A master is a control-plane server, which serves the Kubernetes API. A Service scales to zero if its workload
-is stopped when idle; the imported `wakes` tests for that.
+is stopped when idle; the imported `service_may_sleep` tests for that.
 
 Source: Kubernetes, "Virtual IPs and Service Proxies".
 """
@@ -20,7 +20,7 @@ from typing import Final, NamedTuple
 from orchestra.base.addresses import LOCAL_API_HOST
 from orchestra.linux.ip import Ip, IpNetwork
 from orchestra.objects.network.dns_service import is_served_by_nodes
-from orchestra.objects.workloads.scale_to_zero import wakes
+from orchestra.objects.workloads.scale_to_zero import service_may_sleep
 from orchestra.pb import core, discovery
 from orchestra_agent.network.addressing.layout import DNS_PORT, NetworkLayout
 from orchestra_agent.network.services.endpoints import (
@@ -108,7 +108,7 @@ def frontends_of(
     spec = service.spec
     frontends = {}
     is_kubernetes = (service.metadata.namespace, service.metadata.name) == KUBERNETES_SERVICE
-    scales_to_zero = wakes(slices)
+    scales_to_zero = service_may_sleep(slices)
 
     def target(rank: Rank, ip: Ip, port: core.ServicePort, *, local_only: bool) -> NatTarget:
         family_slices = [each for each in slices if each.addressType == f"IPv{ip.version}"]

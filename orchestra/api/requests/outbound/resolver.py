@@ -8,7 +8,7 @@ from orchestra.objects.network.proxy_targets import SERVICE_NAME, Place, declare
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.selectors import selector_from_map
-from orchestra.objects.workloads.scale_to_zero import is_waiting, wakes
+from orchestra.objects.workloads.scale_to_zero import are_connections_held, service_may_sleep
 from orchestra.pb import core
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.store.objects import ObjectStore
@@ -37,12 +37,12 @@ async def places_of(objects: ObjectStore, server: ExtensionServer) -> tuple[list
     slices = await objects.list(ENDPOINT_SLICE, namespace, labels=selector_from_map({SERVICE_NAME: name}))
     listed = slices.items
     found = ready_endpoints(service, listed, ports[0].name)
-    if not found and not wakes(listed):
+    if not found and not service_may_sleep(listed):
         # kube-apiserver calls the cluster IP, which falls back on terminating pods.
         found = ready_endpoints(service, listed, ports[0].name, is_last_resort)
-    if not found and not is_waiting(slices.items):
+    if not found and not are_connections_held(slices.items):
         raise RemoteError(FailureCause.NO_ENDPOINTS, f'no endpoints available for service "{name}"')
-    return found, wakes(slices.items)
+    return found, service_may_sleep(slices.items)
 
 
 async def way_to(objects: ObjectStore, server: ExtensionServer, place: Place) -> streams.StreamRequest | None:

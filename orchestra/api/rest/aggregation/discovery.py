@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from orchestra.api.rest.calls import Route
-from orchestra.objects.aggregation import Listed, priorities, takes_over
+from orchestra.objects.aggregation import DiscoveredResource, is_proxied, priorities
 from orchestra.objects.kinds.registry import GROUP_ORDER, version_rank
 
 if TYPE_CHECKING:
@@ -19,7 +19,7 @@ def merged(
 ) -> Merged:
     """Returns all groups or only one, in the order of the APIServices' priorities."""
     groups = {name: dict(versions) for name, versions in own.items()}
-    for spec in (each.spec for each in services.values() if takes_over(each)):
+    for spec in (each.spec for each in services.values() if is_proxied(each)):
         if only in (None, spec.group):
             groups.setdefault(spec.group, {})[spec.version] = None
 
@@ -38,7 +38,7 @@ def merged(
     }
 
 
-def listed_version(version: str, listed: Sequence[Listed]) -> dict[str, Any]:
+def listed_version(version: str, listed: Sequence[DiscoveredResource]) -> dict[str, Any]:
     """Returns the APIVersionDiscovery of a server's resources."""
     resources: dict[str, dict[str, Any]] = {}
     for each in listed:

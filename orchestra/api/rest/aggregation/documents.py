@@ -11,7 +11,7 @@ from orchestra.aio.loading import import_in_thread
 from orchestra.api.rest.aggregation.discovery import listed_version
 from orchestra.base.errors import ApiError, NotFound
 from orchestra.base.log import get_logger
-from orchestra.objects.aggregation import json_object, parse_resources
+from orchestra.objects.aggregation import parse_json_object, parse_resources
 from orchestra.objects.kinds import API_SERVICE
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.extension_client import (
@@ -121,7 +121,9 @@ class Documents:
 
     async def _fetch_v3(self) -> None:
         answer = await self._get("/openapi/v3", DISCOVERY_BYTES_MAX, also=(404,))
-        paths = (await parse_response(answer, json_object)).get("paths") if answer.status == 200 else None
+        paths = (
+            (await parse_response(answer, parse_json_object)).get("paths") if answer.status == 200 else None
+        )
         self.has_v3 = isinstance(paths, dict) and self.root in paths
 
     async def _fetch_v2(self) -> None:

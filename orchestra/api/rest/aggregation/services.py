@@ -13,11 +13,11 @@ from orchestra.api.rest.aggregation.documents import Documents
 from orchestra.api.rest.calls import ANY_VERB, Call, Handler, Route
 from orchestra.base.errors import NotFound, Unavailable
 from orchestra.objects.aggregation import (
-    METRICS,
+    METRICS_API_SERVICE,
     is_aggregated,
     is_available,
     is_built_in,
-    takes_over,
+    is_proxied,
     why_unavailable,
 )
 from orchestra.objects.kinds import API_SERVICE
@@ -72,7 +72,7 @@ class Aggregator:
             service = await self._objects.get(API_SERVICE, "", name)
         except NotFound:
             return None
-        return service if takes_over(service) else None
+        return service if is_proxied(service) else None
 
     def route(self, call: Call, service: "apiregistration.APIService", own: Handler) -> Route:
         """Returns the route of a request that is passed on. `own` is what the master would answer it with."""
@@ -103,7 +103,7 @@ class Aggregator:
         try:
             await proxy.pass_on(call, await self._outbound.pools(), service, is_stream=is_stream)
         except Unavailable:
-            if service.metadata.name != METRICS or call.request.has_begun:
+            if service.metadata.name != METRICS_API_SERVICE or call.request.has_begun:
                 raise
             return await own(call)
         return None

@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 
 from orchestra.api.rest.openapi.custom import Json
 from orchestra.api.rest.openapi.definitions import TYPE_KEY
-from orchestra.objects.aggregation import json_object
+from orchestra.objects.aggregation import parse_json_object
 
 _REFERENCE: Final = "#/definitions/"
 _DEPTH_MAX: Final = 32
@@ -38,7 +38,7 @@ class Foreign(NamedTuple):
 
 def read_foreign(text: bytes, group: str, version: str) -> Foreign:
     """Reads a server's document. Raises: ValueError."""
-    reader = _Reader(json_object(text), group, version)
+    reader = _Reader(parse_json_object(text), group, version)
     paths = {
         path: reader.path(item)
         for path, item in _members(reader.document, "paths")

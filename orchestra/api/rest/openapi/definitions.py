@@ -200,11 +200,13 @@ class Definitions:
             value = {**value, "enum": list(values)}
         more = _without_empty(("description", field_doc(resource, schema.name, field.name)), *_merging(field))
         atomic = {"x-kubernetes-map-type": "atomic"} if field.atomic else {}
-        if field.many:
+        if field.is_list:
             return {**more, "type": "array", "items": self._with(value, atomic)}
-        if field.mapping:
+        if field.is_map:
             return {**more, **atomic, "type": "object", "additionalProperties": value}
-        if self.major == 3 and (field.key_default or (field.plain and field.written and "type" in value)):
+        if self.major == 3 and (
+            field.key_default or (field.plain and field.always_written and "type" in value)
+        ):
             # Clients that merge as the server does take a list's missing keys from here.
             more["default"] = field.key_default or served_zero(field)
         return self._with(value, {**more, **atomic})
@@ -251,7 +253,7 @@ def _type_fields() -> Json:
 
 def _merging(field: Field) -> Iterable[tuple[str, Any]]:
     """Says how server-side apply and a strategic merge patch treat a field."""
-    if field.many:
+    if field.is_list:
         yield "x-kubernetes-list-type", "map" if field.map_keys else "set" if field.list_set else "atomic"
         yield "x-kubernetes-list-map-keys", list(field.map_keys)
     ways = {

@@ -26,7 +26,7 @@ from orchestra.objects.network.proxy_targets import (
     ready_places,
 )
 from orchestra.objects.selectors import parse_label_selector
-from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS, is_waiting, wakes
+from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS, are_connections_held, service_may_sleep
 from orchestra.pb import core, discovery
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.store.objects import ObjectStore
@@ -68,7 +68,7 @@ class Proxy:
         target = parse_target(call.target.name)
         namespace = call.target.namespace
         service = cast(core.Service, await self._objects.get(SERVICE, namespace, target.name))
-        if not wakes(slices := await self._slices(service)):
+        if not service_may_sleep(slices := await self._slices(service)):
             return await self._to_endpoint(call, target, service, slices)
         # A request for a port that does not exist wakes nothing.
         _places(call, target, service, slices)
@@ -79,7 +79,7 @@ class Proxy:
                 async with asyncio.timeout(HOLD_SECONDS):
                     await stack.enter_async_context(in_use(self._pod_streams, namespace, target.name))
                     # Endpoints that were just being withdrawn return within moments.
-                    while is_waiting(slices := await self._slices(service)):  # noqa: ASYNC110
+                    while are_connections_held(slices := await self._slices(service)):  # noqa: ASYNC110
                         await asyncio.sleep(_RETRY_SECONDS)
             except TimeoutError:
                 why = f"its pods were woken, and none has become ready within {HOLD_SECONDS} s"

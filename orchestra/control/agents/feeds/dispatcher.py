@@ -34,7 +34,7 @@ from orchestra.objects.kinds import (
 from orchestra.objects.network.endpoint_conditions import is_last_resort, is_ready
 from orchestra.objects.pods.readiness import is_marked_node_lost, readiness_gate_statuses
 from orchestra.objects.pods.token_volume import for_agent
-from orchestra.objects.workloads.scale_to_zero import WAKES, wakes
+from orchestra.objects.workloads.scale_to_zero import WAKES, service_may_sleep
 from orchestra.pb import core, discovery
 from orchestra.store.informer import BY_NODE, Informer, Informers
 
@@ -231,7 +231,9 @@ class Feed:
     def _stand_ins(self, service: str) -> set[str]:
         """Returns the uids of the terminating pods that a Service falls back on until they are replaced."""
         slices = self._slices.by_index(BY_SERVICE, service)
-        if any(is_ready(endpoint) for each in slices for endpoint in each.endpoints) or wakes(slices):
+        if any(is_ready(endpoint) for each in slices for endpoint in each.endpoints) or service_may_sleep(
+            slices
+        ):
             return set()
         targets = (it.targetRef for each in slices for it in each.endpoints if is_last_resort(it))
         pods = (self.pods.get(target.namespace, target.name) for target in targets)

@@ -8,7 +8,7 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import AlreadyExists, ApiError, Invalid, NotFound
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import NODE
-from orchestra.objects.names import dns_subdomain, is_restricted_node_label, own_node_label
+from orchestra.objects.names import dns_subdomain, is_restricted_node_label, self_assigned_node_label
 from orchestra.objects.nodes.images import largest_images
 from orchestra.objects.nodes.reboot_conditions import REBOOT_CONDITIONS
 from orchestra.objects.pods.network import POD_NETWORK, POLICIES_ENFORCED
@@ -46,7 +46,7 @@ def refusal(register: agent.Register, *, is_restricted: bool = False) -> str:
     is_restricted: the caller has only a node's rights.
     """
     for key in register.labels if is_restricted else ():
-        if wrong := own_node_label(key):
+        if wrong := self_assigned_node_label(key):
             return wrong
     wrong = dns_subdomain(register.name)
     if wrong:

@@ -7,7 +7,7 @@ from orchestra.aio.waiting import first_of
 from orchestra.base.errors import Unavailable
 from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of
 from orchestra.control.controllers.scale_to_zero.service_use import ServiceUse
-from orchestra.objects.workloads.scale_to_zero import is_waiting
+from orchestra.objects.workloads.scale_to_zero import are_connections_held
 from orchestra.pb import discovery
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.store.informer import Informer, latest
@@ -29,7 +29,7 @@ async def use_service(
     with use.using(service):
         unsubscribe = slices.subscribe(slice_changed, replays=False)
         try:
-            while is_waiting(slices.by_index(BY_SERVICE, service)) and not use.closed.is_set():
+            while are_connections_held(slices.by_index(BY_SERVICE, service)) and not use.closed.is_set():
                 await first_of(changed.wait(), use.closed.wait())
                 changed.clear()
         finally:

@@ -112,7 +112,7 @@ class AggregatedApis:
         found: dict[str, RemoteObject] = {}
         for api in filter(is_available, self._aggregated()):
             for kind in await self._kinds_of(api):
-                if kind.listed.has("watch") and (kind.namespaced or not owner.namespace):
+                if kind.listed.supports("watch") and (kind.namespaced or not owner.namespace):
                     for obj in (await self.client.list(kind, owner.namespace))[0]:
                         if any(each.uid == owner.uid for each in obj.metadata.ownerReferences):
                             found.setdefault(obj.metadata.uid, obj)
@@ -150,7 +150,7 @@ class AggregatedApis:
         found, _ = await self.client.list(kind, namespace)
         if all(obj.metadata.HasField("deletionTimestamp") for obj in found):
             return found
-        if kind.listed.has("deletecollection"):
+        if kind.listed.supports("deletecollection"):
             await self.client.delete(kind, namespace, "", meta.DeleteOptions(propagationPolicy="Background"))
         else:
             for obj in found:
@@ -179,7 +179,7 @@ class AggregatedApis:
         self._kinds = {name: kinds for name, kinds in self._kinds.items() if name in apis}
         self._watched = {}
         for name, api in apis.items():
-            kinds = [each for each in self._kinds.get(name, ()) if each.listed.has("watch")]
+            kinds = [each for each in self._kinds.get(name, ()) if each.listed.supports("watch")]
             for kind in kinds[:_WATCHED_MAX] if is_available(api) else ():
                 self._watched.setdefault((kind.group, kind.kind), kind)
 

@@ -21,7 +21,7 @@ from orchestra.control.controllers.network.sleeping_workloads import Sleepers
 from orchestra.objects.aggregation import is_available
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import API_SERVICE, ENDPOINT_SLICE, SERVICE
-from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS, is_waiting, waking_replicas
+from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS, are_connections_held, waking_replicas
 from orchestra.pb import apiregistration, core, discovery
 from orchestra.store.informer import Informer, latest
 from orchestra.store.objects.extension_client import routine_calls
@@ -98,7 +98,7 @@ class AvailabilityReconciler:
         service = self._services.get(reference.namespace, reference.name)
         slices = self._slices.by_index(BY_SERVICE, f"{reference.namespace}/{reference.name}")
         verdict = verdict_without_asking(api, service, slices)
-        if verdict is not None and verdict.reason == MISSING_ENDPOINTS and is_waiting(slices):
+        if verdict is not None and verdict.reason == MISSING_ENDPOINTS and are_connections_held(slices):
             behind = self._sleepers.behind((reference.namespace, reference.name))
             if any(each.is_dozing or waking_replicas(each.workload) for each in behind):
                 if is_available(api):

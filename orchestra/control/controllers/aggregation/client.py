@@ -9,7 +9,7 @@ from urllib.parse import quote, urlencode
 
 from orchestra.base.errors import ApiError, Conflict, Expired, NotFound, PreconditionFailed, Unavailable
 from orchestra.base.records import dataclass
-from orchestra.objects.aggregation import Listed, json_object, parse_resources
+from orchestra.objects.aggregation import DiscoveredResource, parse_json_object, parse_resources
 from orchestra.objects.codec import to_json
 from orchestra.objects.copying import copy_of
 from orchestra.pb import apiregistration, autoscaling, meta
@@ -46,7 +46,7 @@ class RemoteKind:
     server: ExtensionServer
     group: str
     version: str
-    listed: Listed
+    listed: DiscoveredResource
 
     @property
     def kind(self) -> str:
@@ -106,7 +106,7 @@ class Client:
         except ValueError as error:
             raise Unavailable(f"{url} is no APIResourceList: {error}") from None
         return tuple(
-            RemoteKind(server, group, version, each) for each in listed if each.has("list", "delete")
+            RemoteKind(server, group, version, each) for each in listed if each.supports("list", "delete")
         )
 
     async def get(self, kind: RemoteKind, namespace: str, name: str) -> RemoteObject:
@@ -227,7 +227,7 @@ def _check(kind: RemoteKind, answer: ExtensionResponse, name: str) -> None:
 
 def _names(status: bytes) -> object:
     try:
-        return json_object(status)["details"]["name"]
+        return parse_json_object(status)["details"]["name"]
     except (ValueError, KeyError, TypeError):
         return None
 
@@ -235,7 +235,7 @@ def _names(status: bytes) -> object:
 def _json_of(kind: RemoteKind, answer: ExtensionResponse, name: str = "") -> dict[str, Any]:
     _check(kind, answer, name)
     try:
-        return json_object(answer.body)
+        return parse_json_object(answer.body)
     except ValueError as error:
         raise Unavailable(f"the response about {kind} cannot be read: {error}") from None
 

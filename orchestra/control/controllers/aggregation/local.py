@@ -7,7 +7,7 @@ from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists
 from orchestra.control.controllers.framework.contract import ControllerContext, Outcome
 from orchestra.control.controllers.framework.writes import delete_options, unless_gone
-from orchestra.objects.aggregation import BUILT_IN, CUSTOM_PRIORITIES, METRICS
+from orchestra.objects.aggregation import BUILT_IN_PRIORITIES, CUSTOM_PRIORITIES, METRICS_API_SERVICE
 from orchestra.objects.kinds import API_SERVICE
 from orchestra.pb import apiregistration, meta
 
@@ -19,9 +19,11 @@ _DONE: Final = Outcome(cooldown_ns=100_000_000)
 
 def _local(name: str) -> apiregistration.APIService:
     version, _, group = name.partition(".")
-    of_group, of_version = BUILT_IN.get(name, CUSTOM_PRIORITIES)
+    of_group, of_version = BUILT_IN_PRIORITIES.get(name, CUSTOM_PRIORITIES)
     return apiregistration.APIService(
-        metadata=meta.ObjectMeta(name=name, labels={MANAGED: "onstart" if name in BUILT_IN else "true"}),
+        metadata=meta.ObjectMeta(
+            name=name, labels={MANAGED: "onstart" if name in BUILT_IN_PRIORITIES else "true"}
+        ),
         spec=apiregistration.APIServiceSpec(
             group=group or None, version=version, groupPriorityMinimum=of_group, versionPriority=of_version
         ),
@@ -48,10 +50,12 @@ class LocalApisReconciler:
         objects = self._objects
         await objects.defined.catch_up()
         custom = (each for each in objects.kinds.resources() if not each.stored.is_built_in)
-        wanted = {*BUILT_IN, *(f"{each.version}.{each.group}" for each in custom)} - {METRICS}
+        wanted = {*BUILT_IN_PRIORITIES, *(f"{each.version}.{each.group}" for each in custom)} - {
+            METRICS_API_SERVICE
+        }
         for found in self._services.list():
             name = found.metadata.name
-            if found.metadata.labels.get(MANAGED) != "true" or name in BUILT_IN:
+            if found.metadata.labels.get(MANAGED) != "true" or name in BUILT_IN_PRIORITIES:
                 continue
             if name not in wanted:
                 await unless_gone(objects.delete(API_SERVICE, "", name, delete_options(found)))

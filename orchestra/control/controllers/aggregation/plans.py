@@ -4,7 +4,12 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from orchestra.base.lazy_patterns import lazy_pattern
-from orchestra.objects.aggregation import AVAILABLE, LOCAL, availability, is_built_in
+from orchestra.objects.aggregation import (
+    AVAILABLE,
+    LOCAL_REASON_AND_MESSAGE,
+    available_condition,
+    is_built_in,
+)
 from orchestra.objects.network.proxy_targets import ready_endpoints
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import apiregistration, core, discovery
@@ -32,7 +37,7 @@ def verdict_without_asking(
 ) -> Verdict | None:
     """Returns what the cluster's objects tell, or None if only the server can."""
     if not api.spec.HasField("service"):
-        return Verdict(True, *LOCAL)
+        return Verdict(True, *LOCAL_REASON_AND_MESSAGE)
     if is_built_in(api.metadata.name):
         return Verdict(False, "BuiltIn", "the masters serve this API themselves, and pass no request on")
     reference = api.spec.service
@@ -57,7 +62,7 @@ def set_verdict(api: apiregistration.APIService, verdict: Verdict, now_ns: int) 
     status = str(verdict.is_available)
     message = verdict.message[:_MESSAGE_CHARS_MAX]
     message = message.encode(errors="replace").decode()
-    if (found := availability(api)) is None:
+    if (found := available_condition(api)) is None:
         found = api.status.conditions.add(type=AVAILABLE)
     if (found.status, found.reason) == (status, verdict.reason) and (
         found.message == message

@@ -157,7 +157,7 @@ class RootCaReconciler:
 
     def _extension_settings(self, clients: bytes) -> dict[str, str]:
         lists = {
-            "allowed-names": aggregation.FRONT_PROXY,
+            "allowed-names": aggregation.FRONT_PROXY_NAME,
             "extra-headers-prefix": aggregation.EXTRA_PREFIX,
             "group-headers": aggregation.GROUP_HEADER,
             "uid-headers": aggregation.UID_HEADER,

@@ -15,7 +15,7 @@ from orchestra.control.controllers.autoscaling.plans.behavior import SYNC_SECOND
 from orchestra.control.controllers.autoscaling.plans.model import Reading, source_of
 from orchestra.control.controllers.autoscaling.targets import Targets, group_of
 from orchestra.control.controllers.framework.contract import ControllerContext, Key
-from orchestra.objects.aggregation import is_aggregated, is_available, json_object, why_unavailable
+from orchestra.objects.aggregation import is_aggregated, is_available, parse_json_object, why_unavailable
 from orchestra.objects.kinds import API_SERVICE
 from orchestra.objects.quantity import parse_quantity
 from orchestra.objects.selectors import selector_from
@@ -161,7 +161,7 @@ def _items(body: bytes) -> list[tuple[str, int]]:
     try:
         return [
             (str(item.get("describedObject", {}).get("name")), parse_quantity(str(item["value"])).milli())
-            for item in json_object(body).get("items") or ()
+            for item in parse_json_object(body).get("items") or ()
         ]
     except (ValueError, KeyError, TypeError, AttributeError):
         raise Unavailable("the adapter's answer is no list of metrics with quantities as values") from None

@@ -80,7 +80,11 @@ class CronJobsReconciler:
 
     def _report_unexpected(self, cron: batch.CronJob, owned: Sequence[batch.Job]) -> None:
         """Records one event for each running Job that was not started by the schedule."""
-        found = [job for job in owned if jobs.end_of(job) is None and not cron_jobs.is_active(cron, job)]
+        found = [
+            job
+            for job in owned
+            if jobs.finished_condition(job) is None and not cron_jobs.is_active(cron, job)
+        ]
         known = self._unexpected.pop(key_of(cron), set())
         for job in found:
             if job.metadata.uid not in known:
@@ -106,7 +110,7 @@ class CronJobsReconciler:
             del live.status.active[:]
             live.status.active.extend(kept)
 
-        if jobs.end_of(job) is None:
+        if jobs.finished_condition(job) is None:
             # The next reconcile would otherwise report a replaced Job as missing.
             await unless_gone(self._writes.mutate(key, cron, forget, subresource="status"))
 
@@ -135,7 +139,7 @@ class CronJobsReconciler:
         await self._writes.write_status(key_of(cron), cron, status)
         were_active = {reference.uid for reference in cron.status.active}
         for job in owned:
-            if job.metadata.uid in were_active and (end := jobs.end_of(job)):
+            if job.metadata.uid in were_active and (end := jobs.finished_condition(job)):
                 message = f"Saw completed job: {job.metadata.name}, condition: {end.type}"
                 self._recorder.record(cron, "Normal", "SawCompletedJob", message)
         for reference in cron.status.active:

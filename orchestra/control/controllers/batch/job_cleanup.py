@@ -31,7 +31,7 @@ def _counts(job: batch.Job | None, uid: str) -> bool:
     """Whether this is the Job with the uid, and its controller still counts pods."""
     if job is None or job.metadata.uid != uid:
         return False
-    return jobs.is_open(job) or not jobs.is_managed_here(job)
+    return jobs.may_run_pods(job) or not jobs.has_built_in_controller(job)
 
 
 class StrayPodsReconciler:
@@ -88,7 +88,7 @@ def _expiry(job: batch.Job | None) -> int | None:
         or job.metadata.HasField("deletionTimestamp")
     ):
         return None
-    end = jobs.end_of(job)
+    end = jobs.finished_condition(job)
     return None if end is None else end.lastTransitionTime.seconds + job.spec.ttlSecondsAfterFinished
 
 

@@ -70,7 +70,7 @@ class JobsReconciler:
         self._rng = context.objects.rng
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._dependents = Dependents(
-            context, JOB, POD, self.queue, self._writes, _matters, adopts=jobs.is_open
+            context, JOB, POD, self.queue, self._writes, _matters, adopts=jobs.may_run_pods
         )
         self._jobs = self._dependents.owners
         self._pods = self._dependents.cache
@@ -82,13 +82,13 @@ class JobsReconciler:
 
     def all_keys(self) -> list[Key]:
         """Every Job that has not finished."""
-        return [key_of(job) for job in self._jobs.list() if jobs.is_open(job)]
+        return [key_of(job) for job in self._jobs.list() if jobs.may_run_pods(job)]
 
     async def reconcile(self, key: Key) -> Outcome:
         """Counts the pods that have ended, and creates or stops others."""
         await self._writes.seen(key, *self.informers)
         job = self._jobs.get(*key)
-        if job is None or not jobs.is_open(job) or not jobs.is_managed_here(job):
+        if job is None or not jobs.may_run_pods(job) or not jobs.has_built_in_controller(job):
             self._memories.pop(key, None)
             return DONE
         own = [

@@ -16,11 +16,11 @@ from orchestra.control.controllers.framework.contract import DONE, ControllerCon
 from orchestra.control.controllers.framework.writes import remove_finalizer, unless_gone
 from orchestra.objects.copying import copy_of
 from orchestra.objects.definition_status import (
-    CLEANUP,
+    CLEANUP_FINALIZER,
     NAMES_ACCEPTED,
     TERMINATING,
     Condition,
-    holds,
+    is_condition_true,
     set_condition,
 )
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ApiObject, Kind, kind_of
@@ -45,7 +45,7 @@ _NEVER_ESTABLISHED: Final = Condition(
 
 
 def _conflicting_in(definition: apiextensions.CustomResourceDefinition) -> list[str]:
-    is_refused = bool(definition.status.conditions) and not holds(definition, NAMES_ACCEPTED)
+    is_refused = bool(definition.status.conditions) and not is_condition_true(definition, NAMES_ACCEPTED)
     return [definition.spec.group] * is_refused
 
 
@@ -173,7 +173,7 @@ class CleanupReconciler:
         if len(definition.metadata.finalizers) > 1:
             # Otherwise nothing would see the condition, and the write of a large definition costs much.
             await self._report(definition, _NEVER_ESTABLISHED if kind is None else _COMPLETED)
-        await remove_finalizer(self._objects, definition, CLEANUP)
+        await remove_finalizer(self._objects, definition, CLEANUP_FINALIZER)
         return DONE
 
     async def _has_objects(self, kind: Kind) -> bool:
@@ -214,5 +214,5 @@ def _is_ending(definition: apiextensions.CustomResourceDefinition | None) -> boo
     return (
         definition is not None
         and definition.metadata.HasField("deletionTimestamp")
-        and CLEANUP in definition.metadata.finalizers
+        and CLEANUP_FINALIZER in definition.metadata.finalizers
     )

@@ -8,7 +8,13 @@ from functools import cache
 from typing import Final
 
 from orchestra.objects.copying import copy_of
-from orchestra.objects.definition_status import ESTABLISHED, NAMES_ACCEPTED, Condition, holds, set_condition
+from orchestra.objects.definition_status import (
+    ESTABLISHED,
+    NAMES_ACCEPTED,
+    Condition,
+    is_condition_true,
+    set_condition,
+)
 from orchestra.objects.kinds.resources import built_in
 from orchestra.pb.apiextensions import CustomResourceDefinition
 
@@ -67,7 +73,7 @@ def settled(
     for condition in (*_approval(new), named):
         set_condition(new, condition, now_ns)
     # A kind that is served stays so, under its earlier names if the new ones conflict.
-    if not holds(new, ESTABLISHED):
+    if not is_condition_true(new, ESTABLISHED):
         set_condition(new, _established(new), now_ns)
     return new
 
@@ -99,7 +105,7 @@ def _accept_names(definition: CustomResourceDefinition, is_taken: Callable[[str]
 
 
 def _established(definition: CustomResourceDefinition) -> Condition:
-    if not holds(definition, NAMES_ACCEPTED):
+    if not is_condition_true(definition, NAMES_ACCEPTED):
         return Condition(ESTABLISHED, False, "NotAccepted", "not all names are accepted")
     if bundle := definition.spec.conversion.webhook.clientConfig.caBundle:
         from orchestra.base.go_x509.pem import bundle_problem

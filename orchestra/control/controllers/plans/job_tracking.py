@@ -13,14 +13,14 @@ from orchestra.pb import core
 
 def is_tracked(pod: core.Pod) -> bool:
     """Whether the pod has the finalizer that keeps it until it is counted."""
-    return jobs.TRACKING in pod.metadata.finalizers
+    return jobs.TRACKING_FINALIZER in pod.metadata.finalizers
 
 
 def track(pod: core.Pod) -> bool:
     """Adds the finalizer in place. Returns False if the pod has it already, or is being deleted."""
     if is_tracked(pod) or is_deleting(pod):
         return False
-    pod.metadata.finalizers.append(jobs.TRACKING)
+    pod.metadata.finalizers.append(jobs.TRACKING_FINALIZER)
     return True
 
 
@@ -28,7 +28,7 @@ def untrack(pod: core.Pod) -> bool:
     """Removes the finalizer, in place; False if it is not there."""
     if not is_tracked(pod):
         return False
-    pod.metadata.finalizers[:] = [each for each in pod.metadata.finalizers if each != jobs.TRACKING]
+    pod.metadata.finalizers[:] = [each for each in pod.metadata.finalizers if each != jobs.TRACKING_FINALIZER]
     return True
 
 

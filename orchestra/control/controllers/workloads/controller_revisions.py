@@ -9,7 +9,7 @@ from orchestra.control.controllers.plans.ownership import claim
 from orchestra.control.controllers.workloads.dependents import Dependents
 from orchestra.control.controllers.workloads.plans.controller_revisions import present, surplus
 from orchestra.objects.kinds import CONTROLLER_REVISION, Kind
-from orchestra.objects.workloads.controller_revisions import in_order
+from orchestra.objects.workloads.controller_revisions import oldest_first
 from orchestra.pb import apps
 
 
@@ -38,7 +38,7 @@ class History:
         key = key_of(owner)
         claimed = claim(owner, self._dependents.of(owner))
         await self._dependents.claim(owner, claimed)
-        history = in_order(claimed.owned)
+        history = oldest_first(claimed.owned)
         newest = present(owner, history, lambda name: self.cache.get(key[0], name) is not None)
         if newest not in history[-1:] and not owner.metadata.HasField("deletionTimestamp"):
             write = self._writes.update if newest.metadata.uid else self._writes.create

@@ -15,7 +15,7 @@ from orchestra.objects.kinds import ApiObject
 from orchestra.objects.kinds.families import RevisionedObject
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.printers.ages import time_ns
-from orchestra.objects.workloads.rollouts import ROLLED_OUT, progress_of
+from orchestra.objects.workloads.rollouts import ROLLOUT_KINDS, progress_of
 from orchestra.objects.workloads.templates import same_template
 from orchestra.pb import core, meta
 from orchestra.pb import insight_v1_pb2 as pb
@@ -97,7 +97,7 @@ class Marker:
         self._mark(pb.Mark.FAILOVER, None, "Leading", f"Master {self._master} has begun to lead.")
         with ExitStack() as stack:
             stack.callback(self._informers.of(kinds.NODE).subscribe(self._node_changed, replays=False))
-            for kind in ROLLED_OUT:
+            for kind in ROLLOUT_KINDS:
                 stack.callback(self._informers.of(kind).subscribe(self._workload_changed, replays=False))
             while True:
                 try:

@@ -32,7 +32,7 @@ from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.selectors import selector_from_map
 from orchestra.objects.traffic.indexes import LabelIndex
 from orchestra.objects.workloads.rollouts import progress_of
-from orchestra.objects.workloads.scale_to_zero import wakes, waking_replicas
+from orchestra.objects.workloads.scale_to_zero import service_may_sleep, waking_replicas
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.store.informer import Informers, Key
@@ -232,7 +232,7 @@ class ServiceChecks:
         by_family: dict[str, _Endpoints] = {}
         may_sleep = False
         async for found in self._slices.iterate_by_index(BY_SERVICE, "/".join(key)):
-            may_sleep = may_sleep or wakes([found])
+            may_sleep = may_sleep or service_may_sleep([found])
             ready = [
                 it for it in found.endpoints if it.conditions.ready or not it.conditions.HasField("ready")
             ]

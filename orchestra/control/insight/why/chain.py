@@ -29,7 +29,7 @@ from orchestra.objects.pods.placement import NEAREST_NODE, unscheduled_message
 from orchestra.objects.pods.readiness import is_marked_node_lost, readiness_gate_statuses
 from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.pod_owners import WORKLOADS
-from orchestra.objects.workloads.revisions import newest_of, revision_of
+from orchestra.objects.workloads.revisions import current_replica_set, revision_of
 from orchestra.objects.workloads.rollouts import progress_of
 from orchestra.pb import apps, batch, core, storage
 from orchestra.pb import insight_v1_pb2 as pb
@@ -128,7 +128,9 @@ class Chain:
         if part is None:
             await self._pods(pods[obj.metadata.uid], depth + 1)
             return
-        newest = newest_of(obj, parts) if isinstance(obj, apps.Deployment) else health.last_ended(parts)
+        newest = (
+            current_replica_set(obj, parts) if isinstance(obj, apps.Deployment) else health.last_ended(parts)
+        )
         if isinstance(obj, apps.Deployment) and obj.spec.paused:
             step.advice.add(text="Resume it.", commands=[command("rollout resume", Name.of(obj))])
         elif verdict.state == pb.BAD and kind is kinds.DEPLOYMENT and health.updated_pods(obj) is not None:
@@ -230,7 +232,11 @@ def _add_findings(step: pb.Step, findings: Iterable[Finding]) -> None:
 
 
 def _workload_text(obj: WorkloadOrCronJob, verdict: health.Verdict, ready: int) -> str:
-    if isinstance(obj, batch.Job) and verdict.state == pb.BAD and (end := jobs.end_of(obj)) is not None:
+    if (
+        isinstance(obj, batch.Job)
+        and verdict.state == pb.BAD
+        and (end := jobs.finished_condition(obj)) is not None
+    ):
         return f"It has failed. {sentence(end.message or end.reason)}"
     if isinstance(obj, (batch.Job, batch.CronJob)) or verdict.state in (pb.IDLE, pb.LEAVING):
         return f"{verdict.status}."

@@ -189,7 +189,7 @@ def validate_job_update(errors: FieldErrors, new: batch.Job, old: batch.Job) -> 
         if new_fields.get(field) != before.get(field):
             errors.immutable(f"spec.{field}", new_fields.get(field))
     if new_fields.get("completions") != before.get("completions"):
-        if not jobs.is_indexed(new.spec) or jobs.end_of(old):
+        if not jobs.is_indexed(new.spec) or jobs.finished_condition(old):
             errors.immutable("spec.completions", new.spec.completions)
         elif new.spec.completions != new.spec.parallelism:
             errors.invalid(

@@ -24,7 +24,7 @@ from orchestra.objects.kinds import (
 from orchestra.objects.kinds.families import ScalableObject
 from orchestra.objects.times import parse_duration_ns
 from orchestra.objects.validation.violations import FieldErrors
-from orchestra.objects.workloads.scale_to_zero import ASLEEP, SLEEP_AFTER, replicas_in
+from orchestra.objects.workloads.scale_to_zero import ASLEEP, SLEEP_AFTER, parse_replicas
 from orchestra.pb import core
 
 if TYPE_CHECKING:
@@ -54,7 +54,7 @@ def parse_idle_ns(text: str) -> int:
 def validate_sleeping(errors: FieldErrors, obj: ApiObject) -> None:
     """Checks the annotations of a workload that can sleep."""
     annotations = obj.metadata.annotations
-    if ASLEEP in annotations and not replicas_in(annotations[ASLEEP]):
+    if ASLEEP in annotations and not parse_replicas(annotations[ASLEEP]):
         why = "must be the number of replicas with which the workload wakes"
         errors.invalid(f"metadata.annotations[{ASLEEP}]", annotations[ASLEEP], why)
     if SLEEP_AFTER not in annotations:

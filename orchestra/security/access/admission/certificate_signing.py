@@ -5,7 +5,7 @@ from typing import Final
 from weakref import WeakMethod
 
 from orchestra.base.errors import BadRequest
-from orchestra.objects.certificate_requests import applicant_of, client_refusal
+from orchestra.objects.certificate_requests import client_refusal, parse_certificate_request
 from orchestra.objects.kinds import CERTIFICATE_SIGNING_REQUEST
 from orchestra.objects.strategies.certificate_signing_request import (
     CLIENT_SIGNER,
@@ -40,7 +40,7 @@ async def review_request(
     if old is None:
         _name_requester(spec, caller.user)
         if spec.signerName == CLIENT_SIGNER:
-            applicant = applicant_of(spec.request)
+            applicant = parse_certificate_request(spec.request)
             if SUPERUSERS in applicant.groups:
                 return f"use of {CLIENT_SIGNER} signer with {SUPERUSERS} group is not allowed"
             if why := client_refusal(applicant, spec.usages):
@@ -116,7 +116,7 @@ class MasterAuthority:
     async def sign(self, request: CertificateSigningRequest) -> bytes:
         """Records the user, so that it can be revoked, and returns its certificate. Raises: ApiError."""
         try:
-            applicant = applicant_of(request.spec.request)
+            applicant = parse_certificate_request(request.spec.request)
         except ValueError as problem:
             raise BadRequest(f"the request {problem}") from None
         if why := client_refusal(applicant, request.spec.usages):

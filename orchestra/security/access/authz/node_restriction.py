@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.objects import kinds
-from orchestra.objects.certificate_requests import applicant_of
+from orchestra.objects.certificate_requests import parse_certificate_request
 from orchestra.objects.codec.zero_values import same
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import Kind
@@ -216,7 +216,7 @@ def _signing_request_refusal(node: str, request: "certificates.CertificateSignin
     if request.spec.signerName not in _KUBELET_SIGNERS:
         return ""
     try:
-        names = applicant_of(request.spec.request).names
+        names = parse_certificate_request(request.spec.request).names
     except ValueError as problem:
         return f"unable to parse csr: it {problem}"
     return "" if names == (NODE_PREFIX + node,) else f"can only create a node CSR with CN={NODE_PREFIX}{node}"

@@ -10,7 +10,7 @@ from orchestra.aio.rpc.contract import Tls
 from orchestra.aio.waiting import in_thread
 from orchestra.base.addresses import CLUSTER_TLS_NAME, is_loopback
 from orchestra.base.errors import BadRequest, NotSupported, OrchestraError, Unavailable
-from orchestra.objects.aggregation import FRONT_PROXY
+from orchestra.objects.aggregation import FRONT_PROXY_NAME
 from orchestra.pb import identity_v1_pb2 as identity
 from orchestra.pb import trust_v1_pb2 as pb
 from orchestra.security.access.keyring import trust as trusts
@@ -192,7 +192,7 @@ class MasterKeys:
         It is of the oldest authority that counts, because those servers hear of a new one late.
         """
         keys = self._trusted_keys()
-        return Tls(b"", *front_proxy_client(FRONT_PROXY, keys[0])) if keys else None
+        return Tls(b"", *front_proxy_client(FRONT_PROXY_NAME, keys[0])) if keys else None
 
     def _trusted_keys(self) -> list[bytes]:
         held = self.keyring.authority_keys

@@ -64,7 +64,7 @@ class Filter(Generic[ObjectT_co]):
 
     def _required_texts(self) -> Iterator[str]:
         if self.fields is not None:
-            yield from self.fields.texts(self.kind.message)
+            yield from self.fields.required_substrings(self.kind.message)
         if self.labels is not None:
             for key, value in self.labels.exact().items():
                 yield from (value, key)

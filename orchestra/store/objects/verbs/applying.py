@@ -22,10 +22,10 @@ from orchestra.objects.ownership import recording
 from orchestra.objects.ownership.applies import configuration
 from orchestra.objects.ownership.scales import SCALE
 from orchestra.objects.ownership.scopes import Scope
-from orchestra.objects.patches.values import PATCH_BYTES_MAX, is_longer, json_size
+from orchestra.objects.patches.values import PATCH_BYTES_MAX, exceeds_size, json_size
 from orchestra.objects.validation.workload.scale_to_zero import SLEEPING_KINDS
 from orchestra.objects.workloads.scale_to_zero import ASLEEP, STAYS_DOWN, waking_replicas
-from orchestra.objects.workloads.scale_to_zero_updates import asks_for_none
+from orchestra.objects.workloads.scale_to_zero_updates import sets_zero_replicas
 from orchestra.store.objects import scaling
 from orchestra.store.objects.admission.contract import weight_of
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
@@ -120,10 +120,10 @@ class ApplyingWriter(Writer):
         if subresource == "scale":
             scaling.check_scalable(write_options.view or kind, name)
         elif kind.is_built_in:
-            lifecycle.check_has(kind, subresource, name)
+            lifecycle.check_has_subresource(kind, subresource, name)
         scope = self._managers.scope(kind, subresource, write_options)
         # Any size over OFFLOAD_THRESHOLD_BYTES makes the steps run in a thread.
-        size = OFFLOAD_THRESHOLD_BYTES + 1 if is_longer(body, _SHORT_BODY_BYTES) else 0
+        size = OFFLOAD_THRESHOLD_BYTES + 1 if exceeds_size(body, _SHORT_BODY_BYTES) else 0
 
         def parse_manifest() -> dict[str, Any]:
             if not kind.is_built_in:
@@ -199,7 +199,7 @@ def _merge_manifest(
         new, packed_managed_fields = recording.applied(scope, old, config, force=force)
         if view is not None:
             view.check_applied(new, config, scope.subresource)
-        if kind_of(new) in SLEEPING_KINDS and waking_replicas(new) and asks_for_none(config):
+        if kind_of(new) in SLEEPING_KINDS and waking_replicas(new) and sets_zero_replicas(config):
             # Orchestra had scaled this idle workload to zero, and the manifest now asks for zero replicas
             # explicitly. Record that, so that the next request does not start the workload again.
             new.metadata.annotations[ASLEEP] = STAYS_DOWN

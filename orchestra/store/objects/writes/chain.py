@@ -40,7 +40,7 @@ from orchestra.base.errors import (
 from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.codec.wire import count_values
-from orchestra.objects.inline_validation import NeedsTime, quickly
+from orchestra.objects.inline_validation import TooSlowForInline, run_inline
 from orchestra.objects.kinds import Kind, ObjectT
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
@@ -271,10 +271,10 @@ class WriteChain:
         # `quickly` limits the cost of validation, and raises NeedsTime if it has to be repeated in a thread.
         try:
             if is_large:
-                await run_pure_for_kind(request.kind, True, partial(quickly, _validate, request))
+                await run_pure_for_kind(request.kind, True, partial(run_inline, _validate, request))
             else:
-                quickly(_validate, request)
-        except NeedsTime:
+                run_inline(_validate, request)
+        except TooSlowForInline:
             await compute_in_thread(partial(_validate, request), "schemas")
         for plugin in plugins.admitting:
             if is_large:

@@ -159,7 +159,7 @@ class UpdateWrite(WriteRequest[ObjectT_co]):
         if subresource and self.write_options.strict:
             strict.write_metadata(self.obj, wanted.metadata, subresource)
         recording.settle(self.obj, old, self.packed_managed_fields or b"")
-        self.removes = lifecycle.finalizers_done(self.obj)
+        self.removes = lifecycle.is_ready_for_removal(self.obj)
         return bool(self.obj != old)
 
     def violations(self) -> list[Violation]:
@@ -191,7 +191,7 @@ class PhaseChangeWrite(UpdateWrite[ObjectT_co]):
         strategy_of(self.kind).prepare_status_update(self.obj, self.old)
         if self.packed_managed_fields != packing.pack_of(self.old.metadata):
             recording.settle(self.obj, self.old, self.packed_managed_fields or b"")
-        self.removes = lifecycle.finalizers_done(self.obj)
+        self.removes = lifecycle.is_ready_for_removal(self.obj)
         return True
 
 

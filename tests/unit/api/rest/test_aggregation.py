@@ -10,7 +10,7 @@ from orchestra.api.rest.aggregation.proxy import identity_headers
 from orchestra.api.rest.openapi.aggregated import read_foreign
 from orchestra.api.rest.openapi.gnostic import V2Protobuf
 from orchestra.base.errors import BadRequest
-from orchestra.objects.aggregation import BUILT_IN, METRICS, parse_resources
+from orchestra.objects.aggregation import BUILT_IN_PRIORITIES, METRICS_API_SERVICE, parse_resources
 from orchestra.security.auth.model import User
 from tests.aggregated_server import NAME, ROOT, Things, api_service
 
@@ -65,7 +65,7 @@ async def test_every_built_in_version_has_its_priorities(rest):
     served = {f"{each['version']}.{group['name']}" for group in groups for each in group["versions"]}
     # The reviews need a gate.
     others = {"v1.", "v1.authentication.k8s.io", "v1.authorization.k8s.io"}
-    assert served | others == {*BUILT_IN, METRICS, "v1.apiregistration.k8s.io"}
+    assert served | others == {*BUILT_IN_PRIORITIES, METRICS_API_SERVICE, "v1.apiregistration.k8s.io"}
 
 
 async def test_discovery_goes_by_priority(rest, things):
@@ -98,7 +98,7 @@ async def test_a_server_that_hangs_is_waited_for_once(rest, things):
 
 
 async def test_own_metrics_stand_in(rest, things):
-    await add(rest, METRICS, "False")
+    await add(rest, METRICS_API_SERVICE, "False")
     assert [each["resource"] for each in (await versions(rest, "metrics.k8s.io"))[0]["resources"]] == [
         "nodes",
         "pods",

@@ -6,7 +6,7 @@ import re
 import pytest
 
 from orchestra.objects.generic.validation import validate_create, validate_update, warnings_of
-from orchestra.objects.inline_validation import NeedsTime, quickly
+from orchestra.objects.inline_validation import TooSlowForInline, run_inline
 from tests.unit.objects.schemas.making import TEXT, definition_of, having, list_of, ruled, table
 
 START = r"spec\.versions\[0\](\.schema\.openAPIV3Schema)?"
@@ -33,10 +33,10 @@ def test_an_update_checks_only_the_schemas_that_it_changes():
     large = having(**{f"field{number}": TEXT for number in range(2000)})
     old, new = definition_of(large), definition_of(large)
     new.spec.names.shortNames.append("w")
-    assert quickly(lambda: validate_update(new, old)) == []
+    assert run_inline(lambda: validate_update(new, old)) == []
     new.spec.versions[0].schema.openAPIV3Schema.properties["more"].type = "text"
-    with pytest.raises(NeedsTime):
-        quickly(lambda: validate_update(new, old))
+    with pytest.raises(TooSlowForInline):
+        run_inline(lambda: validate_update(new, old))
     assert "Unsupported value" in str(*validate_update(new, old))
 
 

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.base.errors import TooLarge
-from orchestra.objects.inline_validation import NeedsTime, quickly
+from orchestra.objects.inline_validation import TooSlowForInline, run_inline
 from orchestra.objects.schemas.faults import FAULTS_MAX
 from orchestra.objects.schemas.field_paths import follow
 from orchestra.objects.schemas.formats import format_check
@@ -120,8 +120,8 @@ def test_equal_subtrees_are_one_node():
 )
 def test_work_that_schema_and_object_multiply_is_refused(field, value):
     schema = schema_of(having(spec=field))
-    with pytest.raises(NeedsTime):
-        quickly(lambda: schema.validate({"spec": value}))
+    with pytest.raises(TooSlowForInline):
+        run_inline(lambda: schema.validate({"spec": value}))
     [violation] = schema.validate({"spec": value})
     assert "takes more than 2000000 steps" in violation.message
 
@@ -129,15 +129,15 @@ def test_work_that_schema_and_object_multiply_is_refused(field, value):
 def test_large_sets_and_enums_need_no_thread():
     names = [f"name-{number}" for number in range(20_000)]
     schema = schema_of(having(spec=list_of(TEXT | {"enum": names}, **{"x-kubernetes-list-type": "set"})))
-    unsupported, repeated = quickly(lambda: schema.validate({"spec": [*names, "name-7", "other"]}))
+    unsupported, repeated = run_inline(lambda: schema.validate({"spec": [*names, "name-7", "other"]}))
     assert str(repeated) == 'spec[20000]: Duplicate value: "name-7"'
     assert unsupported.message.endswith('"name-99", …')
 
 
 def test_a_costly_rule_needs_time_and_then_meets_the_limit_of_kubernetes():
     schema = schema_of(having(spec=ruled(list_of(NUMBER), "self.all(a, self.all(b, a == b))", "false")))
-    with pytest.raises(NeedsTime):
-        quickly(lambda: schema.validate({"spec": [1] * 150}))
+    with pytest.raises(TooSlowForInline):
+        run_inline(lambda: schema.validate({"spec": [1] * 150}))
     assert [one.message for one in schema.validate({"spec": [1] * 150})] == [
         'Invalid value: "array": failed rule: false'
     ]

@@ -90,7 +90,7 @@ def is_active(cron: batch.CronJob, job: batch.Job) -> bool:
 
     As in Kubernetes, a Job that a person has started does not, unless the status lists it already.
     """
-    if jobs.end_of(job) is not None:
+    if jobs.finished_condition(job) is not None:
         return False
     return bool(scheduled_at(job)) or any(each.uid == job.metadata.uid for each in cron.status.active)
 

@@ -52,7 +52,7 @@ def _failure(spec: batch.JobSpec, tally: Tally, active: Sequence[core.Pod]) -> t
 def _success(spec: batch.JobSpec, tally: Tally, active: Sequence[core.Pod]) -> tuple[str, str] | None:
     for number, rule in enumerate(spec.successPolicy.rules):
         named = Indexes.parse(rule.succeededIndexes)
-        have = named.shared(tally.completed_indexes) if named else tally.succeeded
+        have = named.overlap_count(tally.completed_indexes) if named else tally.succeeded
         if have >= (rule.succeededCount if rule.HasField("succeededCount") else len(named)):
             return "SuccessPolicy", f"Matched rules at index {number}"
     if tally.succeeded >= (spec.completions if spec.HasField("completions") else 1) and not active:

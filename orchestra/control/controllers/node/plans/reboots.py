@@ -141,7 +141,7 @@ def _advance(cluster: Cluster, node: core.Node, reboot: Reboot) -> Step:
 
 def _lacking(cluster: Cluster, reboot: Reboot) -> list[Workload]:
     workloads = ((cluster.workload(uid), before) for uid, before in reboot.ready.items())
-    return [workload for workload, before in workloads if workload and workload.lacks(before)]
+    return [workload for workload, before in workloads if workload and workload.has_fewer_ready_pods(before)]
 
 
 def _drain(cluster: Cluster, node: core.Node, reboot: Reboot) -> Step:
@@ -154,7 +154,7 @@ def _drain(cluster: Cluster, node: core.Node, reboot: Reboot) -> Step:
     # A pod that was created after the cordon ignores it, and would come back after each eviction.
     pods = [p for p in _movable(cluster, node) if p.metadata.creationTimestamp.seconds <= reboot.since + 1]
     evict, waits = evictions(cluster.workload, pods)
-    waits += [workload.coming for workload in _lacking(cluster, reboot) if workload.coming]
+    waits += [workload.pending_message for workload in _lacking(cluster, reboot) if workload.pending_message]
     if pods or waits:
         return Step(node, replace(reboot, message=waits[0] if waits else "its pods are stopping"), evict)
     owed = awaited_copies(cluster.volumes(), name_of(node), cluster.pods_on(name_of(node)))
@@ -175,7 +175,7 @@ def evictions(
     waits = []
     for pod in sorted(pods, key=lambda pod: (not is_healthy(pod), name_of(pod))):
         workload = workload_of(_uid(pod))
-        if workload and (why := workload.why_kept(pod)):
+        if workload and (why := workload.why_not_to_evict(pod)):
             waits.append(f"pod {name_of(pod)} has to wait: {why}")
         elif not is_deleting(pod):
             chosen.setdefault(_uid(pod) if workload and is_healthy(pod) else pod.metadata.uid, pod)
@@ -195,7 +195,10 @@ def _reboot(cluster: Cluster, node: core.Node, reboot: Reboot) -> Step:
 def _return(cluster: Cluster, node: core.Node, reboot: Reboot) -> Step:
     waits = [_absence(cluster, node, reboot)]
     # Pods that are tied to the node cannot return while a person's cordon stays.
-    waits += [w.coming or ("" if node.spec.unschedulable else w.stuck) for w in _lacking(cluster, reboot)]
+    waits += [
+        w.pending_message or ("" if node.spec.unschedulable else w.unschedulable_message)
+        for w in _lacking(cluster, reboot)
+    ]
     if any(map(cluster.is_daemon_set, reboot.ready.keys() - _ready_daemons(cluster, node))):
         waits.append("the pod of a DaemonSet is not ready yet")
     why = next(filter(None, waits), "")

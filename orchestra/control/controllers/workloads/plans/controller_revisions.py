@@ -5,7 +5,12 @@ from itertools import count
 
 from orchestra.control.controllers.plans.ownership import controller_reference
 from orchestra.control.controllers.workloads.plans.deployment_revisions import CHANGE_CAUSE, template_hash
-from orchestra.objects.workloads.controller_revisions import REVISION_LABEL, data_of, hash_of, template_in
+from orchestra.objects.workloads.controller_revisions import (
+    REVISION_LABEL,
+    hash_of,
+    revision_data,
+    template_in,
+)
 from orchestra.objects.workloads.templates import same_template
 from orchestra.pb import apps, core
 
@@ -22,7 +27,7 @@ def present(
     The revision has no uid if it has yet to be created. `history` lists the revisions, oldest first.
     `is_taken` tells whether a name is in use.
     """
-    data = data_of(owner.spec.template)
+    data = revision_data(owner.spec.template)
     found = next((r for r in reversed(history) if r.data == data or _holds(r, owner.spec.template)), None)
     revision = apps.ControllerRevision()
     revision.CopyFrom(found if found is not None else _new(owner, is_taken))
@@ -46,7 +51,7 @@ def _new(
     prefix = owner.metadata.name[:_PREFIX_LENGTH_MAX].rstrip(".")
     hashes = (template_hash(template, collisions) for collisions in count())
     free = next(each for each in hashes if not is_taken(f"{prefix}-{each}"))
-    revision = apps.ControllerRevision(data=data_of(template))
+    revision = apps.ControllerRevision(data=revision_data(template))
     metadata = revision.metadata
     metadata.namespace = owner.metadata.namespace
     metadata.name = f"{prefix}-{free}"

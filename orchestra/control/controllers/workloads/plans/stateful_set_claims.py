@@ -38,7 +38,8 @@ def owners_of(
     """Returns the owners that a claim is to have under the set's retention policy.
 
     `pod` is the pod with the claim's ordinal, if it exists. Owners other than the set and that pod stay.
-    `is_waiting` means that an ordered set has not arrived at the pod. Its claim then gets no owner with which
+    `are_connections_held` means that an ordered set has not arrived at the pod. Its claim then gets no owner
+    with which
     it would be deleted sooner: it survives, for example, the pod's eviction during a stalled scale-down.
     """
     present = list(claim.metadata.ownerReferences)

@@ -16,7 +16,7 @@ from orchestra.base.errors import ApiError, BadRequest, Invalid
 from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.patches import json_patch
-from orchestra.objects.patches.values import is_longer
+from orchestra.objects.patches.values import exceeds_size
 from orchestra.objects.syntax.json_values import check_tree
 from orchestra.store.objects.admission.attributes import Attributes, Json
 from orchestra.store.objects.admission.contract import run_pure
@@ -115,7 +115,7 @@ class WebhookReviewer(Reviewer):
             raise internal_error(f'admission webhook "{hook.name}" {why}')
         is_long = (
             attributes.is_large
-            or is_longer(operations, OFFLOAD_THRESHOLD_BYTES)
+            or exceeds_size(operations, OFFLOAD_THRESHOLD_BYTES)
             or any(each.get("op") == "copy" for each in operations)
         )
 

@@ -9,7 +9,7 @@ from orchestra.objects.cel import patterns
 from orchestra.objects.expressions.compiling import Source, compiled
 from orchestra.objects.generic.defaults import with_defaults
 from orchestra.objects.generic.validation import validate_create
-from orchestra.objects.inline_validation import NeedsTime, quickly
+from orchestra.objects.inline_validation import TooSlowForInline, run_inline
 from orchestra.objects.schemas.nodes import compile_node
 from tests.unit.api.rest.custom.widgets import APPLY, MERGE, good, path, widget
 from tests.unit.objects.custom.samples import crd, custom, definition, manifest, version
@@ -97,8 +97,8 @@ def test_compiled_sources_are_remembered_up_to_a_size_in_all():
 def test_the_loop_compiles_no_large_pattern():
     schema = schema_of(having(a={**TEXT, "pattern": f"{LARGE}new"}))
     before = patterns._large.cache_info()
-    with pytest.raises(NeedsTime):
-        quickly(schema.validate, {"a": "anew"})
+    with pytest.raises(TooSlowForInline):
+        run_inline(schema.validate, {"a": "anew"})
     assert patterns._large.cache_info() == before
     assert schema.validate({"a": "anew"}) == []
 

@@ -11,7 +11,7 @@ from orchestra.control.controllers.aggregation.plans import (
     set_verdict,
     verdict_without_asking,
 )
-from orchestra.objects.aggregation import BUILT_IN, availability, is_available
+from orchestra.objects.aggregation import BUILT_IN_PRIORITIES, available_condition, is_available
 from orchestra.objects.kinds import API_SERVICE, CONFIG_MAP, NAMESPACE
 from orchestra.pb import core, discovery, meta
 from orchestra.store.objects.extension_client import FailureCause, RemoteError
@@ -23,7 +23,7 @@ REFUSED = RemoteError(FailureCause.REFUSED, "dial tcp 10.0.0.1:443: connect: con
 
 async def until_reason(world, reason: str):
     return await world.until(
-        API_SERVICE, "", NAME, lambda api: getattr(availability(api), "reason", "") == reason
+        API_SERVICE, "", NAME, lambda api: getattr(available_condition(api), "reason", "") == reason
     )
 
 
@@ -77,7 +77,7 @@ async def test_the_condition_follows_the_server_and_is_written_only_then(world):
         things.failure = failure
         await asyncio.sleep(30)
         api = await until_reason(world, reason)
-        assert availability(api).message.endswith(str(failure or "all checks passed"))
+        assert available_condition(api).message.endswith(str(failure or "all checks passed"))
         revision = await world.settle()
         await asyncio.sleep(60)
         assert world.store.revision == revision
@@ -93,7 +93,9 @@ async def test_built_in_groups_have_local_ones(settings):
     await world.until(API_SERVICE, "", "v1.apps", is_available)
     await world.objects.delete(API_SERVICE, "", "v1.apps")
     await asyncio.sleep(1)
-    assert {each.metadata.name for each in (await world.objects.list(API_SERVICE)).items} == set(BUILT_IN)
+    assert {each.metadata.name for each in (await world.objects.list(API_SERVICE)).items} == set(
+        BUILT_IN_PRIORITIES
+    )
     await world.stop()
 
 

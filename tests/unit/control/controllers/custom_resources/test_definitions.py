@@ -7,7 +7,7 @@ import pytest
 
 from orchestra.base.errors import Forbidden, InternalError, Invalid, NotFound, TooManyRequests
 from orchestra.objects.codec import from_json
-from orchestra.objects.definition_status import CLEANUP, ESTABLISHED, holds
+from orchestra.objects.definition_status import CLEANUP_FINALIZER, ESTABLISHED, is_condition_true
 from orchestra.objects.kinds import (
     CONFIG_MAP,
     NAMESPACE,
@@ -35,7 +35,7 @@ RELEASE = b'{"metadata":{"finalizers":null}}'
 async def established(world, definition=None):
     """Returns the form in which the objects are stored."""
     name = (await world.objects.create(definition or crd())).metadata.name
-    stored = await world.until(CRD, "", name, lambda now: holds(now, ESTABLISHED))
+    stored = await world.until(CRD, "", name, lambda now: is_condition_true(now, ESTABLISHED))
     await world.objects.defined.catch_up()
     return world.objects.kinds.definition(world.objects.defined.kind_of(stored)).storage
 
@@ -85,7 +85,7 @@ async def test_names_go_to_one_definition_and_pass_on_when_it_is_deleted(world):
 async def test_of_many_definitions_with_one_kind_one_is_established(world):
     await asyncio.gather(*(world.objects.create(crd(plural=f"w{each}")) for each in range(8)))
     await world.settle()
-    assert sum(holds(each, ESTABLISHED) for each in (await world.objects.list(CRD)).items) == 1
+    assert sum(is_condition_true(each, ESTABLISHED) for each in (await world.objects.list(CRD)).items) == 1
 
 
 async def test_a_served_kind_keeps_its_short_names_while_new_ones_conflict(world):
@@ -155,7 +155,7 @@ async def test_a_master_that_lags_creates_nothing_for_a_deleted_definition(world
     held.metadata.finalizers.append("example.com/hold")
     await world.objects.create(held)
     deleted, _ = await world.objects.delete(CRD, "", NAME)
-    assert (deleted.metadata.finalizers, deleted.metadata.generation) == ([CLEANUP], 1)
+    assert (deleted.metadata.finalizers, deleted.metadata.generation) == ([CLEANUP_FINALIZER], 1)
     with pytest.raises(Forbidden, match="create not allowed while custom resource definition is terminating"):
         await lagging.create(custom(form, "late"))
     assert (await conditions(world))["Terminating"][:2] == ("True", "InstanceDeletionInProgress")

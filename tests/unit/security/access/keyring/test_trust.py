@@ -7,7 +7,7 @@ import pytest
 from orchestra.aio.rpc.contract import Tls
 from orchestra.aio.rpc.http2.certificates import client_context, server_context
 from orchestra.base.addresses import CLUSTER_TLS_NAME
-from orchestra.objects.aggregation import FRONT_PROXY
+from orchestra.objects.aggregation import FRONT_PROXY_NAME
 from orchestra.objects.copying import copy_of
 from orchestra.pb import trust_v1_pb2 as pb
 from orchestra.security.access.keyring import trust as trusts
@@ -97,7 +97,7 @@ def test_the_front_proxy_has_an_authority_of_its_own_which_follows_a_rotation():
     old, proxy = first.front_proxy_authorities(), second.front_proxy_client()
     front_proxy_authority.cache_clear()
     assert second.front_proxy_authorities() == old
-    namesake = Tls(b"", first.certificate(FRONT_PROXY, public_key_of(key)).certificate, key)
+    namesake = Tls(b"", first.certificate(FRONT_PROXY_NAME, public_key_of(key)).certificate, key)
     assert (is_taken(proxy, old), is_taken(namesake, old)) == (True, False)
     assert not is_taken(proxy, first.certificate().authorities)
 

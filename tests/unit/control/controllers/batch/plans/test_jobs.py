@@ -60,13 +60,17 @@ def test_pods_are_counted_once_although_steps_are_cut_short() -> None:
     job = stored(JOB, completions=STEP_MAX + 1)
     pods = pods_of(job, "Failed", *["Succeeded"] * (STEP_MAX + 1))
     for let_go in (0, 7, 0, STEP_MAX, 0):
-        assert jobs.end_of(job) is None
+        assert jobs.finished_condition(job) is None
         step = plan(job, pods, Streak(), NOW)
         assert len(step.untrack) <= STEP_MAX
         job.status.CopyFrom(step.status)
         for pod in step.untrack[:let_go]:
             untrack(pod)
-    assert (job.status.succeeded, job.status.failed, jobs.end_of(job).type) == (STEP_MAX + 1, 1, "Complete")
+    assert (job.status.succeeded, job.status.failed, jobs.finished_condition(job).type) == (
+        STEP_MAX + 1,
+        1,
+        "Complete",
+    )
 
 
 def test_the_wait_doubles_with_each_round_of_failures_until_a_success() -> None:

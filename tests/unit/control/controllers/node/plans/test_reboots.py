@@ -76,7 +76,7 @@ def test_steps(stage, places, record, after, evicted) -> None:
 def test_the_last_ready_pod_outwaits_a_back_off() -> None:
     owner, (last, _) = workload("web", "aa")
     owner.status.conditions.add(type="ReplicaFailure", reason="BackOff", message="Back-off creating pods")
-    assert Workload(owner, [last]).why_kept(last)
+    assert Workload(owner, [last]).why_not_to_evict(last)
 
 
 def test_a_failure_halts_the_others() -> None:
