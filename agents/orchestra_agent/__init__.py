@@ -1,12 +1,16 @@
-"""The agent of a node: runs pods as local processes, proxies node ports, and reports to the master.
+"""The agent that runs on each node, Orchestra's counterpart of the kubelet and kube-proxy.
 
-Must not import the store, controllers or the API server: it has to stay small enough for a Raspberry Pi.
-Restarts, probes and stopping work without a master.
+It runs the node's pods, implements Services, and reports to the leading master. Restarts, probes and stopping
+of pods work without a master. Start reading at `agent.py`.
+
+This package must not import a master's code, such as the controllers or the API server, because the agent has
+to stay small enough for a Raspberry Pi.
 """
 
 import sys
 
 # Importing `orchestra` installs the hook that finds modules by their released paths (see `orchestra.moved`).
-# The spawner runs with -S, and must import nothing but the standard library.
+# The spawner, the small parent process of all containers, is in this package too. It runs with `python -S`,
+# and must import nothing but the standard library.
 if not sys.flags.no_site:
     import orchestra  # noqa: F401

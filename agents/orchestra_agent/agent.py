@@ -1,4 +1,10 @@
-"""The agent of one node: takes over its pods, runs its parts, and stops them."""
+"""Runs the agent of one node: takes over the running pods, starts all background tasks, and shuts down.
+
+`main.py` calls `Agent.run`. The agent's components are created and connected in `daemon/parts.py`.
+
+Containers are children of the spawner, a separate process that outlives the agent. So a restarted agent takes
+over the pods of the previous one. The agent talks to the leading master through one gRPC stream, its session.
+"""
 
 import asyncio
 from functools import partial
@@ -33,22 +39,24 @@ _LINGER_SECONDS = 15.0
 
 
 class Agent:
-    """One node. `run` serves until it is cancelled or stopped."""
+    """The agent of one node. `ready` is set once `run` has started all tasks."""
 
     def __init__(self, settings: AgentSettings, clock: Clock | None = None) -> None:
         self.parts = Parts(settings, clock or SystemClock(), MasterHandler)
         self.ready = asyncio.Event()
 
     async def run(self, stop: asyncio.Event, live: LiveSettings[AgentSettings] | None = None) -> None:
-        """Opens the runtime, takes over running pods, and serves until `stop` is set.
+        """Connects to the spawner, takes over running pods, and serves until `stop` is set.
 
+        live: supplies new settings when the configuration is reloaded.
         Raises: RuntimeFailure when containers cannot be run here, RuntimeLost when the spawner dies.
         """
         parts = self.parts
         settings = parts.settings
         settings.data_dir.mkdir(parents=True, exist_ok=True)
         thaw_abandoned(settings.data_dir / LOCK_FILE)
-        mended = await asyncio.to_thread(move_damaged_files, settings.data_dir)
+        damage_messages = await asyncio.to_thread(move_damaged_files, settings.data_dir)
+        # How long containers outlive a killed agent. A negative value means without a limit.
         linger_s = settings.linger_seconds
         if linger_s is None:
             linger_s = _LINGER_SECONDS if settings.stop_pods_on_exit else -1.0
@@ -73,7 +81,8 @@ class Agent:
             parts.fallback.restore(stored.loopback, idle=idle)
             network = parts.network
             await network.open(stored.network, stored.policies, has_pods=bool(recovered.sandboxes))
-            # Without stored routes, a sync would close the earlier agent's sockets.
+            # Without the stored Services, a sync would close the node ports that the previous agent left
+            # open.
             if stored.routes:
                 await parts.proxy.sync()
             await parts.allocatable.enforce(runtime)
@@ -85,7 +94,7 @@ class Agent:
                     await recover_pods(recovered, parts.context, parts.registry)
                 await parts.orders.fail_stranded()
                 network.start(parts.supervisor, parts.session.synced)
-                for message in (*mended, *stored.damaged):
+                for message in (*damage_messages, *stored.damaged):
                     parts.reporter.record(
                         None, instructions.RecordEvent("Warning", "DamagedFile", message, "")
                     )
@@ -100,7 +109,8 @@ class Agent:
                 death_notice = self._death_notice(linger_s)
                 parts.supervisor.start("death-notice", death_notice.run)
                 parts.supervisor.start("name", self._stop_if_displaced)
-                # Before the session, because a master already has their mirrors.
+                # Load the static pods before the session starts. Otherwise the agent would remove their
+                # mirror pods when the master sends them.
                 await parts.static.sync()
                 parts.supervisor.start("static", parts.static.run)
                 parts.supervisor.start("session", parts.session.run)
@@ -112,9 +122,9 @@ class Agent:
                 )
                 parts.supervisor.start("volumes", parts.keeper.run)
                 parts.supervisor.start("disks", parts.disks.run)
-                parts.supervisor.start("held-volumes", parts.held.run)
-                parts.supervisor.start("bridge", parts.orders.run)
-                parts.supervisor.start("sleepers", parts.sleep.run)
+                parts.supervisor.start("known-volumes", parts.held.run)
+                parts.supervisor.start("restore-grace", parts.orders.run)
+                parts.supervisor.start("scale-to-zero", parts.sleep.run)
                 parts.supervisor.start("pressure", parts.evictions.run)
                 if settings.reboot_command:
                     parts.supervisor.start("reboots", parts.rebooter.run)
@@ -128,7 +138,7 @@ class Agent:
                     with (live or LiveSettings(settings)).subscribe(self._reconfigure):
                         await self._wait_for_stop(stop, has_pods=bool(stored.pods))
                 except RuntimeLost:
-                    # The next agent starts the pods here again: the master need not replace them.
+                    # The next agent restarts the pods on this node, so the master need not replace them.
                     await parts.session.say_goodbye(restarting_s=RESTART_SECONDS)
                     raise
                 parts.store.save_routes(parts.proxy.catalog.dump)
@@ -154,19 +164,21 @@ class Agent:
             parts.ports.close()
 
     def _reconfigure(self, settings: AgentSettings) -> None:
+        """Applies the settings that can change while the agent runs."""
         parts = self.parts
         if settings.labels != parts.settings.labels:
-            # Only a registration carries labels.
+            # The node's labels are sent only at the start of a session.
             parts.session.replace_stream()
         parts.settings = parts.context.settings = parts.status.settings = settings
         parts.images.registries = settings.registries
         parts.images.eviction = settings.eviction
 
     def _close(self) -> None:
-        """Starts no more pods, and reports no pod that stops only because the agent does."""
+        """Stops starting and reporting pods, so that pods which stop with the agent do not look failed."""
         self.parts.reporter.is_stopping = self.parts.orders.closed = True
 
     def _death_notice(self, linger_s: float) -> DeathNoticeUpdater:
+        """Prepares the spawner's call that tells the master that the agent died but its pods still run."""
         parts = self.parts
         awaited_s = RESTART_SECONDS if linger_s < 0 else min(RESTART_SECONDS, int(linger_s))
         vouch = wire.VouchRequest(
@@ -175,7 +187,10 @@ class Agent:
         return DeathNoticeUpdater(parts.session, parts.runtime, vouch, parts.identity.tls_files)
 
     async def _follow_address(self, former: str) -> None:
-        """Tells the other parts of a new node address. Endless. former: the address of the previous agent."""
+        """Notifies the other components whenever the node's IP address changes. Never returns.
+
+        former: the address that the previous agent stored, or "".
+        """
         parts = self.parts
         if former and former != parts.address.value:
             await parts.address_change.address_changed(former)
@@ -203,7 +218,7 @@ class Agent:
             await registration.wait_for_change(seen)
 
     async def _wait_for_stop(self, stop: asyncio.Event, *, has_pods: bool) -> None:
-        """Returns once `stop` is set. Raises the error of a part that failed for good."""
+        """Returns once `stop` is set. Raises the error of a background task that has failed permanently."""
         try:
             await first_of(
                 stop.wait(),
@@ -221,6 +236,7 @@ class Agent:
         await serve(settings.name, settings.metrics_listen, parts.pod_meter.runtime, parts.registry)
 
     async def _handle_exits(self) -> None:
+        """Passes the exit of each container from the spawner to the worker of its pod."""
         parts = self.parts
         async for exit_ in parts.runtime.exits():
             worker = parts.registry.get(exit_.pod)

@@ -1,4 +1,8 @@
-"""The entry point of the agent's process: runs an agent."""
+"""The entry point of the agent's process, which `orchestra agent` calls.
+
+It prepares the process, locks the data directory, and runs an `Agent`. If the spawner (the separate parent
+process of all containers) dies, it starts a new `Agent` in the same process.
+"""
 
 import asyncio
 import contextlib
@@ -23,13 +27,13 @@ async def run_agent(
 ) -> None:
     """Runs an agent until `stop` is set, and restarts it when its spawner dies.
 
-    live: the settings, if they may change.
+    live: supplies new settings when the configuration is reloaded.
     Raises: RuntimeFailure when this machine cannot run containers as the settings ask, OrchestraError when
     another agent uses the data directory.
     """
     # So that containers of any user can read their files, whatever umask the agent was started with.
     os.umask(FILES_UMASK)
-    # A connection through the node-port proxy needs two descriptors.
+    # Each connection through the userspace proxy for node ports needs two file descriptors.
     raise_open_files_limit()
     memory.limit_arenas()
     memory.lower_oom_score()
@@ -45,7 +49,7 @@ async def _restart_until_stopped(live: LiveSettings[AgentSettings], stop: asynci
         try:
             await Agent(live.value).run(stop, live)
         except RuntimeLost as error:
-            # The containers died with it. The next agent starts the pods again.
+            # The containers died with the spawner. The next agent starts the pods again.
             log.error("the spawner died: restarting the agent", error)
         else:
             return

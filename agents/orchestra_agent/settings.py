@@ -1,4 +1,4 @@
-"""The settings of an agent."""
+"""The settings of a node's agent. The command `orchestra agent` builds them from its flags."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import field
@@ -14,72 +14,79 @@ PORT_RANGE_DEFAULT = (20_000, 29_999)
 
 @dataclass(frozen=True, slots=True)
 class AgentSettings:
-    """The settings of one agent.
+    """The settings of one agent."""
 
-    masters: HOST:PORT of each known master.
-    joins_locally: without a join string, ask masters on this machine for a certificate before registering.
-    address: where this node's pods and node ports answer; "" for the source address towards the masters.
-    capacity: overrides measured values, as in `{"cpu": "4", "memory": "8Gi", "pods": "110"}`.
-    reserved: the part of the capacity that pods cannot have, as in `{"cpu": "500m", "memory": "1Gi"}`.
-    runtime: `namespaces`, `host`, or `auto`, which tries namespaces first.
-    network: `auto`, `vxlan` or `host`, as the flag --network.
-    port_range: for pods on the node's network. It has to be outside the kernel's ephemeral range.
-    stop_pods_on_exit: SIGTERM and SIGINT stop the pods too. Otherwise they keep running, and the next agent
-    of this data directory takes them over.
-    exit_grace_seconds: the longest grace period of a pod then.
-    shutdown_seconds: for stopping all pods when the machine shuts down. Critical pods stop last and have
-    shutdown_critical_seconds of it.
-    reboot_command: reboots the machine when the masters order it; empty if this agent may not.
-    linger_seconds: how long containers outlive a killed agent; negative for any time. None: 15 s with
-    stop_pods_on_exit, otherwise any time.
-    working_directory: of containers without one; "" for a private directory of the container.
-    backoff_*: of crash loops, with Kubernetes' defaults.
-    manifest_dir: the folder of static pods; None for `manifests` in the data directory.
-    master_wait_seconds: how long a booted node waits for a master before it starts its stored pods.
-    log_bytes_max, log_files_max: of each container; five files of 10 MiB.
-    node_log_dir: where log shippers find containers' logs; None keeps them in the pods' directories.
-    metrics_listen: HOST:PORT for Prometheus; "" for no metrics, whose code is not imported then.
-    health_port: where load balancers ask whether the node serves Services; 0 for nowhere.
-    pod_pids_max: processes and threads of one pod; 0 for no limit.
-    eviction: pressure thresholds, as in `{Signal.MEMORY: "100Mi"}`; the defaults are in node/pressure.py
-    pressure_interval_seconds: between two checks. pressure_transition_seconds: how long a pressure condition
-    outlasts its cause.
-    proxy_ports: the ports of the node at which the proxy serves those of routes, as in `{80: 8000}`.
-    """
-
+    # The name of the Node object.
     name: str
+    # HOST:PORT of each known master.
     masters: Sequence[str]
     data_dir: Path
+    # The node's IP address. With "", the agent uses the source address of its route to the masters.
     address: str = "127.0.0.1"
+    # Overrides measured values, as in `{"cpu": "4", "memory": "8Gi", "pods": "110"}`.
     capacity: Mapping[str, str] = field(default_factory=dict)
+    # The part of the capacity that is not allocatable to pods, as in `{"cpu": "500m", "memory": "1Gi"}`.
     reserved: Mapping[str, str] = field(default_factory=dict)
     labels: Mapping[str, str] = field(default_factory=dict)
+    # How containers are isolated: `namespaces` (Linux namespaces), `host` (plain processes), or `auto`, which
+    # tries namespaces first.
     runtime: str = "auto"
+    # The token and the hash of the cluster's certificate authority with which the node requests its
+    # certificate.
     join: JoinString | None = None
+    # Whether a node without `join` requests its certificate from masters on this machine before it registers.
     joins_locally: bool = False
+    # The ports that the agent assigns to pods on the node's network. It has to be outside the kernel's
+    # ephemeral range.
     port_range: tuple[int, int] = PORT_RANGE_DEFAULT
+    # Whether SIGTERM and SIGINT stop the pods too. Otherwise the pods keep running, and the next agent with
+    # this data directory takes them over.
     stop_pods_on_exit: bool = False
+    # The longest grace period of a pod that stops because of `stop_pods_on_exit`.
     exit_grace_seconds: float = 3.0
+    # The time for stopping all pods when the machine shuts down.
     shutdown_seconds: float = 60.0
+    # The part of `shutdown_seconds` that is reserved for critical pods, which stop last.
     shutdown_critical_seconds: float = 10.0
+    # How long containers outlive a killed agent; a negative value means without a limit. None means 15 s with
+    # `stop_pods_on_exit`, and otherwise no limit.
     linger_seconds: float | None = None
+    # The working directory of containers that specify none. With "", each gets a private directory.
     working_directory: str = ""
+    # The back-off between restarts of a crashing container, with Kubernetes' defaults.
     backoff_initial_ms: int = 10_000
     backoff_max_ms: int = 300_000
     backoff_reset_ms: int = 600_000
+    # The folder of static pods. None means `manifests` in the data directory.
     manifest_dir: Path | None = None
+    # How long a booted node waits for a master before it starts the pods that it has stored on its disk.
     master_wait_seconds: float = 5.0
+    # Log rotation for each container: five files of 10 MiB.
     log_bytes_max: int = 10 << 20
     log_files_max: int = 5
+    # Where log shippers find containers' logs. None keeps the logs in the pods' directories.
     node_log_dir: Path | None = None
+    # HOST:PORT at which to serve Prometheus metrics. With "", the code for metrics is not even imported.
     metrics_listen: str = ""
+    # The limit on the processes and threads of one pod, or 0 for no limit.
     pod_pids_max: int = 4096
+    # Eviction thresholds, as in `{Signal.MEMORY: "100Mi"}`. The defaults are in node/pressure.py.
     eviction: Mapping[Signal, str] = field(default_factory=dict)
+    # The interval between checks of those thresholds.
     pressure_interval_seconds: float = 5.0
+    # How long a pressure condition stays on the Node after its cause has ended.
     pressure_transition_seconds: float = 300.0
+    # The flag --network: `auto`, `vxlan` (always tunnel between nodes) or `host` (pods share the node's
+    # network).
     network: str = "auto"
+    # The command that reboots the machine when the masters request it. If it is empty, the agent never
+    # reboots.
     reboot_command: Sequence[str] = ()
+    # If true, no images are pulled, and containers run the machine's own programs.
     ignores_images: bool = False
+    # The file that configures access to image registries.
     registries: Path = Path("/etc/orchestra/registries.yaml")
+    # Maps a port of Ingresses and Gateway routes to the port of the node that serves it, as in `{80: 8000}`.
     proxy_ports: Mapping[int, int] = field(default_factory=dict)
+    # The port at which load balancers check whether the node serves Services, or 0 for none.
     health_port: int = 0

@@ -1,6 +1,7 @@
-"""Cleans up after an agent that was killed: its spawner, its containers and its network.
+"""Cleans up after an agent that was killed: stops its containers and removes its network configuration.
 
-`orchestra up` and `orchestra agent --reset` call it. It does not import the agent itself.
+The containers are children of the spawner, a separate process that outlives the agent, so that is stopped
+too. `orchestra up` and `orchestra agent --reset` call this module, which does not import the agent itself.
 """
 
 import asyncio
@@ -15,10 +16,11 @@ from orchestra_agent.volumes.freezer import LOCK_FILE, thaw_abandoned
 
 
 async def stop_leftovers(data_dir: Path) -> int:
-    """Ends the spawner, containers and network that a killed agent left.
+    """Stops the spawner and the containers that a killed agent left running, and removes the node's network.
 
     Returns how many processes it killed. Raises: OrchestraError.
     """
+    # The agent may have died while it had frozen containers to copy their volume.
     thaw_abandoned(data_dir / LOCK_FILE)
     connection = await LocalRuntime.connect(data_dir)
     if connection is not None:
@@ -32,6 +34,7 @@ def remove_network(data_dir: Path) -> None:
     """Removes a node's devices, routes and nftables rules. Blocks. Raises: OrchestraError."""
     files = SpawnerFiles(data_dir)
     try:
+        # The names of the devices and tables derive from the node's tag, a number that these files store.
         if files.tag.exists() or files.tag_copy.exists():
             devices.remove(KernelNames(files.node_tag()))
     except OSError as error:

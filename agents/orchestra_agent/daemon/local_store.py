@@ -1,7 +1,11 @@
-"""The node's local copy of its pods, their ConfigMaps and Secrets, Services, and its network.
+"""The agent's on-disk copy of its pods, their ConfigMaps and Secrets, the Services, and the node's network.
 
-A node that boots without a master starts from it. Files are written atomically and only when something
-lasting has changed, to spare SD cards. The folder has mode 0700, because Secrets are in it.
+A node that boots without a master starts from this copy; `persistence.py` restores it and keeps it current.
+Files are written atomically, and only when a lasting part of their content has changed, to limit the wear of
+SD cards. The folder has mode 0700, because it contains Secrets.
+
+Each pod has its own file. Most other files hold a dump of one component of the agent, in the format in which
+the master sends objects: a serialized `Orders` message.
 """
 
 import asyncio
@@ -24,6 +28,7 @@ from orchestra_agent.node.damaged_files import SUFFIX, move_aside
 
 log = get_logger("agent.store")
 
+# The names of the files. `StoredState` explains their contents.
 _CONFIGS = "configs"
 _BOOT = "boot"
 _ADDRESS = "address"
@@ -32,8 +37,9 @@ _NETWORK = "network"
 _LOOPBACK = "loopback"
 _VOLUMES = "volumes"
 _PROXY = "proxy"
-_SEALED = (_CONFIGS, _PROXY)
 _POLICIES = "policies"
+# These files may contain Secrets or TLS keys.
+_SEALED = (_CONFIGS, _PROXY)
 _POD = "pod-"
 _UNFINISHED = ".tmp"
 # Changes within this time are written together.
@@ -43,35 +49,39 @@ _RETRY_MS_MAX = 60_000
 
 
 class StoredState(NamedTuple):
-    """What an earlier agent has stored.
+    """What an earlier agent has stored. A field is empty if its file is missing or damaged."""
 
-    pods: by uid, each with its last status.
-    configs, routes, network, loopback: the dumps of Configs, ServiceCatalog, Topology and LoopbackAddresses.
-    volumes, proxy: those of VolumeCatalog and of the Pieces of routes.
-    policies: that of the network policies, or None if it is damaged.
-    rebooted: the machine was restarted since. damaged: a message for each file that could not be read.
-    """
-
+    # By uid, each with its last status.
     pods: dict[str, core.Pod]
+    # The ConfigMaps and Secrets that the pods use.
     configs: bytes
+    # Whether the machine has rebooted since the files were written.
     rebooted: bool
+    # A message for each file that could not be read.
     damaged: tuple[str, ...] = ()
+    # The node's IP address.
     address: str = ""
+    # The Services and EndpointSlices.
     routes: bytes = b""
+    # The address ranges of the cluster and its nodes.
     network: bytes = b""
+    # The loopback addresses that Services have on a node without a pod network.
     loopback: bytes = b""
+    # The PersistentVolumes and PersistentVolumeClaims.
     volumes: bytes = b""
+    # The routes and certificates of the ingress proxy.
     proxy: bytes = b""
+    # The network policies. None if the file is damaged, which is not the same as having no policies.
     policies: bytes | None = b""
 
 
 def boot_id() -> str:
-    """Identifies the current boot of the machine. Source: proc(5), random/boot_id."""
+    """Returns the id of the machine's current boot. Source: proc(5), random/boot_id."""
     return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
 
 
 def without_transient_fields(pod: core.Pod, status: core.PodStatus) -> core.Pod:
-    """A pod without fields such as readiness, whose changes are not worth a write."""
+    """Returns a copy of a pod with `status`, without fields such as readiness that are not worth a write."""
     found = core.Pod()
     found.CopyFrom(pod)
     found.metadata.resourceVersion = ""
@@ -107,13 +117,14 @@ def _check(name: str, content: bytes) -> None:
 
 
 class LocalStore:
-    """The files of the local copy. `save_*` and `delete_*` queue changes, `run` writes them."""
+    """Reads and writes the files. `save_*` and `delete_*` only queue changes, and `run` writes them."""
 
     def __init__(self, folder: Path, disk: Disk | None = None) -> None:
         self._folder = folder
         self._disk = disk or SystemDisk()
+        # By file name: the unencrypted content that is on the disk.
         self._written: dict[str, bytes] = {}
-        # Queued changes; None deletes the file.
+        # By file name: the queued content, a function that returns it, or None to delete the file.
         self._changed: dict[str, bytes | Callable[[], bytes] | None] = {}
         self._wake = asyncio.Event()
         self._writing = asyncio.Lock()
@@ -143,14 +154,14 @@ class LocalStore:
                 else:
                     _check(name, content)
             except (OSError, ValueError, DecodeError) as error:
-                why = (error.strerror if isinstance(error, OSError) else "") or str(error)
+                why = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
                 damaged[name] = move_aside(self._folder / name, why)
             else:
                 self._written[name] = content
         before = self._written.get(_BOOT, b"").decode()
         if before != boot:
             self._write({_BOOT: boot.encode()})
-        # A damaged file is a sign of a power cut.
+        # A damaged boot id is a sign of a power cut, and so of a reboot.
         rebooted = _BOOT in damaged or (bool(before) and before != boot)
         address = self._written.get(_ADDRESS, b"").decode()
         return StoredState(
@@ -168,13 +179,14 @@ class LocalStore:
         )
 
     def _open_configs(self, stored: bytes) -> bytes:
-        """Unseals the stored ConfigMaps and Secrets, and seals the file if it was still in plain text.
+        """Decrypts the stored ConfigMaps and Secrets, and encrypts the file if it was still in plain text.
 
         Raises: OSError, ValueError, DecodeError.
         """
         content = secret_encryption.opened(stored, self._folder.parent)
         if content == stored:
-            # An agent of 0.3.0 has left Secrets in plain text. On a full disk they stay so until they change.
+            # An agent of version 0.3.0 stored Secrets in plain text. If the disk is full, they stay in plain
+            # text until they next change.
             with contextlib.suppress(OSError):
                 if (sealed := secret_encryption.sealed(content, self._folder.parent)) != content:
                     replace_file(self._disk, self._folder / _CONFIGS, sealed)
@@ -192,7 +204,7 @@ class LocalStore:
         self._queue(_POD + uid, None)
 
     def delete_other_pods(self, uids: set[str]) -> None:
-        """Deletes all pods but these."""
+        """Deletes all pods except those with these uids."""
         for name in (*self._written, *self._changed):
             if name.startswith(_POD) and name.removeprefix(_POD) not in uids:
                 self._queue(name, None)
@@ -226,11 +238,12 @@ class LocalStore:
         self._queue(_VOLUMES, dump)
 
     def save_proxy(self, dump: Callable[[], bytes] | None) -> None:
-        """Stores the pieces of routes, or with None deletes them. `dump` is called when they are written."""
+        """Stores the ingress routes, or with None deletes them. `dump` is called when they are written."""
         self._queue(_PROXY, dump)
 
     def _queue(self, name: str, content: "bytes | Callable[[], bytes] | None") -> None:
-        # During a write `_written` may be older than the file.
+        # Skip a write that would change nothing. During a write that cannot be known, because `_written` may
+        # be older than the file.
         if not self._writing.locked() and content == self._written.get(name):
             self._changed.pop(name, None)
             return
@@ -238,7 +251,7 @@ class LocalStore:
         self._wake.set()
 
     async def run(self) -> None:
-        """Writes queued changes. Endless."""
+        """Writes queued changes in batches, and retries after failures. Never returns."""
         backoff = Backoff(_RETRY_MS_MIN, _RETRY_MS_MAX)
         while True:
             await self._wake.wait()
@@ -254,11 +267,13 @@ class LocalStore:
                 self._wake.set()
 
     async def flush(self) -> None:
-        """Writes all queued changes. Raises: OSError; they stay queued then."""
+        """Writes all queued changes. Raises: OSError, in which case the changes stay queued."""
         # One write at a time, so that an older state never replaces a newer one.
         async with self._writing:
             changed, self._changed = self._changed, {}
-            contents = {name: made() if callable(made) else made for name, made in changed.items()}
+            contents = {
+                name: content() if callable(content) else content for name, content in changed.items()
+            }
             try:
                 await in_thread(self._write, contents)
             except OSError:

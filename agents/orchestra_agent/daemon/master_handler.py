@@ -1,4 +1,9 @@
-"""Passes what the master asks for to the part of the agent that is concerned."""
+"""Dispatches each message from the leading master to the component of the agent that handles it.
+
+The session (`masters/session`, the agent's gRPC stream to the master) calls `MasterHandler`. The messages are
+defined in `agent_v1.proto`, where an `Order` is one changed object and `Orders` is a batch of them. The
+components are the attributes of `AgentParts`.
+"""
 
 import asyncio
 from collections.abc import Sequence
@@ -16,19 +21,20 @@ if TYPE_CHECKING:
 
 
 class MasterHandler:
-    """Implements the SessionHandler of the agent's session."""
+    """Implements the `SessionHandler` protocol for a real agent."""
 
     def __init__(self, parts: Parts) -> None:
         self._parts = parts
         self._shared = SharedOrders()
 
     def register(self) -> wire.Register:
-        """Builds the first message of a session."""
+        """Prepares the components for a new session's snapshot of objects, and returns its first message."""
         parts = self._parts
         parts.orders.start_session()
         parts.edge.start_session()
         parts.sleep.start_session()
         register = parts.status.register(parts.instance, parts.registry.reports())
+        # The bookmark lets the master skip the Services and EndpointSlices that this node already has.
         register.bookmark = self._shared.start_session()
         return register
 
@@ -37,13 +43,19 @@ class MasterHandler:
         return self._parts.status.heartbeat(len(self._parts.registry))
 
     async def orders(self, orders: wire.Orders) -> asyncio.Task[None] | None:
-        """Carries out orders. Returns what NodeNetwork.sync returns."""
+        """Applies a batch of changed objects.
+
+        Returns a task that ends when the node's Services and ingress proxy have caught up with the batch, or
+        None if they already have.
+        """
         parts = self._parts
         parts.memory.schedule()
-        sent, orders = orders, self._shared.unpack(orders)
+        received = orders
+        orders = self._shared.unpack(received)
+        # The image tags that now point to another image in the masters' registry.
         retagged = parts.images.follow_tags(orders)
         if retagged:
-            # Containers that are waiting for one of these images try again at once.
+            # Containers that are waiting for one of these images retry at once.
             for worker in parts.registry.open():
                 if not retagged.isdisjoint(images_of(worker.pod.spec)):
                     worker.retry_refused()
@@ -52,32 +64,34 @@ class MasterHandler:
                 parts.allocatable.set_extended(order.object.node_resources.extended)
                 parts.disks.follow(order.object.node_resources.folders)
         settling = await parts.orders.handle(orders)
+        # `synced` marks the last batch of a session's initial snapshot.
         if orders.synced:
             parts.store.delete_other_pods(parts.registry.uids())
         settling = parts.edge.handle(orders, settling)
-        self._shared.end(sent)
+        self._shared.end(received)
         return settling
 
     def drained(self, uid: str) -> None:
-        """Lets a pod stop that no agent routes to."""
+        """Lets a deleted pod stop, now that no node routes new connections to it."""
         worker = self._parts.registry.get(uid)
         if worker is not None:
             worker.drained()
 
     def reboot(self, order: wire.Reboot) -> None:
-        """Reboots the machine, if this agent may."""
+        """Reboots the machine, if the agent's settings allow it."""
         self._parts.rebooter.take(order)
 
     def follow_loads(self, uids: Sequence[str]) -> None:
-        """Measures the pods that autoscalers follow."""
+        """Replaces the set of pods whose CPU and memory usage the node reports for autoscalers."""
         self._loads.follow(uids)
 
     def ask_loads(self, query: wire.LoadQuery) -> None:
-        """Reports what followed pods use."""
+        """Reports the current usage of the pods that were passed to `follow_loads`."""
         self._loads.answer(query)
 
     @cached_property
     def _loads(self) -> "LoadReporter":
+        """The reporter of usage for autoscalers, which is imported and started at its first use."""
         from orchestra_agent.server.autoscaling.reporter import LoadReporter
         from orchestra_agent.server.autoscaling.sampler import NodeSampler, running_in
 
@@ -88,11 +102,11 @@ class MasterHandler:
         return reporter
 
     def ask_idle(self, query: wire.IdleQuery) -> None:
-        """Reports for how long Services whose pods may sleep have been unused."""
+        """Reports for how long Services have been unused, so that the leader can scale them to zero."""
         self._parts.sleep.handle_idle_query(query)
 
     def open_stream(self, order: wire.MasterMessage, stub: "AgentsAsyncStub") -> None:
-        """Dials the stream of a command, log or port-forward, or sends the pods' usage."""
+        """Opens or closes a stream for logs, exec, attach or port forwarding, or sends the pods' usage."""
         parts = self._parts
         if order.HasField("measure"):
             parts.pod_meter.answer(order.measure, stub, parts.context, parts.registry)

@@ -1,4 +1,9 @@
-"""Builds the messages that describe this node to masters: registration, heartbeats, changed conditions."""
+"""Builds the messages that describe this node to the leading master, which updates the Node object.
+
+`master_handler.py` asks for the Register message that opens a session (the agent's stream to the master), and
+for heartbeats. `reporter.py` asks for a NodeReport when something has changed. `agent_v1.proto` explains the
+fields.
+"""
 
 from collections.abc import Callable, Iterable, Mapping
 
@@ -16,9 +21,12 @@ from orchestra_agent.settings import AgentSettings
 
 
 class NodeStatus:
-    """The node's current status.
+    """Collects the node's current status from the agent's components.
 
-    capacity, allocatable: resource name -> quantity. pressure_conditions: returns MemoryPressure and so on.
+    capacity, allocatable: the quantity of each resource, by its name.
+    pressure_conditions: returns MemoryPressure and similar conditions.
+    images: returns the node's images. Its argument is the IP address at which the node serves them to other
+    nodes.
     """
 
     def __init__(
@@ -45,7 +53,7 @@ class NodeStatus:
         self._load = facts.LoadMeter(settings.data_dir)
 
     def register(self, instance: str, pods: Iterable[wire.PodReport]) -> wire.Register:
-        """The first message of a session. instance: a random id of this agent process."""
+        """Returns the first message of a session. `instance` is a random id of this agent process."""
         settings = self.settings
         now_ns = self._clock.wall_ns()
         isolation = self._runtime.isolation
@@ -53,12 +61,15 @@ class NodeStatus:
         message = wire.Register(
             name=settings.name,
             instance=instance,
+            # These four flags announce optional features of the protocol. `attended` means that the
+            # containers' parent process notifies the master if the agent dies.
             attended=True,
             follows_loads=True,
             takes_tokens=True,
             serves_node_logs=True,
             features=core.NodeFeatures(supplementalGroupsPolicy=True),
             runtime_handlers=self._runtime_handlers(),
+            # Identifies the data directory, by which the master recognizes a restarted agent.
             home=str(SpawnerFiles(settings.data_dir).node_tag()),
             labels=facts.labels(settings.name, isolation, groups.version, settings.labels),
             node_info=facts.system_info(isolation),
@@ -83,7 +94,7 @@ class NodeStatus:
         return message
 
     def heartbeat(self, pods: int) -> wire.Heartbeat:
-        """The node's resource usage now. pods: how many are on it."""
+        """Returns the node's current resource usage. `pods` is the number of pods on the node."""
         load = self._load.read()
         return wire.Heartbeat(
             cpu_millis=load.cpu_millis,
@@ -93,7 +104,7 @@ class NodeStatus:
         )
 
     def report(self) -> wire.NodeReport:
-        """The part that can change during a session: conditions, addresses and images."""
+        """Returns the part of the status that changes during a session: conditions, addresses, images."""
         return wire.NodeReport(
             conditions=self._conditions(),
             addresses=self._addresses(),
@@ -101,7 +112,7 @@ class NodeStatus:
         )
 
     def _runtime_handlers(self) -> list[core.NodeRuntimeHandler]:
-        """The default handler, whose name is empty, and `runc`, as containerd names its default."""
+        """Returns the default handler, whose name is empty, and `runc`, which is containerd's name for it."""
         features = core.NodeRuntimeHandlerFeatures(
             recursiveReadOnlyMounts=self._runtime.isolation == NAMESPACES,
             userNamespaces=not self._runtime.unsupported.user_namespaces,

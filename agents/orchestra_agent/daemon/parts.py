@@ -1,4 +1,7 @@
-"""Creates the parts of an agent, and connects them to each other. `agent.py` runs them."""
+"""Creates the components of a node's agent, and connects them to each other. `agent.py` runs them.
+
+This module has no logic of its own. Each component is explained in the module that it is imported from.
+"""
 
 import os
 from collections.abc import Callable
@@ -49,15 +52,16 @@ from orchestra_agent.volumes.tokens.node_tokens import NodeTokens
 
 
 class Parts:
-    """The parts of one agent. Those that need the runtime exist once `assemble` has been called."""
+    """The components of one agent. Those that need the container runtime exist only after `assemble`."""
 
     def __init__(
         self, settings: AgentSettings, clock: Clock, handler: Callable[["Parts"], SessionHandler]
     ) -> None:
-        """`handler` makes what takes the master's messages to these parts."""
+        """`handler` creates the object that dispatches the master's messages to these components."""
         self.settings = settings
         self.clock = clock
         self.reporter = NodeReporter(self)
+        # Identifies this run of the agent, by which a master detects two machines with the same node name.
         self.instance = os.urandom(8).hex()
         self.supervisor = Supervisor(f"agent/{settings.name}")
         self.registry = PodRegistry(self.supervisor)
@@ -65,6 +69,7 @@ class Parts:
         self.proxy = NodePortProxy(settings.name, settings.address or LOOPBACK)
         self.identity = identity = NodeIdentity(settings)
         self.tokens = NodeTokens(identity)
+        # The gRPC stream to the leading master. Its `outbox` queues everything that the agent reports.
         self.session = MasterSession(
             settings.masters,
             handler(self),
@@ -79,7 +84,9 @@ class Parts:
         self.images = ClusterImages(settings, self.session, identity, self.reporter.node_changed)
         self.streams: StreamServer = StreamServer(self.registry.get, self.images, lambda: self.context)
         self.events = EventCorrelator(settings.name, self.clock)
+        # The on-disk copy of the node's objects, from which it starts without a master.
         self.store = LocalStore(settings.data_dir / "kept")
+        # Gives Services loopback addresses and names if the node has no pod network.
         self.fallback = Fallback(
             settings,
             self.proxy,
@@ -91,7 +98,11 @@ class Parts:
         self.rebooter = Rebooter(settings.reboot_command, boot_id(), self.reporter.node_changed)
 
     def assemble(self, runtime: LocalRuntime, address: NodeAddress, lease_ns: int) -> None:
-        """Creates the parts that need the runtime and the node's address."""
+        """Creates the components that need the container runtime and the node's address.
+
+        lease_ns: the end of the previous agent's lease, until which pods that must never run twice may keep
+        running.
+        """
         settings = self.settings
         self.runtime = runtime
         self.address = address
@@ -150,6 +161,7 @@ class Parts:
             settings.name, self.context.volumes, folders, self.session.outbox.report_volume
         )
         self.disks = DiskMeter(self.session.outbox.report_disks)
+        # Remembers the node's volumes, to correct a cluster store that was restored from an old backup.
         self.held = HeldVolumes(
             settings.name, settings.data_dir, self.context.volumes, self.session.outbox.report_volume
         )
@@ -191,4 +203,5 @@ class Parts:
         )
 
     async def _ranges_changed(self) -> None:
+        """Fails the pods whose IP addresses are no longer valid after a change of the node's pod CIDRs."""
         await self.orders.fail_stranded()

@@ -1,6 +1,7 @@
-"""Restores the node's pods, ConfigMaps and Services from its local store at start, and stores changes.
+"""Restores the node's pods, ConfigMaps and volumes from its disk at start, and stores their later changes.
 
-With the store, a node that boots without a master runs its pods and serves its node ports.
+With this copy (`local_store.py`), a node that boots without a master still runs its pods and serves its
+Services. `agent.py` calls `Persistence.start` once.
 """
 
 import asyncio
@@ -17,13 +18,14 @@ from orchestra_agent.pod_model.lifecycle.unknown_exits import REBOOTED, SPAWNER_
 from orchestra_agent.pod_model.spec.configs import Configs
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 
-# Between two writes of Services and endpoints: pods that keep failing must not wear out an SD card.
+# The shortest interval between writes of the Services and endpoints. Pods that keep failing must not wear out
+# an SD card.
 _ROUTES_INTERVAL_S: Final = 30.0
 
 
 @dataclass(frozen=True, slots=True)
 class Persistence:
-    """Connects the local store to the parts whose state it holds.
+    """Connects the local store to the components whose state it holds.
 
     master_wait_seconds: how long to wait for a master before stored pods start without one.
     """
@@ -38,6 +40,8 @@ class Persistence:
 
     def start(self, stored: StoredState, supervisor: Supervisor) -> None:
         """Restores `stored`, then starts the tasks that store changes."""
+        # The second argument explains why the stored pods' containers no longer run: the machine has
+        # rebooted, or their parent process (the spawner) has died.
         self.orders.restore(stored.pods, REBOOTED if stored.rebooted else SPAWNER_LOST)
         if stored.configs:
             self.configs.load(stored.configs)
@@ -45,13 +49,14 @@ class Persistence:
         self.volumes.handle(wire.Orders.FromString(stored.volumes))
         self.volumes.subscribe(lambda: self.store.save_volumes(self.volumes.dump))
         supervisor.start("store", self.store.run)
-        supervisor.start("routes", self._store_routes)
-        supervisor.start("alone", self._start_without_master)
+        supervisor.start("store-services", self._store_routes)
+        supervisor.start("start-without-master", self._start_without_master)
 
     async def _store_routes(self) -> None:
         changed = asyncio.Event()
         self.catalog.subscribe(lambda _: changed.set())
-        # Once at start too: the stored file may have been damaged, and routes may not change for months.
+        # Also write once at start: the stored file may have been damaged, and the Services may not change for
+        # months.
         self.store.save_routes(self.catalog.dump)
         while True:
             await changed.wait()

@@ -1,4 +1,8 @@
-"""Tells the master, and the node's local store, what happens to the node and its pods."""
+"""Reports what happens to the node and its pods, both to the master and to the node's on-disk store.
+
+The pods' workers and the agent's other components call `NodeReporter`. It queues the reports in the outbox of
+the session, which is the agent's gRPC stream to the leading master.
+"""
 
 from typing import Protocol
 
@@ -19,7 +23,7 @@ from orchestra_agent.settings import AgentSettings
 
 
 class Concerned(Protocol):
-    """The parts of an agent that reports concern. They are made after the reporter, which they need."""
+    """The agent's components that the reporter uses. They need the reporter, so they are created later."""
 
     address_change: AddressChangeHandler
     allocatable: Allocatable
@@ -33,16 +37,16 @@ class Concerned(Protocol):
 
 
 class NodeReporter:
-    """Implements the Reporter of the pods' workers."""
+    """Implements the `Reporter` protocol, through which each pod's worker publishes its status and Events."""
 
     def __init__(self, parts: Concerned) -> None:
         self._parts = parts
-        # Whether the agent stops. Pods that stop only for that reason are not reported.
+        # Whether the agent is shutting down. Pods that stop only for that reason are not reported.
         self.is_stopping = False
 
     @property
     def connected(self) -> bool:
-        """Whether a master is connected, which can drain pods."""
+        """Whether a master is connected, which can confirm that no node routes to a deleted pod."""
         return self._parts.session.connected and not self.is_stopping
 
     def report(self, report: wire.PodReport) -> None:
@@ -55,15 +59,16 @@ class NodeReporter:
             if worker is not None and not report.finished:
                 parts.store.save_pod(worker.pod, report.status)
         if report.status.phase in FINISHED:
+            # The pod's resources are free now, so a deferred in-place resize may fit.
             parts.allocatable.retry_resizes()
 
     def record(self, about: core.Pod | core.Service | None, event: instructions.RecordEvent) -> None:
-        """Sends an event about a pod or a Service, or with None about the node."""
+        """Sends an Event about a pod or a Service. If `about` is None, the Event is about the node."""
         if not self.is_stopping:
             self._parts.session.outbox.record(self._parts.events.event(about, event))
 
     def record_port(self, service: core.Service, port: int, why: str) -> None:
-        """Sends an event about a port of a Service."""
+        """Sends an Event on why the node cannot serve a node port, or with "" that it can again."""
         parts = self._parts
         event = port_event(parts.settings.name, port, why)
         parts.session.outbox.record(parts.events.event(service, event))

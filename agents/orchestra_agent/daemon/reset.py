@@ -1,4 +1,8 @@
-"""Removes what an agent has left on a machine: processes, network, mounts, control groups and files."""
+"""Implements `orchestra agent --reset`: removes everything that an agent has left on a machine.
+
+That is its containers and their parent process (the spawner), its network devices, mounts, cgroups and files.
+The data of persistent volumes is kept.
+"""
 
 import asyncio
 import contextlib
@@ -40,20 +44,22 @@ _FILES: Final = (
 
 
 def _own_mounts(data_dir: Path) -> list[str]:
-    """A disk for persistent volumes stays mounted."""
+    """Returns the mount points in the data directory, except a disk for persistent volumes."""
     top = data_dir.resolve()
     return [point for point in mounts_below(top) if not Path(point).is_relative_to(top / VOLUMES_FOLDER)]
 
 
 def plan_reset(data_dir: Path) -> list[str]:
-    """Describes each step of a reset to users. Empty if there is nothing to remove."""
+    """Returns a description of each step of a reset, for users. It is empty if nothing is left."""
     files = SpawnerFiles(data_dir)
     steps = []
+    # The node's tag is a number that marks its processes, and from which its device names derive.
     if files.tag.exists() or files.tag_copy.exists():
         running = process_tags.leftovers(files.node_tag())
         if running:
             steps.append(f"kill {len(running)} processes of its pods")
-        if devices.exists(names := KernelNames(files.node_tag())):
+        names = KernelNames(files.node_tag())
+        if devices.exists(names):
             steps.append(f"delete its network devices, its routes and the nftables table {names.table}")
     client = files.connect() if data_dir.is_dir() else None
     if client is not None:
@@ -70,8 +76,8 @@ def plan_reset(data_dir: Path) -> list[str]:
 
 
 async def reset(data_dir: Path, say: Callable[[str], None], node_log_dir: Path | None = None) -> None:
-    """Prints each step and carries it out. Raises: OrchestraError when an agent runs there."""
-    if not (data_dir / _FILES[0]).exists() and not (data_dir / _FILES[1]).exists():
+    """Prints the steps of the reset, and then carries them out. Raises: OrchestraError if an agent runs."""
+    if not (data_dir / "spawner.sock").exists() and not (data_dir / "spawner.tag").exists():
         say(f"{data_dir}: no agent has used this directory, nothing to do")
         return
     with locked(data_dir):
@@ -87,6 +93,7 @@ async def reset(data_dir: Path, say: Callable[[str], None], node_log_dir: Path |
 
 
 def _remove(data_dir: Path) -> Sequence[str]:
+    """Unmounts and deletes the agent's files. Returns the paths that remain in the data directory."""
     for point in _own_mounts(data_dir):
         try:
             syscalls.unmount(point)
@@ -94,7 +101,8 @@ def _remove(data_dir: Path) -> Sequence[str]:
             raise OrchestraError(
                 f"{point} cannot be unmounted ({error.strerror}): run this as root"
             ) from None
-    # Pods' logs may be outside the data directory.
+    # Remove every pod's directory (the set of pods to keep is empty). Unlike deleting the folder `pods`, this
+    # also removes logs that are outside the data directory.
     remove_others(data_dir, set)
     for name in _FOLDERS:
         remove_tree(data_dir / name)

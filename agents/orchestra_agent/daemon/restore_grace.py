@@ -1,7 +1,8 @@
-"""Keeps Services answering while a store that was restored from a backup catches up with the nodes.
+"""Keeps Services available during a grace period after the cluster's store was restored from a backup.
 
-Such a store lists pods that ended long ago, and not those that serve now. So for a while the node keeps the
-endpoints that it has until a Service has a ready one again, and the pods behind them run on.
+A restored store lists pods that ended long ago, and lacks the pods that serve now. Applying it at once would
+interrupt every Service. So the node keeps a Service's old EndpointSlices until the master sends a ready
+endpoint for it, and the pods behind the old slices keep running. `updates.py` calls this module.
 """
 
 import asyncio
@@ -18,8 +19,9 @@ from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 
-# These times count from the restore. Until the first, pods of the backup do not start with their claims,
-# because another node may have newer data. The old endpoints go at the second, and their pods at the third.
+# These times count from the restore. Until the first, pods from the backup that have PersistentVolumeClaims
+# do not start, because another node may have newer data. The old endpoints are dropped at the second, and
+# their pods are stopped at the third.
 _VOLUMES_S: Final = 10.0
 _ROUTES_S: Final = 40.0
 _PODS_S: Final = 45.0
@@ -34,27 +36,32 @@ def _key(found: discovery.EndpointSlice) -> ServiceKey:
 
 
 class Bridge:
-    """Stands between the master's EndpointSlices and the catalog, and knows which pods wait or run on."""
+    """Filters the master's EndpointSlices on their way to the node's catalog, and tracks the affected pods.
+
+    Outside a grace period it passes everything on unchanged.
+    """
 
     def __init__(self, services: ServiceCatalog, volumes: VolumeCatalog) -> None:
         self._services = services
         self._volumes = volumes
-        # The loop's time at the restore.
+        # The time of the restore, by the event loop's clock.
         self._began = -math.inf
         self._has_begun = asyncio.Event()
-        # The Services that keep their old slices, each with the new ones.
+        # The Services that still use their old slices. Each has the master's new slices, which are withheld,
+        # by their namespace and name.
         self._withheld: dict[ServiceKey, dict[ServiceKey, discovery.EndpointSlice]] = {}
-        # The uids of the pods behind the old slices, or their addresses where the master has left uids out.
+        # The uids of the pods behind the old slices, or their IP addresses if a slice has no uids.
         self._serving: set[str] = set()
-        # Lingering pods run on although the master does not list them. Deferred pods are listed, and wait.
+        # By uid: pods that keep running although the master does not list them.
         self.lingering: dict[str, core.Pod] = {}
+        # By uid: pods that the master lists, but whose start is delayed.
         self.deferred: dict[str, core.Pod] = {}
 
     def _age(self) -> float:
         return asyncio.get_running_loop().time() - self._began
 
     def begin(self, age_seconds: float) -> None:
-        """Takes the order that precedes the initial list of a restored store."""
+        """Starts the grace period. The master announces a restore before it lists pods and Services."""
         self._began = asyncio.get_running_loop().time() - age_seconds
         self._has_begun.set()
         for key in self._services.service_keys():
@@ -64,11 +71,11 @@ class Bridge:
                 self._withheld[key] = {}
 
     def kept_slices(self) -> set[ServiceKey]:
-        """The old slices, which stay although the master may not list them."""
+        """Returns the keys of the old slices, which the catalog keeps even if they are not listed."""
         return {_key(found) for key in self._withheld for found in self._services.slices(key)}
 
     def set_slice(self, found: discovery.EndpointSlice) -> None:
-        """Passes a slice on, unless its Service still has no ready endpoint but the old ones."""
+        """Passes a slice to the catalog, or withholds it until its Service has a new ready endpoint."""
         service = found.metadata.namespace, found.metadata.labels.get(SERVICE_NAME_LABEL, "")
         if service not in self._withheld:
             self._services.set_slice(found)
@@ -78,13 +85,14 @@ class Bridge:
             self._release(service)
 
     def remove_slice(self, key: ServiceKey) -> None:
-        """Passes the removal of a slice on, unless it is an old one."""
+        """Passes the removal of a slice to the catalog, unless it is an old slice that is still in use."""
         for slices in self._withheld.values():
             slices.pop(key, None)
         if key not in self.kept_slices():
             self._services.remove_slice(*key)
 
     def _release(self, service: ServiceKey) -> None:
+        """Replaces a Service's old slices by the withheld new ones."""
         new = self._withheld.pop(service)
         old = set(map(_key, self._services.slices(service)))
         for found in new.values():
@@ -93,11 +101,13 @@ class Bridge:
             self._services.remove_slice(*key)
 
     def lingers(self, pod: core.Pod, addresses: Iterable[str] = ()) -> bool:
-        """Decides whether a pod that the master does not list, and that has these addresses, runs on."""
+        """Returns whether a pod that the master does not list may keep running, and if so records it."""
         uid = pod.metadata.uid
         spec = pod.spec
+        # The pods of the backup may need the same host ports.
         has_ports = spec.hostNetwork or any(port.hostPort for port in long_running_ports(spec))
-        # A pod that must not run twice is safe only with data on this node: its twin can start nowhere else.
+        # A pod that must not run twice (it is fenced, or has claims) may stay only if its data is on this
+        # node, because its replacement can then start on no other node.
         is_tied = bool(self._volumes.used_by(uid) & self._volumes.held.keys())
         may_stay = not has_ports and (is_tied or not (is_fenced(pod) or claim_names(pod)))
         is_serving = not self._serving.isdisjoint((uid, *addresses))
@@ -107,13 +117,13 @@ class Bridge:
         return False
 
     def defers(self, pod: core.Pod) -> bool:
-        """Decides whether a new pod of the initial list waits."""
+        """Returns whether the start of a newly listed pod has to wait, and if so records it."""
         if self._age() < _VOLUMES_S and claim_names(pod):
             self.deferred[pod.metadata.uid] = pod
         return pod.metadata.uid in self.deferred
 
     def displaced_by(self, pod: core.Pod) -> list[str]:
-        """Returns the uids of the lingering pods that have a claim of a starting one, and forgets them."""
+        """Returns the uids of the lingering pods that share a claim with a starting pod, and forgets them."""
         found = [
             uid
             for uid, other in self.lingering.items()
@@ -130,7 +140,11 @@ class Bridge:
         route: Callable[[], Awaitable[object]],
         stop: Callable[[str], Awaitable[None]],
     ) -> None:
-        """Ends each bridge step by step: starts deferred pods, applies routes, and stops lingering pods."""
+        """Ends each grace period in three steps. Never returns.
+
+        It calls `start_pod` for the deferred pods, `sync_network` after dropping the old slices, and
+        `stop_pod` with the uid of each lingering pod.
+        """
         while True:
             await self._has_begun.wait()
             self._has_begun.clear()

@@ -1,7 +1,7 @@
-"""Encrypts the node's copy of its pods' Secrets, so that a backup or a search of that folder shows none.
+"""Encrypts the Secrets in the agent's on-disk store, so that a backup or a search of that folder shows none.
 
-The key is on the same disk, since the node has to boot without a master. Only a node with Secrets loads the
-cipher. Both functions block.
+`local_store.py` calls this module. The key is in another folder of the same disk, since the node has to boot
+without a master. The cipher is imported only on a node that has Secrets. Both functions do blocking I/O.
 """
 
 import os
@@ -11,13 +11,16 @@ from typing import Final
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.masters.identity.files import IdentityFiles
 
-# No message begins with a zero.
+# The prefix of an encrypted file. No serialized protobuf message begins with a zero byte.
 _MARK: Final = b"\0sealed1"
 _KEY: Final = "secrets.key"
 
 
 def sealed(dump: bytes, data_dir: Path) -> bytes:
-    """What to store of a dump of Configs, or of routes, which have TLS keys. Raises: OSError."""
+    """Returns the bytes to store for `dump`, a list of objects that is serialized as an `Orders` message.
+
+    It is encrypted only if it has a Secret or an ingress route, which may contain a TLS key. Raises: OSError.
+    """
     files = IdentityFiles(data_dir)
     kinds = (each.object.WhichOneof("object") for each in wire.Orders.FromString(dump).orders)
     if {"secret", "route"}.isdisjoint(kinds):
@@ -31,7 +34,7 @@ def sealed(dump: bytes, data_dir: Path) -> bytes:
 
 
 def opened(stored: bytes, data_dir: Path) -> bytes:
-    """The opposite. Raises: OSError, ValueError."""
+    """Reverses `encrypt_if_secret`, and returns plain content as is. Raises: OSError, ValueError."""
     if not stored.startswith(_MARK):
         return stored
     from orchestra.security.pki.encryption import unseal

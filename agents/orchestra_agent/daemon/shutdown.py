@@ -1,4 +1,9 @@
-"""Shuts an agent down: its pods keep running, stop with it, or move to other nodes."""
+"""Shuts an agent down, and decides what happens to its pods. `agent.py` calls it after a stop signal.
+
+There are three cases. If the machine is shutting down, the pods move to other nodes. With --stop-pods, they
+stop with the agent. Otherwise they keep running under the spawner, the parent process of all containers,
+until the next agent takes them over.
+"""
 
 import asyncio
 import contextlib
@@ -24,7 +29,7 @@ RESTART_SECONDS: Final = 60
 
 @dataclass(frozen=True, slots=True)
 class AgentShutdown:
-    """The steps by which an agent ends, and the parts of the agent that they need."""
+    """The shutdown procedure, with the agent's components that it needs."""
 
     settings: AgentSettings
     session: MasterSession
@@ -36,7 +41,7 @@ class AgentShutdown:
     close: Callable[[], None]
 
     async def run(self) -> bool:
-        """Tells the master that the agent ends, and stops or moves pods as configured.
+        """Tells the master that the agent is exiting, and stops or moves the pods if that is needed.
 
         Returns whether to stop the spawner too.
         """
@@ -50,6 +55,7 @@ class AgentShutdown:
             await self.registry.stop_all(self.settings.exit_grace_seconds)
             return True
         await self._flush()
+        # Whether the spawner will hold a call to the master open while the pods run without an agent.
         attended = self.death_notice.stays_open and self._is_any_running()
         await self.session.say_goodbye(restarting_s=RESTART_SECONDS, attended=attended)
         if len(self.registry):
@@ -61,6 +67,7 @@ class AgentShutdown:
         return False
 
     async def _shut_node_down(self) -> None:
+        """Moves the pods to other nodes as far as time allows, and then stops the remaining pods."""
         loop = asyncio.get_running_loop()
         began = loop.time()
         critical_s = self.settings.shutdown_critical_seconds
@@ -68,6 +75,7 @@ class AgentShutdown:
         notify.extend_stop_timeout(seconds + critical_s)
         moved = await node_shutdown.move_pods(self.session, self.registry, seconds, critical_s)
         left_s = seconds - critical_s - (loop.time() - began)
+        # Wait until the volumes of the moved pods are copied to their replicas, so that they can fail over.
         await node_shutdown.wait_for_last_copies(
             self.session, self.registry, self.volumes, self.settings.name, left_s
         )
@@ -79,10 +87,10 @@ class AgentShutdown:
         await node_shutdown.stop_pods(self.registry, left_s, critical_s)
 
     async def _flush(self) -> None:
-        """Writes the newest changes, which the store batches."""
+        """Writes the changes that the on-disk store has queued."""
         with contextlib.suppress(OSError):
             await self.store.flush()
 
     def _is_any_running(self) -> bool:
-        """Whether a container runs here. Without one the spawner sends no death notice."""
-        return any(c.runs for worker in self.registry for c in worker.state.containers)
+        """Whether any container runs on this node. Otherwise the spawner does not call the master."""
+        return any(container.runs for worker in self.registry for container in worker.state.containers)

@@ -1,4 +1,11 @@
-"""Carries out the master's orders: which pods, Services, ConfigMaps and Secrets this node has."""
+"""Applies the master's updates: starts and stops pods, and passes on Services, volumes and configuration.
+
+`master_handler.py` calls `UpdateHandler` with each batch. In `agent_v1.proto`, an `Order` is one changed or
+removed object, and `Orders` is a batch of them. Each session (the agent's stream to the master) begins with a
+snapshot of all objects that the node needs, which ends with the batch marked `synced`.
+
+Each pod on the node has a worker, an actor in the `PodRegistry` that runs the pod's state machine.
+"""
 
 import asyncio
 from collections.abc import Callable
@@ -21,17 +28,20 @@ from orchestra_agent.volumes.directory import PodDirectory, remove_others
 
 log = get_logger("agent")
 
-# For a pod whose object is gone from the API.
+# The grace period of a pod whose object is already gone from the API, as after a forced deletion.
 _ORPHAN_GRACE_NS = 1 * NS_PER_SECOND
 
 
 class _InitialList:
-    """The objects that a new session lists first. The node removes what is not in it."""
+    """The objects of a session's initial snapshot so far. At its end, the node removes all other objects."""
 
     def __init__(self) -> None:
+        # The uids of the listed pods.
         self.pods: set[str] = set()
-        # They start after unwanted pods were told to stop, whose ports they may need.
+        # By uid: the listed pods that do not run yet. They start only after the unlisted pods have been told
+        # to stop, because they may need the same ports.
         self.new: dict[str, core.Pod] = {}
+        # Both have (namespace, name).
         self.services: set[tuple[str, str]] = set()
         self.slices: set[tuple[str, str]] = set()
 
@@ -39,7 +49,7 @@ class _InitialList:
 class OrderHandler:
     """Starts and stops pods and passes Services on to the network.
 
-    report: sends a pod's status. closed: set when the agent ends, so that no pod starts.
+    `report` sends a pod's status to the master.
     """
 
     def __init__(
@@ -53,15 +63,22 @@ class OrderHandler:
         self._registry = registry
         self._network = network
         self._report = report
+        # None except while a session's snapshot arrives.
         self._initial: _InitialList | None = None
-        # Pods that ran before a reboot, until a master has listed the node's pods.
+        # By uid: pods from the node's disk that no longer run, as after a reboot. They are kept until a
+        # master has listed the node's pods.
         self._stored: dict[str, core.Pod] = {}
+        # The termination reason to record for containers that a pod's last status shows as running.
         self._lost = SPAWNER_LOST
         self._bridge = Bridge(network.catalog, context.volumes)
+        # Set when the agent shuts down, so that no more pods start.
         self.closed = False
 
     def restore(self, pods: dict[str, core.Pod], lost: UnknownExit) -> None:
-        """Takes the pods of the local store. lost: the exit to record for their containers."""
+        """Takes the pods that an earlier agent stored on disk, and reserves their IP addresses.
+
+        unknown_exit: the termination reason to record for their containers.
+        """
         self._stored = {uid: pod for uid, pod in pods.items() if self._registry.get(uid) is None}
         self._lost = lost
         for uid, pod in self._stored.items():
@@ -71,11 +88,11 @@ class OrderHandler:
                 self._network.pods.pool.reserve(uid, checkpoint.addresses_in(pod.status))
 
     def stored(self, uid: str) -> core.Pod | None:
-        """A pod that ran here before a reboot."""
+        """Returns the stored pod with this uid if it has not been started again, otherwise None."""
         return self._stored.get(uid)
 
     def start_static(self, pod: core.Pod) -> None:
-        """Starts a pod of the manifest folder."""
+        """Starts a static pod, which comes from a manifest file or from the ingress proxy."""
         if not self.closed:
             self._start(pod)
 
@@ -100,23 +117,24 @@ class OrderHandler:
                     "give this agent its own --name and --data-dir",
                     pod=worker.title,
                 )  # fmt: skip
+                # `undrained` means not to wait until other nodes have stopped routing to the pod.
                 await self._registry.tell(worker, events.Delete(worker.state.plan.grace_ns, undrained=True))
 
     def _start(self, pod: core.Pod) -> None:
-        """Starts a pod. The stored status is used if there is one: it is newer than the master's."""
+        """Starts a pod. A status from the node's disk is preferred, because it is newer than the master's."""
         # This imports the pods' state machine, which a node without pods does not need.
         from orchestra_agent.pod_model.lifecycle import checkpoint
 
-        known = self._stored.pop(pod.metadata.uid, None)
-        before = pod
-        if known is not None and known is not pod:
-            before = core.Pod(metadata=pod.metadata, spec=pod.spec, status=known.status)
+        stored = self._stored.pop(pod.metadata.uid, None)
+        with_status = pod
+        if stored is not None and stored is not pod:
+            with_status = core.Pod(metadata=pod.metadata, spec=pod.spec, status=stored.status)
         now_ns = self._context.clock.wall_ns()
-        machine = checkpoint.from_status(before, self._context.backoff, now_ns, self._lost)
+        machine = checkpoint.from_status(with_status, self._context.backoff, now_ns, self._lost)
         self._registry.add(new_worker(pod, self._context, machine))
 
     async def _start_ordered(self, pod: core.Pod) -> None:
-        """Starts a pod that the master has ordered."""
+        """Starts a pod that the master has assigned here, and stops unlisted pods that use its claims."""
         for uid in self._bridge.displaced_by(pod):
             await self._stop_unlisted(uid)
         if not self.closed and self._registry.get(pod.metadata.uid) is None:
@@ -128,16 +146,16 @@ class OrderHandler:
             await self._registry.tell(worker, events.Delete(worker.state.plan.grace_ns, undrained=True))
 
     async def run(self) -> None:
-        """Does what is due some time after a restore of the masters' store. Endless."""
+        """Ends the grace period that follows each restore of the cluster from a backup. Never returns."""
         await self._bridge.run(self._start_ordered, self._route, self._stop_unlisted)
 
     async def _route(self) -> None:
-        # The end of an initial list does it anyway.
+        # During a snapshot this is not needed, because its end syncs the network anyway.
         if self._initial is None:
             await self._network.sync()
 
     def start_session(self) -> None:
-        """Expects the initial list of a new session."""
+        """Prepares for the initial snapshot of a new session."""
         self._bridge.deferred.clear()
         self._initial = _InitialList()
         self._context.configs.start_list()
@@ -146,10 +164,10 @@ class OrderHandler:
         self._network.policies.start_list()
 
     async def handle(self, orders: wire.Orders) -> asyncio.Task[None] | None:
-        """Carries out orders. Returns what NodeNetwork.sync returns."""
+        """Applies one batch. Returns a task that ends when changed Services are in effect, or None."""
         routes = False
         self._context.drain_delay_ns = orders.drain_delay_ms * NS_PER_MS
-        # First, because pods refer to them.
+        # Volumes, ConfigMaps and Secrets come first, because pods refer to them.
         self._context.volumes.handle(orders)
         for order in orders.orders:
             self._context.configs.handle(order)
@@ -159,6 +177,7 @@ class OrderHandler:
             match order.object.WhichOneof("object"):
                 case "restored":
                     self._bridge.begin(order.object.restored.age_ms / 1000)
+                # The master omits the pods from its snapshot, because it knows that the node's are current.
                 case "keeps_pods" if self._initial is not None:
                     self._initial.pods.update(self._registry.uids())
                 case "service":
@@ -170,24 +189,30 @@ class OrderHandler:
         initial = self._initial if orders.synced else None
         if initial is not None:
             routes = True
+            # A resumed snapshot has only the Services and slices that changed since the last session.
             if not orders.resumed:
                 self._network.catalog.keep_only(initial.services, initial.slices | self._bridge.kept_slices())
         routes |= await self._network.handle(orders)
         await self._network.policies.handle(orders)
         for order in orders.orders:
             if order.object.HasField("pod"):
-                if order.token and self._registry.get(uid := order.object.pod.metadata.uid) is None:
-                    self._context.tokens.offer(uid, order.token)
+                # The master may send a new pod's ServiceAccount token along, which saves a request.
+                if order.token:
+                    uid = order.object.pod.metadata.uid
+                    if self._registry.get(uid) is None:
+                        self._context.tokens.offer(uid, order.token)
                 await self._pod(order.object.pod, order.removed)
         if initial is not None:
             self._initial = None
             await self._sync(initial)
-        # Half of a list may have a Service without its slices.
+        # Do not sync in the middle of a snapshot, where a Service may still lack its slices.
         return await self._network.sync() if routes and self._initial is None else None
 
     async def fail_stranded(self) -> None:
-        """Fails the pods whose addresses lead nowhere, so that their controllers replace them."""
-        for worker in self._registry if self._network.is_mode_known else ():
+        """Fails the pods whose IP addresses are no longer routable, so that controllers replace them."""
+        if not self._network.is_mode_known:
+            return
+        for worker in self._registry:
             if worker.network.is_stranded:
                 why = f"Pod has lost its address {worker.network.addresses[0]}: the node's network changed"
                 await self._registry.tell(worker, events.PodFailed("PodNetworkLost", why))
@@ -211,7 +236,9 @@ class OrderHandler:
             self._initial.slices.add(key)
 
     async def _sync(self, initial: _InitialList) -> None:
-        """Stops the pods that are not in a complete initial list, then starts its new pods."""
+        """Stops the pods that are missing from a complete snapshot, then starts the snapshot's new pods."""
+        # Ended pods may be kept in a compact ("packed") form, without a worker. The unlisted ones need their
+        # workers back to be removed.
         self._registry.unpack(but=initial.pods)
         for worker in self._registry:
             if worker.uid not in initial.pods and not is_static(worker.pod):
@@ -220,7 +247,7 @@ class OrderHandler:
                     await self._stop_unlisted(worker.uid)
         for uid, pod in initial.new.items():
             if (running := self._registry.get(uid)) is not None:
-                # Started meanwhile, without a master.
+                # The pod was started from the disk while the snapshot arrived.
                 await self._registry.tell(running, PodChanged(pod))
             elif not self._bridge.defers(pod):
                 await self._start_ordered(pod)
@@ -233,7 +260,8 @@ class OrderHandler:
         worker = self._registry.add_mirror(pod.metadata.uid, mirrored_hash(pod))
         if worker is not None and not pod.metadata.HasField("deletionTimestamp"):
             return
-        # Deleted, or its file is gone. The report removes it; a static pod that runs gets a new mirror.
+        # The mirror pod was deleted, or the static pod's file is gone. This report makes the master remove
+        # the mirror pod. A static pod that still runs then gets a new one.
         meta = pod.metadata
         self._report(wire.PodReport(namespace=meta.namespace, name=meta.name, uid=meta.uid, finished=True))
 
@@ -242,12 +270,14 @@ class OrderHandler:
         if mirrored_hash(pod):
             self._mirror(pod)
             return
-        if removed and (static := self._registry.remove_mirror(uid)) is not None:
-            # The static pod keeps running: the report creates a new mirror.
+        static = self._registry.remove_mirror(uid) if removed else None
+        if static is not None:
+            # A mirror pod was removed. Its static pod keeps running, and this report creates a new mirror
+            # pod.
             self._report(static.pod_report())
             return
         if self._registry.is_packed(uid) and not removed and not pod.metadata.HasField("deletionTimestamp"):
-            # Only its deletion concerns a pod that has ended.
+            # The pod has ended and has no worker any more. Only its deletion matters now.
             if self._initial is not None:
                 self._initial.pods.add(uid)
             return
@@ -266,7 +296,8 @@ class OrderHandler:
             await self._registry.tell(worker, PodChanged(pod))
         elif pod.metadata.HasField("deletionTimestamp"):
             await asyncio.to_thread(PodDirectory.of(self._context.settings.data_dir, pod).remove)
-            # It is not here. An earlier session may have ended before it reported that.
+            # The deleted pod does not run here. An earlier session may have ended before it could report
+            # that.
             meta = pod.metadata
             self._report(
                 wire.PodReport(

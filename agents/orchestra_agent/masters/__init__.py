@@ -1,4 +1,5 @@
-"""The node's connection to the masters.
+"""The connection from a node's agent to the masters, which run the cluster's control plane.
 
-`session` keeps a stream open to the leading master, and `identity` has the credentials for it.
+The package `session` keeps a gRPC stream open to the leading master. The package `identity` manages the TLS
+credentials with which the node authenticates.
 """

@@ -1,4 +1,4 @@
-"""Simulated agents for benchmarks of the control plane. They have real sessions, but run no containers.
+"""Simulated agents for benchmarks of the control plane. They use the real protocol, but run no containers.
 
-A real agent never imports this package.
+Start reading at `agents.py`. A real agent never imports this package.
 """

@@ -1,7 +1,12 @@
-"""Simulated agents for benchmarks of the control plane: real sessions, no containers, many in one process.
+"""Simulated node agents for benchmarks and tests of the control plane. One process can run many of them.
 
-A pod is Running and ready as soon as it is ordered and has its token, with the status and the events of the
-real state machine and an address of the node's range. It is gone as soon as it is deleted.
+Each agent has a real session (the gRPC stream to the leading master), but runs no containers. A pod is
+Running and ready as soon as the master has sent it and it has its ServiceAccount token. It gets the status
+and the Events of the real state machine, and an address of the node's pod CIDR. A deleted pod is gone at
+once.
+
+In `agent_v1.proto`, an `Order` is one changed object and `Orders` is a batch of them. An open cluster is a
+cluster that runs without TLS and authentication.
 """
 
 import asyncio
@@ -38,13 +43,14 @@ if TYPE_CHECKING:
     from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
 
 CAPACITY: Mapping[str, str] = {"cpu": "32", "memory": "128Gi", "pods": "250"}
-# Agents that connect at the same time. With all at once, benchmarks would measure handshakes.
+# How many agents connect at the same time. With all at once, benchmarks would measure TLS handshakes.
 _DIAL_AT_ONCE = 10
 _IDENTITY = identity.DESCRIPTOR.services_by_name["Identity"]
 # The start of the range that RFC 2544 sets aside for benchmarks.
 _FIRST_ADDRESS = IPv4Address("198.18.0.1")
 _TOKEN_SECONDS = 3.0
-# The conditions of a healthy node, but for that of its pod network.
+# The conditions of a healthy node, except the pod network's, which depends on whether the node has a pod
+# CIDR.
 _CONDITIONS = {
     **dict.fromkeys(("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable"), False),
     **dict.fromkeys(("PodsIsolated", "LimitsEnforced", POLICIES_ENFORCED), True),
@@ -57,10 +63,11 @@ def address_of(number: int) -> str:
 
 
 class SimulatedAgent:
-    """One simulated agent: a SessionHandler without a machine.
+    """One simulated agent. It implements the `SessionHandler` protocol, through which the session calls it.
 
-    master: the masters' addresses, with commas between them. pods: those of an earlier agent of the node.
-    handshakes: is held while it connects, so that the agents of one process do not stall each other.
+    master: the masters' addresses, separated by commas.
+    pods: the pods of an earlier agent of the same node, to simulate a restart.
+    handshakes: is held while the agent connects, so that the agents of one process do not stall each other.
     """
 
     def __init__(
@@ -81,34 +88,41 @@ class SimulatedAgent:
             dial=self._dial,
             doubted=lambda stub: channel_of(stub).wait_until_unresponsive(),
         )
-        # Its certificate, once it has joined a secure cluster.
+        # The node's credentials, once it has joined a cluster that uses TLS.
         self.tls: Tls | None = None
         self.pods = pods or SimulatedPods(name, address)
-        # For benchmarks: the connections that it has opened, and when a session was last complete, by the
-        # monotonic clock.
+        # For benchmarks: how many connections the agent has opened, and when it last received a complete
+        # snapshot, by the monotonic clock.
         self.connections = self.synced_ns = 0
         self._clock = clock or SystemClock()
-        # What its containers use. It may be set at any time.
+        # Returns a container's simulated usage, as millicores and bytes of memory. It may be replaced at any
+        # time.
         self.load: Load = idle
         sampler = SimulatedSampler(self.pods.containers, self._load_now, self._clock)
         self._loads = LoadReporter(sampler, self._clock, self.session.outbox.report_loads)
+        # The stub of the Identity service on the session's connection.
         self._identity: Any = None
         self._handshakes = handshakes or contextlib.nullcontext()
         self._instance = os.urandom(8).hex()
-        # The pods that have been ordered, with the calls for their tokens.
+        # The pods that wait to start, each with the pending call for its token, or None.
         self._starting: asyncio.Queue[tuple[core.Pod, Any]] = asyncio.Queue()
-        # The uids in the initial list of a session, while that arrives.
+        # While a session's initial snapshot arrives: the uids of its pods so far. Otherwise None.
         self._listed: set[str] | None = None
-        # When the current session began, by the loop's clock.
+        # When the current session began, by the event loop's clock.
         self._began = 0.0
+        # Lets a new session skip the Services and EndpointSlices that were sent before, as for a real agent.
         self._bookmark = Bookmark()
 
     async def run(self) -> None:
-        """Keeps the session, starts pods, and reports the loads of followed pods, until it is cancelled."""
+        """Runs the session, starts pods, and reports their usage for autoscalers, until it is cancelled."""
         await first_of(self.session.run(), self._loads.run(), self._start_pods())
 
     async def join(self, owner: Channel) -> None:
-        """Gets a certificate, unless the cluster is open. owner: a connection by the peer rule."""
+        """Gets a client certificate, unless the cluster is open.
+
+        owner: a channel without TLS to a master on this machine. The master trusts it as an administrator's,
+        because it comes from the master's own user.
+        """
         key = new_key()
         try:
             made = await stub_of(owner, _IDENTITY).Join(
@@ -129,8 +143,9 @@ class SimulatedAgent:
             yield stub_of(channel, wire.DESCRIPTOR.services_by_name["Agents"])
 
     def register(self) -> wire.Register:
-        """Registers with a fixed capacity."""
-        self._listed, self._began = set(), asyncio.get_running_loop().time()
+        """Returns the first message of a session, with a fixed capacity."""
+        self._listed = set()
+        self._began = asyncio.get_running_loop().time()
         labels = {"orchestra.dev/runtime": "simulated", "kubernetes.io/hostname": self.name}
         labels[NETWORK_LABEL] = PODS
         info = core.NodeSystemInfo(operatingSystem="linux", architecture="amd64", kubeletVersion="simulated")
@@ -166,13 +181,14 @@ class SimulatedAgent:
         return wire.Heartbeat(cpu_millis=100, memory_bytes=1 << 30, pods=len(self.pods.running))
 
     async def orders(self, orders: wire.Orders) -> None:
-        """Runs or ends pods, and takes the node's own range of addresses. Ignores all else."""
+        """Starts or removes pods, and takes the node's own pod CIDR. It ignores all other objects."""
         self._bookmark.begin(orders)
         for order in orders.orders:
             ordered = order.object
             match ordered.WhichOneof("object"):
                 case "pod":
                     self._pod(ordered.pod, order.removed, has_token=bool(order.token))
+                # The master omits the pods from its snapshot, because it knows that the agent's are current.
                 case "keeps_pods" if self._listed is not None:
                     self._listed.update(self.pods.manifests)
                 case "node_network" if ordered.node_network.name == self.name:
@@ -208,7 +224,7 @@ class SimulatedAgent:
             self._starting.put_nowait((pod, None if has_token else self._ask_for_token(pod)))
 
     def _ask_for_token(self, pod: core.Pod) -> Any:
-        """Begins the call for a new pod's token, as a real agent does. None in an open cluster."""
+        """Starts the call for a new pod's token, as a real agent does. Returns None in an open cluster."""
         if self.tls is None or self.session.stub is None:
             return None
         metadata = pod.metadata
@@ -237,29 +253,29 @@ class SimulatedAgent:
                     self.session.outbox.record(event)
 
     def drained(self, uid: str) -> None:
-        """Nothing to do: deleted pods are gone at once."""
+        """Does nothing, because deleted pods are gone at once and do not wait for their traffic to drain."""
 
     def reboot(self, order: wire.Reboot) -> None:
-        """A simulated node has no machine, and does not offer reboots."""
+        """Does nothing, because a simulated node has no machine and does not offer reboots."""
 
     def follow_loads(self, uids: Sequence[str]) -> None:
-        """Reports `load` for these pods, as a real agent reports what it measures."""
+        """Starts to report the usage of these pods for autoscalers, with the values from `load`."""
         self._loads.follow(uids)
 
     def ask_loads(self, query: wire.LoadQuery) -> None:
-        """Reports what followed pods use."""
+        """Reports the current usage of the pods that were passed to `follow_loads`."""
         self._loads.answer(query)
 
     def _load_now(self, pod: core.Pod, container: str) -> tuple[int, int]:
         return self.load(pod, container)
 
     def ask_idle(self, query: wire.IdleQuery) -> None:
-        """Answers that this node has carried no connection in this session."""
+        """Answers the leader's scale-to-zero query: no Service has been used since the session began."""
         idle_ms = int((asyncio.get_running_loop().time() - self._began) * 1000)
         self.session.outbox.report_idle(query.id, dict.fromkeys(query.services, idle_ms))
 
     def open_stream(self, order: wire.MasterMessage, stub: "AgentsAsyncStub") -> None:
-        """Answers the history's question, as a real agent does. For all else callers time out."""
+        """Answers the leader's requests for usage readings. Other requests, such as for logs, time out."""
         if order.measure.detail == metrics.READINGS:
             stub.PushUsage(
                 wire.UsageReport(id=order.measure.id, readings=self._readings()), timeout=_TOKEN_SECONDS
@@ -270,17 +286,15 @@ class SimulatedAgent:
             pod = core.Pod.FromString(self.pods.manifests[uid])
             reading = named_reading(pod)
             loads = [self.load(pod, each.name) for each in pod.spec.containers]
-            reading.cores, reading.memory_bytes = (
-                sum(it[0] for it in loads) / 1000,
-                sum(it[1] for it in loads),
-            )
+            reading.cores = sum(millicores for millicores, _ in loads) / 1000
+            reading.memory_bytes = sum(memory_bytes for _, memory_bytes in loads)
             yield reading
 
 
 async def run_simulated(
     master: str, count: int, prefix: str = "sim-", *, ready: asyncio.Event | None = None
 ) -> None:
-    """Runs `count` agents until cancelled. ready: is set once all have received their orders."""
+    """Creates and runs `count` agents until cancelled. It sets `ready` once all have their snapshots."""
     agents = [SimulatedAgent(f"{prefix}{i}", address_of(i), master) for i in range(count)]
     await run_agents(agents, master.partition(",")[0], ready=ready)
 
@@ -288,7 +302,7 @@ async def run_simulated(
 async def run_agents(
     agents: Sequence[SimulatedAgent], master: str, *, ready: asyncio.Event | None = None
 ) -> None:
-    """Runs agents until cancelled. Those without a certificate first join at `master`."""
+    """Runs agents until cancelled. An agent without a certificate first joins the cluster at `master`."""
     dialling = asyncio.Semaphore(_DIAL_AT_ONCE)
 
     async def dial(agent: SimulatedAgent) -> None:

@@ -1,7 +1,8 @@
-"""The pods of one simulated node: their addresses, statuses and events.
+"""The pods of one simulated node (see `agents.py`): their addresses, statuses and Events.
 
-The real state machine derives a status once for each pod template, and every pod gets a stamped copy.
-Simulated nodes share the processor with the masters that they load, so a pod has to cost little.
+Simulated nodes share the processor with the masters under test, so a pod has to cost little. The agent's real
+pod state machine therefore runs only once for each distinct pod spec. Its result is a prototype, and every
+pod gets a copy with its own name, addresses and timestamps.
 """
 
 import os
@@ -24,24 +25,26 @@ from orchestra_agent.pod_model.spec.container_ports import own_ports
 from orchestra_agent.pods.event_correlator import EventCorrelator
 from orchestra_agent.server.autoscaling.simulated import Running
 
-# The first address of a range names the network, and the second is the node's bridge.
+# The offset of the first pod address in a CIDR. Offset 0 is the network address, and 1 is the node's bridge.
 _FIRST_HOST = 2
 
 
 class SimulatedPods:
-    """What a node has been ordered to run. It keeps messages encoded, which takes a third of the memory."""
+    """The pods that are assigned to one node. They are kept serialized, which takes a third of the memory."""
 
     def __init__(self, node: str, address: str) -> None:
         self._node = node
         self._address = address
         # The node's range of pod addresses. Until it has one, pods get the node's address.
         self.cidr = ""
-        # By uid: the manifests of all pods, and the reports of those that run.
+        # By uid: the serialized Pod of every pod, and the serialized PodReport of every started pod.
         self.manifests: dict[str, bytes] = {}
         self.running: dict[str, bytes] = {}
-        # The number of pods that it has ever started.
+        # The number of pods that the node has ever started.
         self.started = 0
+        # By uid: the address of each pod that has its own.
         self._addresses: dict[str, str] = {}
+        # The offset in `cidr` of the address that was assigned last.
         self._last_host = _FIRST_HOST - 1
 
     def reports(self) -> list[wire.PodReport]:
@@ -77,7 +80,7 @@ class SimulatedPods:
         return None if report is None else wire.PodReport.FromString(report)
 
     def containers(self, uid: str) -> Iterator[Running]:
-        """The running containers of a pod."""
+        """Yields the pod, the name, the run number and the start time in ns of each running container."""
         if uid in self.running:
             pod = core.Pod.FromString(self.manifests[uid])
             status = wire.PodReport.FromString(self.running[uid]).status
@@ -86,11 +89,14 @@ class SimulatedPods:
                     yield pod, each.name, 1, ns_of(each.state.running.startedAt)
 
     def _take_address(self, pod: core.Pod) -> str:
-        """The next free address of the range, or else the node's."""
-        if self.cidr and not pod.spec.hostNetwork:
-            network = _network(self.cidr)
-            hosts = network.num_addresses - _FIRST_HOST - 1
-            for _ in range(hosts if len(self._addresses) < hosts else 0):
+        """Assigns the next free address of the CIDR. Without one, the pod gets the node's address."""
+        if not self.cidr or pod.spec.hostNetwork:
+            return self._address
+        network = _network(self.cidr)
+        # The last address is the broadcast address.
+        hosts = network.num_addresses - _FIRST_HOST - 1
+        if len(self._addresses) < hosts:
+            for _ in range(hosts):
                 self._last_host = _FIRST_HOST + (self._last_host + 1 - _FIRST_HOST) % hosts
                 address = str(network.network_address + self._last_host)
                 if address not in self._addresses.values():
@@ -99,11 +105,13 @@ class SimulatedPods:
         return self._address
 
     def _event(self, model: core.Event, about: wire.PodReport, seconds: int) -> core.Event:
+        """Returns a copy of a prototype's Event that is about one particular pod."""
         event = core.Event()
         event.CopyFrom(model)
         metadata = event.metadata
         pod = event.involvedObject
-        metadata.namespace, metadata.name = about.namespace, f"{about.name}.{os.urandom(8).hex()}"
+        metadata.namespace = about.namespace
+        metadata.name = f"{about.name}.{os.urandom(8).hex()}"
         pod.namespace = about.namespace
         pod.name = about.name
         pod.uid = about.uid
@@ -116,6 +124,7 @@ _network = lru_cache(maxsize=8192)(ip_network)
 
 
 def _stamp_container(container: core.ContainerStatus, uid: str, address: str, seconds: int) -> None:
+    """Fills in the fields of a container's status that differ between the pods of one prototype."""
     container.containerID = container_id(uid, container.name, 1)
     state = container.state
     if state.HasField("running"):
@@ -128,7 +137,7 @@ def _stamp_container(container: core.ContainerStatus, uid: str, address: str, se
 
 
 class _Model(NamedTuple):
-    """The status and the events of any pod of one template."""
+    """The status and the Events that all pods with the same spec have in common."""
 
     status: core.PodStatus
     events: list[core.Event]
@@ -143,7 +152,7 @@ def _model_of(pod: core.Pod) -> _Model:
 
 @lru_cache(maxsize=4096)
 def _model(spec: bytes, generation: int) -> _Model:
-    """Takes a pod through the real state machine, in which every step succeeds."""
+    """Runs a pod through the real state machine, and answers each of its instructions with a success."""
     pod = core.Pod(spec=core.PodSpec.FromString(spec))
     pod.metadata.generation = generation
     now_ns = NS_PER_SECOND
@@ -162,10 +171,17 @@ def _model(spec: bytes, generation: int) -> _Model:
                     pending += machine.step(events.Exited(start.container, start.run, 0, 0, now_ns), now)
             case instructions.StartProbes() as probes:
                 state = machine.state.container(probes.container)
-                for kind, plan in state.plan.probes.items() if state is not None else ():
+                if state is None:
+                    continue
+                for kind, plan in state.plan.probes.items():
                     for _ in range(plan.success_threshold):
                         result = events.ProbeResult(probes.container, probes.run, kind, True)
-                        pending += [i for i in machine.step(result, now) if not isinstance(i, type(probes))]
+                        # This loop already passes all probes, so further StartProbes are dropped.
+                        pending += [
+                            each
+                            for each in machine.step(result, now)
+                            if not isinstance(each, instructions.StartProbes)
+                        ]
             case instructions.RunHook() as hook:
                 pending += machine.step(events.PostStartDone(hook.container, hook.run), now)
             case instructions.RecordEvent() as event:

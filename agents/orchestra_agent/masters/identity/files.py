@@ -1,7 +1,12 @@
-"""The folder `identity` of the data directory. All methods block.
+"""Stores the node's TLS credentials in the folder `identity` of the agent's data directory.
 
-node.key  node.crt  ca.crt   PEM
-state.json                   written last: without it the node has not joined
+    node.key     the node's private key, as PEM
+    node.crt     the node's client certificate, as PEM
+    ca.crt       the cluster's certificate authorities, as PEM
+    state.json   a `JoinState`. It is written last, so without it the node has not joined a cluster.
+
+The agent (`node_identity.py`) and its join subprocess (`join_request.py`) both use these files. All methods
+do blocking I/O.
 """
 
 import json
@@ -21,7 +26,8 @@ class State(NamedTuple):
 
     # The node's name.
     name: str = ""
-    # The id of the join token, or else the addresses at which the agent asked to join.
+    # The id of the join token that was used. Without a token, the comma-separated addresses of the masters
+    # that the agent was configured with. A different value shows that the user wants the node to join again.
     joined_by: str = ""
     # The `version` of the Certificate message that the masters last issued.
     version: str = ""
@@ -35,21 +41,22 @@ class IdentityFiles:
     def __init__(self, data_dir: Path) -> None:
         self.folder = data_dir / FOLDER
         self.key = self.folder / "node.key"
-        # A key that no master has confirmed yet. Each attempt uses the same, so a token is used only once.
+        # A new key that no master has certified yet. Every attempt to join reuses it, because a repeated
+        # request with the same key does not use up the join token again.
         self.next_key = self.folder / "next.key"
         self.certificate = self.folder / "node.crt"
         self.authorities = self.folder / "ca.crt"
         self.state = self.folder / "state.json"
 
     def load_state(self) -> State:
-        """Empty if the node has not joined. Raises: OSError, ValueError."""
+        """Reads state.json. The state is empty if the node has not joined. Raises: OSError, ValueError."""
         try:
-            found = json.loads(self.state.read_bytes())
+            stored = json.loads(self.state.read_bytes())
         except FileNotFoundError:
             return State()
-        if not isinstance(found, dict):
+        if not isinstance(stored, dict):
             raise ValueError(f"{self.state.name} holds no object")
-        return State(*(str(found.get(field, "")) for field in State._fields))
+        return State(*(str(stored.get(field, "")) for field in State._fields))
 
     def load_tls(self) -> Tls:
         """Reads the authorities, the node's certificate and its key. Raises: OSError."""
@@ -63,7 +70,7 @@ class IdentityFiles:
     def save(self, state: State, issued: pb.Certificate | None = None) -> None:
         """Writes the state, and before it a newly issued certificate if there is one.
 
-        A renewal may be cut off at any point, because old and new files work together. Raises: OSError.
+        A crash between the writes is harmless, because any mix of old and new files works. Raises: OSError.
         """
         if issued is not None:
             self.write(self.authorities, issued.authorities)
@@ -72,6 +79,6 @@ class IdentityFiles:
         self.write(self.state, json.dumps(state._asdict()).encode())
 
     def write(self, path: Path, data: bytes) -> None:
-        """One file, atomically. Raises: OSError."""
+        """Replaces one file of the folder atomically. Raises: OSError."""
         self.folder.mkdir(mode=0o700, exist_ok=True)
         replace_file(SystemDisk(), path, data)

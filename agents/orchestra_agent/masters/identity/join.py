@@ -1,10 +1,13 @@
-"""The program that makes a node's key and asks a master for its certificate.
+"""Entry point of the subprocess that generates a node's key and requests its certificate from a master.
 
-It is a process of its own for two reasons: the agent stays without the megabytes of `cryptography`, and
-masters do not trust the agent's own local connections (see tag_as_relay). It reads a JoinOrder as JSON from
-standard input, and prints the reason if it fails.
+`node_identity.py` starts it when the node joins a cluster. It reads `JoinArguments` as JSON from standard
+input, prints the reason if it fails, and exits with a `JoinExitCode` (see `join_messages.py`).
 
-This is only the entry point, which makes the imports of `join_request.py` cheaper.
+Joining runs in a separate process for two reasons. The agent does not have to load the `cryptography`
+library, which takes megabytes. And a master trusts local connections from its own user, but not those from
+the agent's process, because an agent also forwards other people's connections.
+
+This module only enables the start-up optimizations, before it imports the real code in `join_request.py`.
 """
 
 import sys

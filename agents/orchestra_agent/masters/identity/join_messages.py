@@ -1,28 +1,34 @@
-"""What the agent and its joining program (join.py) tell each other."""
+"""The input and the exit codes of `join.py`, the subprocess with which an agent joins a cluster."""
 
 from enum import IntEnum
 from typing import NamedTuple
 
 
 class JoinOrder(NamedTuple):
-    """The agent's order to the joining program: as which node to join, at which master, and with what."""
+    """The input of the join subprocess, which the agent writes to its standard input as a JSON array."""
 
+    # The agent's data directory, in which the subprocess stores the key and the certificate.
     data_dir: str
+    # The name of the node.
     name: str
+    # HOST:PORT of the master to call.
     master: str
+    # The text of --join: a token and a hash of the cluster's certificate authority. With "", the subprocess
+    # calls without TLS or a token, which only a master on the same machine accepts.
     join_string: str
-    # The value to store as `State.joined_by`.
+    # The value to store as `JoinState.joined_by` (see `files.py`).
     joined_by: str
-    # If set, the master must run on this machine, as root or as this user.
+    # If true, the master must run on this machine, as root or as the agent's user.
     only_own_master: bool
 
 
 class Outcome(IntEnum):
-    """The program's exit code."""
+    """The exit code of the join subprocess."""
 
     JOINED = 0
-    # The cluster has no credentials.
+    # The cluster is open: it runs without TLS and authentication, so the node needs no certificate.
     OPEN = 10
-    # Trying again will not help.
+    # The request was rejected, and a retry will not help.
     REFUSED = 11
+    # A temporary failure, such as a master that does not answer.
     LATER = 12

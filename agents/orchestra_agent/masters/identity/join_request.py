@@ -1,4 +1,9 @@
-"""Makes a node's key and asks a master for its certificate. It runs in the program `join.py`."""
+"""Joins a node to a cluster: generates its key, requests a certificate from a master, and stores both.
+
+This code runs in the subprocess `join.py`, which the agent starts. The node authenticates with a join string,
+which contains a token and a hash (the pin) of the cluster's certificate authority. Without a join string it
+calls in plain text, which only a master on the same machine accepts.
+"""
 
 import json
 import os
@@ -20,7 +25,9 @@ from orchestra_agent.masters.identity.join_messages import JoinOrder, Outcome
 from orchestra_agent.runtime.spawner.linux.process_tags import tag_as_relay
 
 _JOIN = f"/{pb.DESCRIPTOR.services_by_name['Identity'].full_name}/Join"
+# For connecting, and for the response.
 _SECONDS = (3.0, 15.0)
+# The exit code for each gRPC status. Any other status is a temporary failure.
 _OUTCOMES = {
     Code.UNIMPLEMENTED: Outcome.OPEN,
     **dict.fromkeys((Code.UNAUTHENTICATED, Code.PERMISSION_DENIED, Code.INVALID_ARGUMENT), Outcome.REFUSED),
@@ -28,10 +35,12 @@ _OUTCOMES = {
 
 
 def _public_key(files: IdentityFiles) -> bytes:
+    """Returns the public part of the key to certify. The key is generated if it is missing or damaged."""
     try:
         return public_key_of(files.next_key.read_bytes())
     except (FileNotFoundError, BadRequest):
-        files.write(files.next_key, key := new_key())
+        key = new_key()
+        files.write(files.next_key, key)
         return public_key_of(key)
 
 
@@ -50,7 +59,8 @@ def _join(order: JoinOrder) -> None:
     try:
         answer, _ = channel.unary(_JOIN, request.SerializeToString(), tuple(metadata))
     finally:
-        # After the call, whatever its answer: the master has accepted the connection by then.
+        # Check which user owns the server's socket. This happens after the call, whatever its result, because
+        # only then has the master certainly accepted the connection.
         owner = peer_socket_owner(*channel.socket_addresses) if order.only_own_master else None
         channel.close()
         if order.only_own_master and (owner is None or not owner.inode or owner.uid not in (0, os.geteuid())):
@@ -62,11 +72,14 @@ def _join(order: JoinOrder) -> None:
 
 
 def main() -> Outcome:
-    """The exit code."""
+    """Joins as standard input specifies, prints the reason for a failure, and returns the exit code."""
+    # Remove the mark, inherited from the agent, that makes a master distrust this process's local
+    # connections.
     tag_as_relay(False)
     try:
         _join(JoinOrder(*json.load(sys.stdin)))
     except BlockingCallError as error:
+        # There is advice only for TLS failures, which a retry does not fix.
         advice = causes.advice(str(error))
         print(advice or error)
         return Outcome.REFUSED if advice else _OUTCOMES.get(error.code, Outcome.LATER)

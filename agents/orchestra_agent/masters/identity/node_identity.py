@@ -1,4 +1,12 @@
-"""NodeIdentity: dials masters as this node. It joins when it has to, and keeps the certificate current."""
+"""Manages the node's TLS client certificate, and opens the agent's connections to the masters with it.
+
+`daemon/parts.py` creates one `NodeIdentity`, and the agent's session (its stream to the leading master)
+connects through `dial`. A node without a certificate first joins the cluster, in the subprocess `join.py`.
+For that it needs a join string (a token and a hash of the cluster's certificate authority), unless the master
+runs on the same machine. Afterwards `run` keeps the certificate renewed.
+
+An open cluster is a cluster that runs without TLS and authentication. Its nodes have no certificates.
+"""
 
 import asyncio
 import contextlib
@@ -34,7 +42,8 @@ if TYPE_CHECKING:
 
 log = get_logger("agent.identity")
 
-# Each attempt starts a process.
+# The shortest and the longest back-off after a failure. Joining starts higher, because each attempt starts a
+# process.
 _JOIN_MS: Final = (200, 10_000)
 _RENEW_MS: Final = (100, 30_000)
 
@@ -42,8 +51,9 @@ _RENEW_MS: Final = (100, 30_000)
 class NodeIdentity:
     """The node's credentials, with which it joins a cluster and dials the masters.
 
-    A node that has joined never falls back to plain text: an impostor could then run programs on it. The
-    exception is a new cluster of the same user on this machine, which takes the place of an earlier one.
+    A node that has joined never falls back to plain text, because a fake master could then run programs on
+    the node. The exception is a new cluster of the same user on this machine, which replaces an earlier
+    cluster.
     """
 
     def __init__(self, settings: AgentSettings) -> None:
@@ -55,29 +65,37 @@ class NodeIdentity:
         # The stub for the Identity service on the session's connection, if that has TLS.
         self.calls: IdentityAsyncStub | None = None
         self._settings = settings
+        # What `JoinState.joined_by` would be if the node joined with the current settings.
         self._by = token_id(settings.join.token) if settings.join else ",".join(settings.masters)
+        # By master address: the open channel, and whether it uses TLS.
         self._channels: dict[str, tuple[Channel, bool]] = {}
+        # The current or the last attempt to join. Its result is the reason for its failure, or "".
         self._joining: asyncio.Task[str] | None = None
         self._backoff = Backoff(*_JOIN_MS)
         self._failed = False
         self._saving = asyncio.Lock()
+        # By master address: why that master rejected the join string.
         self._refusals: dict[str, str] = {}
+        # Set once it is certain that the join string will never work.
         self._hopeless = asyncio.Event()
         self._load()
+        # Whether the node joins without a join string, at masters on this machine.
         self._is_local = (
             settings.joins_locally and not settings.join and all(map(is_loopback, settings.masters))
         )
+        # Whether the next `dial` has to join first.
         self._must_join = self.tls is None and (settings.join is not None or self._is_local)
 
     def _load(self) -> None:
         """Reads the state and the certificate from the disk, and moves the files aside if they are damaged.
 
-        For a fault that may pass it raises OSError, and keeps what it has.
+        An I/O error that may be temporary is raised as OSError, and leaves the loaded credentials unchanged.
         """
         try:
             state = self.files.load_state()
             tls = self.files.load_tls() if state.name else None
             if tls is not None:
+                # Fails if the key or a certificate is invalid.
                 client_context(tls)
         except (FileNotFoundError, IsADirectoryError, NotADirectoryError, ValueError, UsageError) as error:
             move_aside(self.files.folder, str(error))
@@ -88,27 +106,29 @@ class NodeIdentity:
 
     @property
     def masters(self) -> list[str]:
-        """The addresses that masters have sent to this agent or an earlier one."""
+        """The masters' addresses that this agent or an earlier one has stored."""
         if self._has_new_token:
-            # It may be another cluster's.
+            # The new token may belong to another cluster than the stored addresses.
             return []
         return [address for address in self.state.masters.split(",") if address]
 
     def tls_files(self) -> list[str]:
         """Returns the server name and the paths of the authorities, the certificate and the key.
 
-        Other processes need them, such as the spawner for its death notice. The list is empty without TLS.
+        The spawner (the parent process of the containers) needs them to report the agent's death to a master.
+        The list is empty without TLS.
         """
         paths = self.files.authorities, self.files.certificate, self.files.key
         return [] if self.tls is None else [self.tls.server_name, *map(str, paths)]
 
     @contextlib.asynccontextmanager
     async def dial(self, master: str) -> AsyncIterator["AgentsAsyncStub"]:
-        """The session's Dial."""
+        """Connects to a master, after joining the cluster if that is needed. Raises: OSError, CallError."""
         if self._must_join:
             await _reach(master)
             await self._join(master)
         has_tls = self.tls is not None
+        # With damaged credentials the node has joined before, so it must not fall back to plain text.
         if not has_tls and not self._is_local and self.files.folder.with_suffix(SUFFIX).exists():
             raise ConnectionRefusedError(
                 f"this node's key is damaged: run `orchestra revoke node/{self._settings.name}` on a "
@@ -118,6 +138,8 @@ class NodeIdentity:
             try:
                 await channel.connected()
             except ConnectionRefusedError as error:
+                # There is advice only for TLS failures. The master may belong to a new cluster, so join again
+                # if the settings allow it.
                 if advice := causes.advice(str(error).partition(f"{master}: ")[2]):
                     self._must_join = self._has_new_token or (
                         self._is_local and self.state.joined_by == self._by
@@ -137,28 +159,32 @@ class NodeIdentity:
         return self._settings.join is not None and self.state.joined_by != self._by
 
     def refused(self) -> None:
-        """A master does not accept the credentials.
+        """Handles a master's rejection of the credentials.
 
-        A revoked node stays out until it gets a new join string.
+        The node joins again only if it has a new join string or a new name, so a revoked node stays out.
         """
         self._must_join = self._has_new_token or self.state.name != self._settings.name
 
     async def _join(self, master: str) -> None:
-        """Joins. The attempt goes on when the caller gives up, and others share it.
+        """Joins the cluster. Concurrent callers share one attempt, which continues if a caller is cancelled.
 
         Raises: ConnectionRefusedError.
         """
         if self._must_join and (self._joining is None or self._joining.done()):
             self._joining = asyncio.create_task(self._run_join(master))
-        if self._joining is not None and (why := await asyncio.shield(self._joining)):
-            raise ConnectionRefusedError(why)
+        if self._joining is not None:
+            why = await asyncio.shield(self._joining)
+            if why:
+                raise ConnectionRefusedError(why)
 
     async def _run_join(self, master: str) -> str:
-        """Why it has failed, or ""."""
+        """Makes one attempt to join. Returns the reason for its failure, or "" after a success."""
         if self._failed:
             await asyncio.sleep(self._backoff.next_ms() / 1000)
         settings = self._settings
         join = self._settings.join
+        # Without a join string nothing authenticates the master. So a node that has already joined a cluster
+        # accepts only a master of its own user.
         only_own = self.tls is not None and join is None
         order = JoinOrder(
             str(settings.data_dir), settings.name, master, join.text() if join else "", self._by, only_own
@@ -168,10 +194,12 @@ class NodeIdentity:
             outcome == Outcome.OPEN and join is not None
         )
         if self._failed:
-            # With what it has, the node tries again in the ordinary way.
+            # If the node has an older certificate, its next attempt connects with that instead of joining.
             self._must_join = self.tls is None and (join is not None or self._is_local)
             if outcome == Outcome.REFUSED and join is not None and self.tls is None:
                 self._refusals[master] = why
+                # An untrusted certificate may only mean one wrong address, so wait until all masters have
+                # failed.
                 if causes.UNTRUSTED not in why or self._refusals.keys() >= set(settings.masters):
                     self._hopeless.set()
             return why or f"joining has failed with exit code {outcome}"
@@ -184,7 +212,10 @@ class NodeIdentity:
         return ""
 
     async def fail_if_refused(self, *, has_pods: bool) -> None:
-        """Ends a new agent whose join string is of no use. Raises: OrchestraError."""
+        """Raises OrchestraError once the join string is permanently rejected, which stops the agent.
+
+        It never returns, and it does not raise on a node that has pods, so that those keep running.
+        """
         try:
             await self._hopeless.wait()
             if not has_pods:
@@ -196,7 +227,7 @@ class NodeIdentity:
                 self._joining.cancel()
 
     async def remember_masters(self, registration: Registration) -> None:
-        """Stores the masters' addresses, for the next agent and for pods. Endless."""
+        """Stores each change of the masters' addresses, for the next agent and for pods. Never returns."""
         while True:
             seen = registration.version
             async with self._saving:
@@ -210,7 +241,10 @@ class NodeIdentity:
             await registration.wait_for_change(seen)
 
     async def run(self, session: MasterSession, renew_tokens: Callable[[], Awaitable[None]]) -> None:
-        """Follows the masters' authorities on the connection of each session. Endless."""
+        """Keeps the certificate and the authorities current, using each session's connection. Never returns.
+
+        `renew_tokens` replaces the pods' ServiceAccount tokens after the authorities have changed.
+        """
         registration = session.registration
         backoff = Backoff(*_RENEW_MS)
         while True:
@@ -220,10 +254,10 @@ class NodeIdentity:
                 try:
                     await self._follow(session, renew_tokens)
                 except (CallError, OSError) as error:
-                    # Masters of 0.3.0 do not have the call.
+                    # Masters of version 0.3.0 do not implement Renew. Wait for the next session then.
                     if not isinstance(error, CallError) or error.code is not Code.UNIMPLEMENTED:
-                        write = log.debug if isinstance(error, CallError) else log.warning
-                        write("cannot renew the node's certificate", why=error)
+                        write_log = log.debug if isinstance(error, CallError) else log.warning
+                        write_log("cannot renew the node's certificate", why=error)
                         pause_s = backoff.next_ms() / 1000
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(pause_s):
@@ -231,10 +265,12 @@ class NodeIdentity:
                 backoff.reset()
 
     async def _follow(self, session: MasterSession, renew_tokens: Callable[[], Awaitable[None]]) -> None:
+        """Calls Renew repeatedly. The master answers each call only once the credentials are out of date."""
         master = session.registration.master
         channel, has_tls = self._channels[master]
         calls: IdentityAsyncStub = stub(channel, pb.DESCRIPTOR.services_by_name["Identity"])
         if not has_tls:
+            # The cluster is open. An answer means that it has been secured, and that the node can join now.
             async for _ in calls.Renew(pb.RenewRequest()):
                 self._must_join = self.tls is None
                 await self._join(master)
@@ -242,7 +278,8 @@ class NodeIdentity:
             return
         self.calls = calls
         while True:
-            # First: the next call tells the masters that nothing here needs the earlier authority.
+            # Renew the tokens first, because the next call tells the masters that this node no longer needs
+            # the previous authority.
             await renew_tokens()
             async for issued in calls.Renew(pb.RenewRequest(version=self.state.version)):
                 if not issued.certificate:
@@ -254,12 +291,13 @@ class NodeIdentity:
 
 
 async def _reach(master: str) -> None:
-    """Spares a process while no master listens. Raises: ConnectionRefusedError."""
+    """Checks that a master listens, which is cheaper than a failed join. Raises: ConnectionRefusedError."""
     async with open_channel(master) as channel:
         await channel.connected()
 
 
 async def _run_program(order: JoinOrder) -> tuple[int, str]:
+    """Runs `join.py`. Returns its exit code and its output, which is the reason for a failure."""
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-P", "-m", "orchestra_agent.masters.identity.join",
         stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE,

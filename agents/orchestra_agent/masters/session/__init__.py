@@ -1,5 +1,6 @@
-"""The agent's session with the leading master: one stream with updates coming in and reports going out.
+"""The agent's session with the leading master: one gRPC stream with updates coming in and reports going out.
 
-`master_session.py` opens one `stream.py` after another, `master_choice.py` decides which master to dial, and
-`outbox.py` queues the reports.
+Start reading at `master_session.py`, which reopens the stream whenever it ends. `stream.py` serves one
+stream. `master_choice.py` decides which master to connect to, `connections.py` opens the connections, and
+`outbox.py` queues the reports. The protocol is defined in `agent_v1.proto`.
 """

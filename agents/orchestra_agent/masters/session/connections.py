@@ -1,7 +1,11 @@
-"""The agent's connections to masters: it dials them, and finds a better way while a session runs.
+"""Opens the agent's connections to masters, and looks for a better connection while a session runs.
 
-A node counts as lost moments after its session has ended at the leader. So the agent leaves a silent
-connection before the keep-alive ends it, and keeps it open until the leader has taken the new session.
+A session is the agent's long-lived gRPC stream to the leading master; `master_session.py` runs it on these
+connections. If the agent cannot reach the leader, another master relays the session.
+
+The leader considers a node lost moments after the node's session has ended. So when a master goes silent, the
+agent switches to a replacement connection before the keep-alive closes the old one. It also keeps the old,
+retired connection open until the leader has accepted the new session.
 """
 
 import asyncio
@@ -27,36 +31,39 @@ if TYPE_CHECKING:
 
 log = get_logger("agent.session")
 
-# What a master that is lost or does not answer raises.
+# The exceptions that mean that a master is gone or does not answer.
 BROKEN: Final = (CallError, OSError, EOFError)
-# Between two attempts to reach the masters that were missed.
+# The interval between attempts to connect to the masters that were unreachable.
 RETRY_SECONDS: Final = 3.0
-# The longest time that a connection which was left stays open.
+# The longest time that a retired connection stays open.
 PARKED_SECONDS: Final = 5.0
-# Between two looks whether a single master has got company.
+# While only one master is known: the interval between checks whether more have become known.
 _ALONE_SECONDS: Final = 10.0
-# A doubt that lasts is confirmed by then.
+# The timeout for checking that a master is still silent. If it is, the check returns at once.
 _LOOK_SECONDS: Final = 0.01
 
 # Connects to a master's address; leaving the context closes the connection.
 Dial: TypeAlias = Callable[[str], contextlib.AbstractAsyncContextManager["AgentsAsyncStub"]]
-# Returns when the master behind a stub has fallen silent: see Channel.wait_until_unresponsive.
+# Returns once the master behind a stub has stopped answering pings, as `Channel.wait_until_unresponsive`
+# does.
 Doubted: TypeAlias = Callable[["AgentsAsyncStub"], Awaitable[None]]
 
 
 @dataclass(slots=True)
 class Way:
-    """A connection to a master. `closing` ends it, and its `calls`."""
+    """An open connection to one master."""
 
     address: str
     stub: "AgentsAsyncStub"
+    # Closing this stack cancels `calls` and closes the connection.
     closing: contextlib.AsyncExitStack = field(repr=False)
+    # The Session calls that were started on the connection.
     calls: list[Call] = field(default_factory=list)
     keepalive: Keepalive = AGENT_KEEPALIVE
 
     @property
     def is_open(self) -> bool:
-        """Whether the connection takes another call."""
+        """Whether the connection can carry another call."""
         return channel_of(self.stub).is_connected
 
     def keep_alive(self, keepalive: Keepalive) -> None:
@@ -66,12 +73,12 @@ class Way:
             channel_of(self.stub).set_keepalive(keepalive)
 
     def end_calls(self) -> None:
-        """Ends the calls, and leaves the connection open."""
+        """Cancels the calls, and leaves the connection open."""
         while self.calls:
             self.calls.pop().cancel()
 
     def moved(self) -> "Way":
-        """Another Way with this connection. Closing this one then leaves it open."""
+        """Moves ownership of the connection to a new object. Closing this object then has no effect."""
         return replace(self, closing=self.closing.pop_all())
 
     async def close(self) -> None:
@@ -80,10 +87,12 @@ class Way:
 
 
 class Ways:
-    """Opens the connections of one session after another.
+    """Opens a connection for each session, and finds a replacement when the current one is silent or relayed.
 
-    doubted: None if silence is left to the keep-alive. has_streams: whether a change of connection would end
-    somebody's log or command. failed: is told of each master that cannot be dialled.
+    wait_until_silent: detects a silent master early. With None, only the keep-alive detects it.
+    has_streams: returns whether the connection carries logs, exec or similar streams, which a switch would
+    end.
+    on_dial_failed: is called with the address and the error whenever a master cannot be reached.
     """
 
     def __init__(
@@ -99,20 +108,23 @@ class Ways:
         self._doubted = doubted
         self._has_streams = has_streams
         self._failed = failed
-        # The connection that the next session is to take: a new one, or that of the last session.
+        # A new connection that is ready for the next session.
         self._better: Way | None = None
+        # The connection of the last session, if the next session should use it again.
         self._kept: Way | None = None
+        # One task for each retired connection, which closes it once `_session_accepted` is set.
         self._parked: set[asyncio.Task[None]] = set()
         self._settled = asyncio.Event()
         self._is_asked = asyncio.Event()
 
     async def connect(self, master: str) -> Way:
-        """Connects to `master`, or to another one that answers sooner. Raises: one of BROKEN."""
+        """Connects to `master`, or to another master that answers sooner. Raises: CONNECTION_ERRORS."""
         way = await self._first((master, *self._masters.others(master)))
         self._masters.reached(way.address)
         return way
 
     async def _first(self, addresses: Sequence[str]) -> Way:
+        """Dials the addresses in order, with overlapping attempts. Returns the first open connection."""
         async with asyncio.timeout(self._masters.connect_seconds()):
             attempts = [partial(self._open, address) for address in addresses]
             stagger_s = self._masters.stagger_seconds()
@@ -129,7 +141,7 @@ class Ways:
         return way
 
     async def leave_if_silent(self, way: Way) -> None:
-        """Returns when the master has fallen silent and another one answers. `take_next` has that one."""
+        """Returns once the master is silent and another one answers. `take_next` has the new connection."""
         while self._doubted is not None:
             # The agent may learn of other masters later.
             if not (others := self._masters.others(way.address)):
@@ -152,14 +164,16 @@ class Ways:
         await asyncio.Event().wait()
 
     def try_all(self) -> None:
-        """Has `retry_masters` dial every master now."""
+        """Makes `retry_masters` test every master now. The leader asks for this."""
         self._is_asked.set()
 
     async def retry_masters(self, current: str, leader: str, report: Callable[[bool], None]) -> None:
-        """Dials the missed masters now and then. Returns when the session is better off at `leader`.
+        """Periodically retries unreachable masters. Returns once a relayed session can move to the leader.
 
-        current: the session's master. leader: the one that it is relayed to, or "". report: is called when
-        others are missed than before, and with True after `try_all`.
+        current: the address of the master that the session is connected to.
+        leader: the address of the leader if `current` only relays the session, otherwise "".
+        report: is called when the set of unreachable masters has changed, and after `probe_all_masters`. Its
+        argument is True in the second case.
         """
         masters = self._masters
         while True:
@@ -171,7 +185,9 @@ class Ways:
             addresses = sorted(set(masters.announced) - {current} if is_asked else masters.missed)
             reached = await asyncio.gather(*map(self._reaches, addresses))
             before = masters.missed
-            masters.missed = {address for address, yes in zip(addresses, reached, strict=True) if not yes}
+            masters.missed = {
+                address for address, is_reachable in zip(addresses, reached, strict=True) if not is_reachable
+            }
             if is_asked or masters.missed != before:
                 report(is_asked)
             if leader and leader not in masters.missed and not is_asked and not self._has_streams():
@@ -202,12 +218,15 @@ class Ways:
         return self._better is not None
 
     def keep(self, way: Way) -> None:
-        """Keeps the connection of a session that has ended for the next one."""
+        """Keeps the connection of an ended session, so that the next session can use it."""
         way.end_calls()
         self._kept = way.moved()
 
     async def take_next(self, *, keeps: bool) -> Way | None:
-        """The connection for the next session, if there is one. keeps: it may be that of the last session."""
+        """Returns an open connection for the next session, or None if the caller has to dial.
+
+        may_reuse: whether the connection of the last session is acceptable.
+        """
         if (kept := self._kept) is not None:
             self._kept = None
             if keeps and kept.is_open:
@@ -217,7 +236,7 @@ class Ways:
         return better
 
     def leave_for_better(self, old: Way) -> None:
-        """If a new connection was found for the next session, `old` stays open until `settled`."""
+        """If there is a replacement connection, takes over `old` and keeps it open until `close_retired`."""
         if self._better is not None:
             self._masters.leave(old.address, self._better.address)
             self._settled.clear()
@@ -232,11 +251,11 @@ class Ways:
                     await self._settled.wait()
 
     def settled(self) -> None:
-        """The leader has taken a new session: the connections that were left are closed."""
+        """Closes the retired connections. Call it when the leader has accepted a new session."""
         self._settled.set()
 
     async def aclose(self) -> None:
-        """Closes all connections but that of the session."""
+        """Closes all connections except the one that the current session uses."""
         self.settled()
         for way in filter(None, (self._better, self._kept)):
             await way.close()
@@ -245,6 +264,7 @@ class Ways:
 
 @contextlib.asynccontextmanager
 async def _dial(master: str) -> AsyncIterator["AgentsAsyncStub"]:
+    """Connects without TLS. This is the default `Dial`."""
     async with open_channel(master, keepalive=AGENT_KEEPALIVE) as channel:
         await channel.connected()
         yield stub_of(channel, wire.DESCRIPTOR.services_by_name["Agents"])

@@ -1,6 +1,11 @@
-"""The death notice: a call in which the spawner tells the master that the agent died and its pods run on.
+"""Prepares the death notice: a gRPC call that tells a master that the agent has died but its pods still run.
 
-The spawner has no gRPC, so the agent encodes the call in advance: all the bytes of one HTTP/2 connection.
+The spawner, which is the parent process of all containers and outlives the agent, sends the notice. The
+master then waits for a new agent instead of replacing the node's pods. The spawner has no gRPC library, so
+the agent encodes the call in advance, as all the bytes that the client sends on one HTTP/2 connection.
+
+The notice is one of two RPCs with the same request. `Attend` stays open until an agent is back, so that the
+master also notices if the whole machine dies meanwhile. The older `Vouch` returns at once.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -18,7 +23,7 @@ _SERVICE = wire.DESCRIPTOR.services_by_name["Agents"].full_name
 def encode_call(
     authority: str, method: str, message: bytes, metadata: Iterable[tuple[str, str]] = ()
 ) -> bytes:
-    """All bytes that a client sends for one unary gRPC call on a new connection."""
+    """Returns all bytes that a client sends for one unary gRPC call on a new connection."""
     block = fixed_request_block(method, authority, b"http", "orchestra") + per_call_request_block(
         None, tuple(metadata)
     )
@@ -35,8 +40,7 @@ def encode_call(
 class DeathNoticeUpdater:
     """Keeps the spawner's death notice addressed to the master that accepted this agent last.
 
-    stays_open: the spawner will hold its call open until an agent is back, so that the master can tell a dead
-    agent from a dead machine.
+    `agent.py` creates it and runs `run` as a task.
     """
 
     def __init__(
@@ -46,18 +50,21 @@ class DeathNoticeUpdater:
         vouch: wire.VouchRequest,
         tls: Callable[[], Sequence[str]],
     ) -> None:
-        """Prepares the notice. `tls` returns what the spawner needs for TLS: nothing in an open cluster."""
+        """`tls` returns the server name and the files that the spawner needs for TLS, if TLS is used."""
         self._tls = tls
         self._session = session
         self._runtime = runtime
         self._request = vouch.SerializeToString()
+        # The longest time for which the spawner keeps an Attend call open.
         self._hold_s = float(vouch.restart_seconds)
+        # Whether the current notice is an Attend call, which the spawner keeps open, and not a Vouch call.
         self.stays_open = False
 
     async def run(self) -> None:
-        """Updates the notice when another master accepts the agent. Endless. Raises: RuntimeLost."""
+        """Updates the notice when another master accepts the agent. Never returns. Raises: RuntimeLost."""
         registration = self._session.registration
-        current: object = None
+        # The values from which the spawner's current notice was made.
+        current: tuple[str, bool, Sequence[str]] | None = None
         while True:
             seen = registration.version
             if (
@@ -72,7 +79,7 @@ class DeathNoticeUpdater:
             await registration.wait_for_change(seen)
 
     async def _set(self, method: str, hold_s: float) -> bool:
-        """Returns whether the spawner would hold the call open for `hold_s`."""
+        """Gives the spawner a call of this RPC. Returns whether it will keep the call open for `hold_s`."""
         master = self._session.registration.master
         host, _, port = master.rpartition(":")
         call = encode_call(master, f"/{_SERVICE}/{method}", self._request)

@@ -1,4 +1,9 @@
-"""What a session needs of the agent behind it."""
+"""The interface through which the session, the agent's stream to the leading master, calls the agent.
+
+`daemon/master_handler.py` implements it for a real agent, and `simulation/agents.py` for benchmarks. The
+messages are defined in `agent_v1.proto`. A handler sends its answers by queueing them in the session's outbox
+(`outbox.py`).
+"""
 
 import asyncio
 from collections.abc import Sequence
@@ -11,43 +16,44 @@ if TYPE_CHECKING:
 
 
 class SessionHandler(Protocol):
-    """The agent behind a session: describes itself and carries out orders."""
+    """Builds the messages that describe the node, and handles the messages that the master sends."""
 
     def register(self) -> wire.Register:
-        """The first message of a stream, with the status of every pod."""
+        """Returns the first message of a stream, which describes the node and the status of every pod."""
         ...
 
     def heartbeat(self) -> wire.Heartbeat:
-        """The node's resource usage now."""
+        """Returns a heartbeat with the node's current resource usage."""
         ...
 
     async def orders(self, orders: wire.Orders) -> "asyncio.Task[None] | None":
-        """Carries out orders. New connections follow the new routes when this returns.
+        """Applies a batch of changed pods, Services and other objects from the master.
 
-        The returned task, if any, ends when no connection is left to endpoints that lost their routes.
+        Returns a task that ends when the node no longer sends traffic to removed endpoints, or None if that
+        is already so. The session acknowledges the batch only then.
         """
         ...
 
     def drained(self, uid: str) -> None:
-        """No agent routes new connections to this pod."""
+        """Notes that no node routes new connections to this deleted pod any more, so it may be stopped."""
         ...
 
     def reboot(self, order: wire.Reboot) -> None:
-        """The node is drained, and its machine is to reboot."""
+        """Reboots the machine. The master has already drained the node."""
         ...
 
     def follow_loads(self, uids: Sequence[str]) -> None:
-        """Autoscalers follow these pods, and no others. Reports about them go to the outbox."""
+        """Replaces the set of pods whose CPU and memory usage the node reports for autoscalers."""
         ...
 
     def ask_loads(self, query: wire.LoadQuery) -> None:
-        """The leader asks what followed pods use. The answer goes to the outbox."""
+        """Reports the current usage of the pods that were passed to `follow_loads`."""
         ...
 
     def ask_idle(self, query: wire.IdleQuery) -> None:
-        """The leader asks for how long Services have been unused. The answer goes to the outbox."""
+        """Reports for how long Services have been unused, so that the leader can scale them to zero."""
         ...
 
     def open_stream(self, order: wire.MasterMessage, stub: "AgentsAsyncStub") -> None:
-        """Dials the stream that an OpenLog or OpenStream asks for; ends one for a CloseStream."""
+        """Handles an OpenLog, OpenStream or Measure message by a new call on `stub`, or a CloseStream."""
         ...

@@ -1,11 +1,15 @@
-"""Which master to dial next, and when.
+"""Decides which master the agent connects to next, and how long it waits first. It does no I/O.
 
-Only the leading master accepts agents; the others name it. After a lost session the same master is dialled
-once more at once, because its process may only have restarted, then the others. If it still leads, one of
-these relays the session.
+`master_session.py` reports the outcome of each attempt to the `on_*` methods, and takes the next address from
+`take_next_address`. A session is the agent's long-lived gRPC stream to the leading master.
 
-In a large cluster every master holds connections. The agent chooses one at random, and stays as long as it
-works.
+In a small cluster only the leader accepts sessions, and the other masters redirect the agent to it. After
+losing a session, the agent retries the same master at once, because its process may only have restarted, and
+then tries the others. If the lost master still leads, one of the others relays the session to it.
+
+In a large cluster (above 100 nodes) every master accepts connections and relays their sessions to the leader.
+The agent chooses a master at random, and stays with it as long as it works. The leader announces this mode
+with a `Pace` message, which also has a slower keep-alive. See docs/sessions.md.
 """
 
 import random
@@ -22,59 +26,81 @@ from orchestra.pb import agent_v1_pb2 as wire
 # Back-off while no master answers.
 _NO_ANSWER_MS_MIN: Final = 50
 _NO_ANSWER_MS_MAX: Final = 2000
-# Back-off while masters answer and none leads.
+# Back-off while masters answer but none of them is the leader.
 _ELECTION_MS_MIN: Final = 50
 _ELECTION_MS_MAX: Final = 200
-# Masters that redirect in circles have not agreed on a leader yet.
+# Redirects that are followed without a pause. Masters that redirect in circles have not agreed on a leader
+# yet.
 _HOPS_MAX: Final = 3
-# With several masters, one that works has answered by then.
+# The connect timeout if there are several masters.
 _CONNECT_S: Final = 3.0
-# The same for the only master. The handshake may wait in line behind those of a thousand others.
+# The connect timeout if there is only one master. The handshake may queue behind those of a thousand agents.
 _CONNECT_ALONE_S: Final = 10.0
-# When a master of a large cluster dies, all its agents dial together. One that gave up, or dialled a second
-# master, would waste a handshake. So it waits this many times the seconds that the pace adds to a ping's.
+# When a master of a large cluster dies, all its agents reconnect together. An agent that gave up, or dialled
+# a second master, would waste a TLS handshake. So it waits longer: this factor times the seconds by which the
+# cluster's ping timeout exceeds the default.
 _LINE_FACTOR: Final = 6
+# The largest number of master addresses to remember.
 _KNOWN_MAX: Final = 32
-# Streams in a row that may fail on a held connection. With the back-off they take some seconds.
+# In a large cluster: how many streams in a row may fail on one open connection before the agent tries another
+# master. With the back-off, these failures take a few seconds.
 _STAYS_MAX: Final = 7
 _HERD_SECONDS_MAX: Final = 3
-# In a large cluster the agent may wait in line behind thousands. The keep-alive finds a master that is gone.
+# How long to wait for the answer to a Register message in a large cluster, where the agent may queue behind
+# thousands of others. The keep-alive still detects a master that is gone.
 _LINE_SECONDS: Final = 120.0
 
 
 class Masters:
-    """The masters' addresses: those of the settings, and those that masters have sent.
+    """The known master addresses, configured or announced, and the state of the search among them.
 
-    lost: the address of the master that was lost last; "" once a master has accepted the agent.
-    Bound: 32 addresses.
+    The `on_*` methods return their delays in milliseconds.
     """
 
     def __init__(self, own: Sequence[str], rng: random.Random) -> None:
+        # The master that the agent lost last, or "" once a master has accepted the agent. The agent sends it
+        # along, so that other masters do not simply redirect it back there.
         self.lost = ""
         self._rng = rng
-        # Whether the cluster is large, and the keep-alive for its size, as a leader has said last.
+        # Both come from the last `Pace` that a leader sent.
         self.is_large = False
         self.keepalive = AGENT_KEEPALIVE
-        # Whether the agent has neither had a session nor chosen a master.
+        # True until the agent has had a session or has chosen a master at random. Sent in the Register
+        # message.
         self.may_choose = True
-        self._stays = self._herd_seconds = 0
+        # Streams in a row that have ended on the same connection before their initial snapshot was complete.
+        self._stays = 0
+        # Extra seconds of patience of a new agent, which grow with each timeout. See `on_timeout`.
+        self._herd_seconds = 0
+        # All addresses. The first `_configured_count` come from the settings, and the rest from a master.
         self._known = list(dict.fromkeys(own))
         self._own = len(self._known)
+        # The position of the round-robin through `_known`.
         self._at = 0
-        self._next = self._taken = self._reached = ""
-        # Whether the current address comes from a redirect or a lost session, not from the rotation.
+        # The address that the next attempt must use, or "" to continue the round-robin.
+        self._next = ""
+        # The address that `take_next_address` returned last.
+        self._taken = ""
+        # The address that accepted a connection last.
+        self._reached = ""
+        # Whether `_attempted` came from a redirect or a lost session, and not from the round-robin.
         self._named = False
-        # A leader that another master has named although this agent took it for lost. It is only slow, as
-        # with many TLS handshakes, and would lose every race against the others.
+        # A master that this agent considered lost, but that another master has named as the leader. It is
+        # only slow, for example from many TLS handshakes. It is dialled alone, because it would lose every
+        # race against the others.
         self._confirmed = ""
-        # Whether `lost` has only been overtaken on the way to it, so that it gets another chance.
+        # Whether `lost_master` is only a redirect's target that answered later than another master. It then
+        # gets another chance before the agent asks for a relay.
         self._may_be_slow = False
-        # The addresses that a master has sent last, and those of them that were not reached when last tried.
+        # The addresses of all masters, as a master sent them last.
         self.announced: Sequence[str] = ()
+        # The addresses that could not be reached at the last attempt. Heartbeats report them.
         self.missed: set[str] = set()
         # The leader that the last session was relayed to, or "".
         self._relayed_to = ""
+        # Redirects since a master last accepted the agent.
         self._hops = 0
+        # Failed registrations since the last complete session.
         self._failures = 0
         self._no_answer = Backoff(_NO_ANSWER_MS_MIN, _NO_ANSWER_MS_MAX, rng=rng)
         self._election = Backoff(_ELECTION_MS_MIN, _ELECTION_MS_MAX, rng=rng)
@@ -95,8 +121,8 @@ class Masters:
         return bool(self.lost) and (self.lost in self.missed or not self._may_be_slow)
 
     def follow_pace(self, pace: wire.Pace) -> None:
-        """Takes the settings of a large cluster, or with an empty message those of a small one."""
-        self.is_large = pace.ping_interval_ms > 0 < pace.ping_timeout_ms
+        """Applies the keep-alive of a large cluster. An empty message means that the cluster is small."""
+        self.is_large = pace.ping_interval_ms > 0 and pace.ping_timeout_ms > 0
         self.keepalive = AGENT_KEEPALIVE
         if self.is_large:
             self.keepalive = AGENT_KEEPALIVE._replace(
@@ -104,13 +130,18 @@ class Masters:
             )
 
     def choose(self, addresses: Sequence[str], current: str) -> str:
-        """Chooses the master of a large cluster that is to hold the connection, and returns its address."""
+        """Chooses the master of a large cluster to stay connected to, and returns its address."""
         self.welcomed(addresses)
-        self.may_choose, self._next = False, self._rng.choice(self.announced or [current])
+        self.may_choose = False
+        self._next = self._rng.choice(self.announced or [current])
         return self._next
 
     def stays(self, address: str, *, synced: bool) -> int | None:
-        """A stream has ended on a held connection. Returns the milliseconds to wait, or None to leave it."""
+        """Handles a stream that has ended in a large cluster while its connection stayed open.
+
+        Returns the delay before the next stream on that connection, or None to give the connection up.
+        synced: whether the stream had received its complete initial snapshot of objects.
+        """
         self._stays = 0 if synced else self._stays + 1
         if self._stays > _STAYS_MAX:
             self._stays = 0
@@ -120,14 +151,14 @@ class Masters:
         return 0 if synced else self._no_answer.next_ms()
 
     def leave(self, address: str, other: str) -> None:
-        """The session moves from one master to another, which has answered."""
+        """Records that the session moves from the master at `address` to `other`, which has answered."""
         self.lost = self._relayed_to or address
         self._may_be_slow = False
         self._reached = other
         self._named = False
 
     def take(self) -> str:
-        """The address to dial now."""
+        """Returns the address to dial now."""
         self._named = bool(self._next)
         self._taken, self._next = self._next, ""
         if not self._taken:
@@ -136,36 +167,36 @@ class Masters:
         return self._taken
 
     def others(self, address: str) -> Sequence[str]:
-        """The addresses to dial as well when that one is slow, in order."""
+        """Returns the addresses to dial in parallel if `address` is slow, in order of preference."""
         if self._named and address == self._confirmed:
             return ()
         at = self._at % len(self._known)
         others = [other for other in (*self._known[at:], *self._known[:at]) if other != address]
         if self.is_large:
-            # So the agents of a lost master spread over the others.
+            # Spread the agents of a lost master evenly over the remaining masters.
             self._rng.shuffle(others)
         return sorted(
             others, key=lambda other: other in self.missed or (self.is_large and other == self.lost)
         )
 
     def connect_seconds(self) -> float:
-        """The timeout of connecting to any master."""
+        """Returns the timeout for connecting to any master."""
         return max(_CONNECT_S + 2 * self._patience_seconds(), 0 if self.are_several else _CONNECT_ALONE_S)
 
     def stagger_seconds(self) -> float:
-        """How long a master has to answer before another one is dialled as well."""
+        """Returns how long a master has to answer before another master is dialled in parallel."""
         return STAGGER_SECONDS + self._patience_seconds()
 
     def _patience_seconds(self) -> float:
-        """How long a handshake may wait behind those of other agents. It is 0 in a small cluster."""
+        """Returns the extra time for a handshake that queues behind other agents. It is normally 0."""
         slower_s = (self.keepalive.timeout_ms - AGENT_KEEPALIVE.timeout_ms) / 1000
         return max(_LINE_FACTOR * slower_s, self._herd_seconds)
 
     def timed_out(self) -> int:
-        """An attempt has had no answer in time. Returns the milliseconds to wait beyond the back-off.
+        """Handles an attempt that timed out. Returns a delay to add to the back-off.
 
-        A new agent may be one of thousands that start together and do not know it yet. If they all tried
-        again as soon and as hastily, none would get through.
+        A new agent may be one of thousands that start together, and does not know the cluster's size yet. If
+        all of them retried just as soon and with the same short timeouts, none would get through.
         """
         if not self.may_choose:
             return 0
@@ -174,30 +205,31 @@ class Masters:
         return wait_ms
 
     def welcome_seconds(self, usual: float) -> float:
-        """How long to wait for the answer to a Register. usual: that time in a small cluster."""
+        """Returns how long to wait for the answer to a Register message. `usual` is for a small cluster."""
         return _LINE_SECONDS if self.is_large else usual * (1 + self._herd_seconds)
 
     def reached(self, address: str) -> None:
-        """This address was the first to answer."""
+        """Records the address that was the first to accept a connection."""
         self._reached = address
         if self._named and address != self._taken:
-            # So that the master that answered does not redirect back there.
+            # Report the intended master as lost, so that the master that answered does not redirect back to
+            # it.
             self.lost = self._taken
             self._may_be_slow = self._hops > 0
 
     def welcomed(self, addresses: Sequence[str]) -> None:
-        """A master has accepted the agent. addresses: of all masters."""
+        """Takes all masters' addresses from a master that has accepted the agent, and ends the search."""
         self.lost = self._confirmed = ""
         self._may_be_slow = False
         self._hops = 0
-        # Replaces addresses of earlier masters, but keeps those of the settings.
+        # Replace the addresses that were announced earlier, but keep the configured ones.
         valid = [address for address in addresses if _is_address(address)]
         self._known = list(dict.fromkeys((*self._known[: self._own], *valid)))[:_KNOWN_MAX]
         self.announced = valid[:_KNOWN_MAX]
         self.missed &= set(self._known)
 
     def accepted(self, address: str, relayed_to: str) -> None:
-        """A session has begun at an address. relayed_to: the leader, if that master only relays it."""
+        """Records a new session at `address`. `relayed_to` is the leader if that master relays, else ""."""
         self._relayed_to = relayed_to
         self._next = ""
         self.may_choose = False
@@ -206,25 +238,26 @@ class Masters:
             self.missed.add(relayed_to)
 
     def synced(self) -> None:
-        """The session has received its initial list, and counts as a success."""
+        """Resets all back-offs, because the session has received its complete initial snapshot of objects."""
         self._failures = self._stays = self._herd_seconds = 0
         self._no_answer.reset()
         self._election.reset()
 
     def ended(self, address: str, *, synced: bool) -> int:
-        """A session has ended. Returns the milliseconds to wait."""
+        """Handles the end of a session that a master had accepted. Returns the delay before a retry."""
         self.lost = self._next = address
         if self.is_large:
-            # Any master will do, and one without power would use up the agent's patience.
+            # Any master will do. Retrying a master that has lost power would cost the whole, long timeout.
             self._next = next(iter(self.others(address)), address)
         elif self._relayed_to:
-            # The relay may have lost the leader, so another one is tried first.
+            # The relaying master may have lost its connection to the leader, so try another relay first.
             relays = (other for other in self.others(address) if other != self._relayed_to)
-            self.lost, self._next = self._relayed_to, next(relays, address)
+            self.lost = self._relayed_to
+            self._next = next(relays, address)
         return 0 if synced else self._no_answer.next_ms()
 
     def redirected(self, leader: str) -> int:
-        """A master names the leader. Returns the milliseconds to wait."""
+        """Handles a redirect to the leader. Returns the delay before the next attempt."""
         self._hops += 1
         self._confirmed = leader if leader == self.lost and leader not in self.missed else ""
         if _is_address(leader):
@@ -232,25 +265,25 @@ class Masters:
         return 0 if self._hops <= _HOPS_MAX and self._next else self._election.next_ms()
 
     def refused(self, retry_after_ms: int) -> int:
-        """A master refuses this agent, or has no leader. Returns the milliseconds to wait."""
+        """Handles a master that refuses the agent or knows no leader. Returns the delay before a retry."""
         if self.is_large:
-            # A master that has held the agent in vain may be cut off from the others.
+            # This master may be cut off from the others, so try a different one.
             self._next = ""
         return max(self._election.next_ms(), retry_after_ms if retry_after_ms > _ELECTION_MS_MAX else 0)
 
     def unreached(self) -> int:
-        """No master answers. Returns the milliseconds to wait."""
+        """Handles an attempt in which no master answered. Returns the delay before the next attempt."""
         self._may_be_slow = False
         return self._no_answer.next_ms()
 
     def failed(self, address: str) -> int:
-        """A master has answered and then failed. Returns the milliseconds to wait."""
+        """Handles a master that accepted the connection but failed before its Welcome. Returns the delay."""
         if self._named and self._hops <= _HOPS_MAX and self.are_several:
             self.lost = address
             self._may_be_slow = False
             return 0
         self._failures += 1
-        # Each master once without a pause, then back off.
+        # Try each master once without a pause, then back off.
         return 0 if self._failures % len(self._known) else self._no_answer.next_ms()
 
 

@@ -1,8 +1,12 @@
-"""The agent's session with the leading master: one bidirectional stream, reopened whenever it ends.
+"""The agent's session with the leading master: one bidirectional gRPC stream, reopened whenever it ends.
+
+`daemon/parts.py` creates the session. Each stream starts with the agent's Register message, which the master
+answers with Welcome or Refused (see `agent_v1.proto`). The master then sends a snapshot of the objects that
+the node needs. A stream is "synced" once that snapshot is complete.
 
 Without a master the pods keep running, and the next Register carries the status of every pod. In a large
-cluster any master holds the agent's connection and relays the session, so the next stream takes the same
-connection.
+cluster any master accepts the agent's connection and relays the session to the leader, so the next stream
+reuses the same connection.
 """
 
 import asyncio
@@ -32,11 +36,13 @@ _WELCOME_TIMEOUT_S = 5.0
 
 
 class MasterSession:
-    """Keeps one stream to the leading master. Give `run` to a supervisor.
+    """Keeps one stream open to the leading master. The caller runs `run` as a task.
 
-    wall_ns: the clock of the agent's timestamps, which each message carries so that masters can compare.
-    known: more addresses of masters, from an earlier run. unauthorized: a master has refused the credentials.
-    dial, doubted, has_streams: see Ways.
+    masters: the configured addresses. stored_masters: more addresses, which an earlier agent has stored.
+    on_unauthorized: is called when a master rejects the node's credentials.
+    dial, wait_until_silent, has_streams: are passed to `MasterDialer`.
+    wall_ns: the clock of the agent's timestamps. Each message carries its time, so that the master can
+    translate timestamps to its own clock.
     """
 
     def __init__(
@@ -49,7 +55,7 @@ class MasterSession:
         rng: random.Random | None = None,
         dial: Dial | None = None,
         doubted: Doubted | None = None,
-        has_streams: Callable[[], bool] = bool,
+        has_streams: Callable[[], bool] = lambda: False,
         registration: Registration | None = None,
         wall_ns: Callable[[], int] = time.time_ns,
     ) -> None:
@@ -67,9 +73,9 @@ class MasterSession:
             self._synced,
         )  # fmt: skip
         self._connected = False
-        # For further calls to the leader, while it is connected.
+        # For other calls on the session's connection. None while no session is open.
         self.stub: AgentsAsyncStub | None = None
-        # Set once any master has sent all orders that it has for this node.
+        # Set, and never cleared, once a master has sent its complete snapshot for this node.
         self.synced = asyncio.Event()
         # (master, cause) of warnings that were logged.
         self._warned: set[tuple[str, str]] = set()
@@ -87,28 +93,30 @@ class MasterSession:
 
     @property
     def has_other_masters(self) -> bool:
-        """Whether another master can take over from the one that is connected."""
+        """Whether another master is known that could take over from the connected one."""
         return self._masters.are_several
 
     def reconnect(self) -> None:
-        """Replaces the stream, because the machine has lost the address that it uses."""
+        """Drops the stream and its connection, because the machine has lost the IP address that they use."""
         self._wishes.reconnect = True
         self._wishes.wake.set()
 
     def replace_stream(self) -> None:
-        """Replaces a stream that works, after telling the master to wait for the next one."""
+        """Replaces a working stream, after telling the master to wait for the next one."""
         self._wishes.replace = True
         self._wishes.wake.set()
 
     def request_lease(self) -> None:
-        """Requests a lease with a heartbeat now, and renews it from then on."""
+        """Requests the node's lease (see `registration.py`) with a heartbeat now, and keeps renewing it."""
         self.registration.lease_wanted = True
         self._wishes.beat_now()
 
     async def say_goodbye(self, *, restarting_s: int = 0, attended: bool = False) -> None:
-        """Tells the master that this agent ends. Bound: 1 s.
+        """Tells the master that this agent is exiting. It waits for at most one second.
 
-        restarting_s: how long to wait for it to come back. attended: its spawner is about to call the master.
+        restarting_s: how long the master should wait for a new agent before it replaces the node's pods.
+        attended: the spawner (the containers' parent process) is about to call the master's `Attend` RPC,
+        which stays open as proof that the machine is still up.
         """
         if not self._connected:
             return
@@ -121,7 +129,7 @@ class MasterSession:
                 await self._said_goodbye.wait()
 
     async def run(self) -> None:
-        """Opens one stream after another, until the goodbye."""
+        """Opens one stream after another, until `say_goodbye` has been delivered."""
         async with contextlib.aclosing(self._ways):
             while not self._said_goodbye.is_set():
                 wait_ms = await self._attempt()
@@ -145,19 +153,22 @@ class MasterSession:
         stream: Stream | None = None
         try:
             way.keep_alive(self._masters.keepalive)
+            # The generated stub does not describe the calls of our own RPC layer.
             open_session: Any = way.stub.Session
-            way.calls.append(call := open_session(metadata=self._metadata()))
+            call = open_session(metadata=self._metadata())
+            way.calls.append(call)
             stream = Stream(self._link, way, call)
             wait_ms = await self._register(stream, way)
             self._ways.leave_for_better(way)
             return wait_ms
         except BROKEN as error:
-            # The call and the stream's tasks keep the error, whose traceback would close a cycle.
+            # The call and the stream's tasks keep the error, so its traceback would form a reference cycle.
             error.__traceback__ = None
             return self._broke(way, error, is_synced=stream is not None and stream.is_synced)
         finally:
             self._connected = False
             self.stub = None
+            # Each session starts without pods whose usage is reported for autoscalers.
             if stream is not None and stream.has_followed:
                 self._handler.follow_loads(())
             await way.close()
@@ -167,16 +178,20 @@ class MasterSession:
             self._unauthorized()
 
     def _broke(self, way: Way, error: BaseException, *, is_synced: bool) -> int:
-        """A stream has ended with an error. Returns the milliseconds to wait."""
+        """Handles a stream that has ended with an error. Returns the milliseconds to wait before the next."""
         self._note_refusal(error)
         is_interrupted = isinstance(error, EOFError) or (
             isinstance(error, CallError) and error.code is Code.UNAVAILABLE
         )
-        is_held = is_interrupted and self._masters.is_large and way.is_open and not self._ways.has_better
-        if is_held and (wait_ms := self._masters.stays(way.address, synced=is_synced)) is not None:
-            log.info("the session has ended: registering again", master=way.address, why=_cause(error))
-            self._ways.keep(way)
-            return wait_ms
+        # In a large cluster, a change of leader ends the stream but not the connection to the relaying
+        # master.
+        may_reuse = is_interrupted and self._masters.is_large and way.is_open and not self._ways.has_better
+        if may_reuse:
+            wait_ms = self._masters.stays(way.address, synced=is_synced)
+            if wait_ms is not None:
+                log.info("the session has ended: registering again", master=way.address, why=_cause(error))
+                self._ways.keep(way)
+                return wait_ms
         self._warn_unreached(way.address, error)
         if not self._connected:
             late_ms = self._masters.timed_out() if isinstance(error, TimeoutError) else 0
@@ -202,10 +217,12 @@ class MasterSession:
         self._masters.accepted(master, welcome.relayed_to)
         if welcome.relayed_to:
             log.warning("this node does not reach the leader", leader=welcome.relayed_to, relay=master)
+        # A heartbeat reports the unreachable masters, so send one at once if there are any.
         self._wishes.heartbeat |= bool(self._masters.missed)
         if (refused := await stream.serve(welcome.relayed_to)) is not None:
             return self._refused(way, refused)
         if stream.has_said_goodbye and self._wishes.goodbye is None:
+            # The Goodbye came from `replace_stream`: register again at the same master.
             return self._masters.redirected(master)
         if stream.has_said_goodbye:
             self._said_goodbye.set()
@@ -217,6 +234,7 @@ class MasterSession:
         self._masters.synced()
 
     def _metadata(self) -> tuple[tuple[str, str], ...] | None:
+        """Returns the gRPC metadata of the Session call, which may ask a follower to relay the call."""
         if self._masters.is_large:
             return ((RELAY_VIA_FOLLOWER, "true"),)
         relay = ((WANTS_RELAY, "true"),) if self._masters.wants_relay else ()
@@ -232,9 +250,10 @@ class MasterSession:
             log.warning(message, master=master, why=why)
 
     def _refused(self, way: Way, refused: wire.Refused) -> int:
-        """Returns the milliseconds to wait before registering again."""
+        """Handles a Refused message. Returns the milliseconds to wait before registering again."""
         master = way.address
         if refused.HasField("pace"):
+            # The cluster is large, and the leader asks the agent to choose any master at random.
             self._masters.follow_pace(refused.pace)
             if self._masters.choose(refused.masters, master) == master:
                 self._ways.keep(way)

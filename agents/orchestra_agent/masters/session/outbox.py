@@ -1,4 +1,12 @@
-"""The agent's unsent reports to the master: queued while no master is connected, sent in batches."""
+"""Queues the agent's reports to the master while no master is connected, and sends them in batches.
+
+All parts of the agent add to the one `Outbox` of their session, which is the gRPC stream to the leading
+master. `stream.py` calls `send`. The messages are defined in `agent_v1.proto`.
+
+A receipt saves work when the agents of a large cluster reconnect. It is a digest with which the leader
+confirms that it has stored all pod statuses that the agent has reported. If no pod has changed since, the
+next Register message (the first of a stream) carries the receipt instead of those statuses.
+"""
 
 import asyncio
 from collections import deque
@@ -8,13 +16,15 @@ from typing import Final
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 
-# Several reports wait this long for more, to share a message. A single one is sent at once.
+# If several pod reports are queued, they wait this long for more to share their message. A single report is
+# sent at once.
 _BATCH_WAIT_S: Final = 0.002
 _EVENTS_MAX: Final = 512
 # A master ignores the events of a report beyond this number.
 _EVENTS_PER_MESSAGE: Final = 200
-# These events precede a container's start. They wait for its status, or else for the next heartbeat, so that
-# the master does not write them while the pod starts.
+# The reasons of the Events that precede a container's start. These Events wait for the container's status
+# report, or else for the next heartbeat, so that the master does not spend time on writing them while the pod
+# starts.
 _BEFORE_START: Final = frozenset(("Pulled", "Created"))
 _IDLE_REPORTS_MAX: Final = 64
 _LOAD_REPORTS_MAX: Final = 512
@@ -22,29 +32,35 @@ _PODS_PER_MESSAGE: Final = 500
 
 
 class Outbox:
-    """Unsent reports and events. changed: is set whenever there is something to send at once.
+    """The unsent reports and Events. It sets `changed` whenever something should be sent at once.
 
-    Bound: one report per pod and volume, and 512 events. The oldest Normal event is dropped first.
+    It holds at most one report for each pod and volume, and 512 Events. The oldest Event of type Normal is
+    dropped first.
     """
 
     def __init__(self, changed: asyncio.Event) -> None:
         self._changed = changed
+        # Both are keyed by uid.
         self._pods: dict[str, wire.PodReport] = {}
         self._volumes: dict[str, wire.VolumeReport] = {}
         self._events: deque[core.Event] = deque(maxlen=_EVENTS_MAX)
         self._node: wire.NodeReport | None = None
         self._disks: wire.DiskReport | None = None
-        # When the machine is down (loop time), and how many of the seconds until then critical pods get.
+        # During a shutdown of the machine: its deadline by the event loop's clock, and how many of the
+        # seconds until then are reserved for critical pods.
         self._shutdown: tuple[float, float] | None = None
         self._shutdown_sent = False
-        # The newest ProxyReport, which every stream gets.
+        # The newest encoded report of the ingress proxy. It is sent again on every new stream.
         self._proxy: bytes | None = None
         self._proxy_sent = False
         self._loads: deque[wire.LoadReport] = deque(maxlen=_LOAD_REPORTS_MAX)
+        # NAMESPACE/NAME of the Services whose workloads should be scaled up from zero.
         self._wakes: set[str] = set()
         self._idle: deque[wire.IdleReport] = deque(maxlen=_IDLE_REPORTS_MAX)
-        # Counts the pods' reports. A receipt holds while this is the id that it was asked with.
+        # Grows with each pod report, and serves as the id of a receipt: a receipt is valid only while this
+        # still equals its id. It starts at 1, because 0 asks for no receipt.
         self.reports = 1
+        # The digest of the valid receipt, or b"" if there is none.
         self._receipt = b""
 
     def report(self, report: wire.PodReport) -> None:
@@ -55,16 +71,19 @@ class Outbox:
         self._changed.set()
 
     def receipt_id(self) -> int:
-        """The id with which a heartbeat asks for a receipt for all reports so far; 0 while one is unsent."""
+        """Returns the id with which a heartbeat requests a receipt, or 0 while a pod report is unsent."""
         return 0 if self._pods else self.reports
 
     def take_receipt(self, receipt: wire.Receipt) -> None:
-        """Keeps a receipt, unless a pod was reported after the heartbeat that has asked for it."""
+        """Keeps a receipt, unless a pod was reported after the heartbeat that requested it."""
         if receipt.id == self.reports:
             self._receipt = receipt.digest
 
     def show_receipt(self, register: wire.Register) -> list[wire.PodReport]:
-        """Puts the receipt, if there is one, in place of the reports that it covers, and returns these."""
+        """Replaces the pod reports in `register` by the receipt, if any. Returns the removed reports.
+
+        A receipt does not cover finished pods or static pods, which are the reports with a manifest.
+        """
         if not self._receipt:
             return []
         register.receipt = self._receipt
@@ -72,25 +91,28 @@ class Outbox:
         covered: list[wire.PodReport] = []
         others: list[wire.PodReport] = []
         for report in register.pods:
-            (others if report.finished or report.HasField("manifest") else covered).append(report)
+            if report.finished or report.HasField("manifest"):
+                others.append(report)
+            else:
+                covered.append(report)
         register.ClearField("pods")
         register.pods.extend(others)
         return covered
 
     def report_after_all(self, reports: Iterable[wire.PodReport]) -> None:
-        """Queues the reports that a refused receipt has covered, unless newer ones wait."""
+        """Queues the reports that a rejected receipt had replaced, unless newer ones are queued."""
         self._receipt = b""
         for report in reports:
             if report.uid not in self._pods:
                 self.report(report)
 
     def report_volume(self, report: wire.VolumeReport) -> None:
-        """Queues what was done about a volume, in place of an older unsent report."""
+        """Queues the result of provisioning or erasing a volume, in place of an older unsent report."""
         self._volumes[report.uid] = report
         self._changed.set()
 
     def record(self, event: core.Event) -> None:
-        """Queues an event."""
+        """Queues an Event. A full queue drops its oldest Normal Event, or else its oldest Warning."""
         if len(self._events) == _EVENTS_MAX:
             oldest_normal = next((i for i, each in enumerate(self._events) if each.type == "Normal"), None)
             if oldest_normal is not None:
@@ -103,7 +125,7 @@ class Outbox:
 
     @property
     def has_events(self) -> bool:
-        """Whether events are queued. Those before a container's start do not set `changed`."""
+        """Whether Events are queued. Those that precede a container's start do not set `changed`."""
         return bool(self._events)
 
     def report_node(self, report: wire.NodeReport) -> None:
@@ -112,35 +134,35 @@ class Outbox:
         self._changed.set()
 
     def report_disks(self, report: wire.DiskReport) -> None:
-        """Queues the free space of the classes' folders, in place of an older unsent report."""
+        """Queues the free space in the StorageClasses' folders, in place of an older unsent report."""
         self._disks = report
         self._changed.set()
 
     def report_proxy(self, report: bytes) -> None:
-        """Queues an encoded ProxyReport, in place of an older one."""
+        """Queues the state of the ingress proxy, an encoded ProxyReport, in place of an older one."""
         self._proxy = report
         self._proxy_sent = False
         self._changed.set()
 
     def report_loads(self, report: wire.LoadReport) -> None:
-        """Queues the usage of followed pods."""
+        """Queues the CPU and memory usage of pods that autoscalers watch."""
         self._loads.append(report)
         self._changed.set()
 
     def wake(self, service: str) -> None:
-        """Queues the request to wake the pods of NAMESPACE/NAME."""
+        """Queues a request to scale up from zero the workload of the Service NAMESPACE/NAME."""
         self._wakes.add(service)
         self._changed.set()
 
     def report_idle(self, query: int, idle_ms: Mapping[str, int]) -> None:
-        """Queues the answer to an IdleQuery."""
+        """Queues the answer to the IdleQuery with the id `query`: each Service's time without use."""
         self._idle.append(wire.IdleReport(id=query, idle_ms=idle_ms))
         self._changed.set()
 
     def announce_shutdown(self, seconds: float, critical_seconds: float) -> None:
-        """Tells the master that the machine shuts down, and how long its pods have.
+        """Tells the master that the machine is shutting down, and how much time its pods have to stop.
 
-        Every later stream repeats it: the leading master may run on this machine and be replaced.
+        Every later stream repeats the message, because the leader may run on this machine and be replaced.
         """
         self._shutdown = asyncio.get_running_loop().time() + seconds, critical_seconds
         self._shutdown_sent = False
@@ -156,7 +178,7 @@ class Outbox:
         self._shutdown_sent = self._proxy_sent = False
 
     async def gather(self, *, closing: bool) -> None:
-        """Waits a moment for more reports, to send them together. closing: a single one does not wait."""
+        """Waits a moment for more reports to share a message. With `closing`, a single one does not wait."""
         if len(self._pods) + len(self._events) > 1 or not closing:
             await asyncio.sleep(_BATCH_WAIT_S if len(self._pods) > 1 else 0)
 
@@ -168,8 +190,8 @@ class Outbox:
         while self._idle:
             await write(wire.AgentMessage(idle_report=self._idle.popleft()))
         if self._shutdown is not None and not self._shutdown_sent:
-            ends, critical_s = self._shutdown
-            left_s = max(0, round(ends - asyncio.get_running_loop().time()))
+            deadline, critical_s = self._shutdown
+            left_s = max(0, round(deadline - asyncio.get_running_loop().time()))
             leaving = wire.Leaving(seconds=left_s, critical_seconds=int(critical_s))
             await write(wire.AgentMessage(leaving=leaving))
             self._shutdown_sent = True

@@ -1,6 +1,12 @@
-"""The agent's registration with the masters: whether they accept its name, and how long its lease lasts.
+"""The state of the agent's registration with the masters: whether they accept its name, and its lease.
 
-Times are CLOCK_BOOTTIME, which counts during sleep and cannot be set.
+The session (`master_session.py`) writes this state. Other parts of the agent read it, and wait for changes.
+
+The lease protects pods that must never run twice, such as those of StatefulSets. Each heartbeat that the
+leader acknowledges renews it. The node stops those pods before its lease ends, and the leader does not
+replace them earlier. It is not a Kubernetes Lease object.
+
+All times are by CLOCK_BOOTTIME, which counts during a suspend and cannot be set.
 """
 
 import asyncio
@@ -16,29 +22,35 @@ _CONTESTED_NS = 60_000 * NS_PER_MS
 
 
 def boot_time_ns() -> int:
-    """Time since the machine booted, sleep included."""
+    """Returns the time since the machine booted, including time in suspend."""
     return time.clock_gettime_ns(time.CLOCK_BOOTTIME)
 
 
 class Registration:
-    """Written by the session, read by the parts of the agent that depend on it.
-
-    master: the one that accepted the agent last. supports_attend: it has the call Attend, see death_notice.
-    taken: another agent has registered this name, and may be dead. displaced: that agent is alive.
-    lease_until_ns: the end of the lease, 0 before the first one. lease_wanted: a pod here needs a lease.
-    """
+    """What the masters last answered to this agent's registration and heartbeats."""
 
     def __init__(self, now: Callable[[], int] = boot_time_ns) -> None:
         self.now = now
+        # The address of the master that accepted the agent last.
         self.master = ""
-        # The addresses of all masters, as that one has sent them.
+        # The addresses of all masters, as that master has sent them.
         self.masters: tuple[str, ...] = ()
+        # Whether that master implements the RPC `Attend`, which `death_notice.py` explains.
         self.supports_attend = False
-        # How many sessions masters have accepted. A held agent keeps its `master` when the leader changes.
+        # How many sessions masters have accepted. This reveals a new session even if `master` stays the same,
+        # as it does when a follower relays the session and the leader changes.
         self.sessions = 0
-        self.taken = self.displaced = False
-        self.lease_ns = self._refused_ns = 0
+        # Another agent has registered under this node's name. That agent may be dead.
+        self.taken = False
+        # That other agent is certainly alive, so the name belongs to it.
+        self.displaced = False
+        # The duration of a lease.
+        self.lease_ns = 0
+        # When a master last refused the agent.
+        self._refused_ns = 0
+        # When the current lease ends, or 0 before the first lease.
         self.lease_until_ns = 0
+        # Whether a pod on this node needs a lease. Otherwise heartbeats do not ask for one.
         self.lease_wanted = False
         # Counts changes, so that `wait_for_change` misses none.
         self.version = 0
@@ -50,13 +62,13 @@ class Registration:
             await self._changed.wait()
 
     def notify(self) -> None:
-        """Wakes everything in `wait_for_change`."""
+        """Wakes all callers of `wait_for_change`."""
         self.version += 1
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
 
     def welcomed(self, master: str, lease_ms: int, *, supports_attend: bool = False) -> None:
-        """A master has accepted the agent."""
+        """Records that a master has accepted the agent."""
         self.master = master
         self.supports_attend = supports_attend
         self.sessions += 1
@@ -65,7 +77,7 @@ class Registration:
         self.notify()
 
     def refused(self, *, taken: bool, displaced: bool) -> None:
-        """A master has refused the agent."""
+        """Records that a master has refused the agent."""
         self.taken = taken
         self.displaced = displaced
         self._refused_ns = self.now()
@@ -73,20 +85,23 @@ class Registration:
 
     @property
     def contested(self) -> bool:
-        """Whether a master said within the last minute that another agent has this name."""
+        """Whether a master has reported within the last minute that another agent has this node's name."""
         return self.taken and self.now() - self._refused_ns < _CONTESTED_NS
 
     def acknowledged(self, sent_ns: int, extension_ms: int = 0) -> None:
-        """A master has acknowledged the heartbeat sent at `sent_ns`, which renews the lease."""
+        """Renews the lease, because a master has acknowledged the heartbeat that was sent at `sent_ns`.
+
+        `extension_ms` is extra time that the leader of a large cluster grants.
+        """
         self.lease_until_ns = max(self.lease_until_ns, sent_ns + self.lease_ns + extension_ms * NS_PER_MS)
         self.notify()
 
     def stop_at_ns(self, until_ns: int) -> int:
-        """When pods are told to stop, if their lease ends at `until_ns`. That leaves them a third of one."""
+        """Returns when to begin stopping pods: a third of a lease's duration before its end, `until_ns`."""
         return until_ns - self.lease_ns // 3
 
     def heartbeat_interval_s(self, default_s: float) -> float:
-        """How often to send a heartbeat: more often while a lease is needed."""
+        """Returns the interval between heartbeats, which is shorter while a lease is needed."""
         if not self.lease_wanted or not self.lease_ns:
             return default_s
         return min(default_s, self.lease_ns / _HEARTBEATS_PER_LEASE / NS_PER_SECOND)

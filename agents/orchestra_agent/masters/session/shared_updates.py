@@ -1,4 +1,13 @@
-"""Unpacks the orders that all agents get, and keeps the bookmark with which a session resumes them. Pure."""
+"""Decodes the updates that the master sends to all agents alike, and lets a new session resume them.
+
+The shared objects are the Services, the EndpointSlices and the nodes' address ranges. The master encodes
+their changes once for all agents, as a compressed `Pack` in which each EndpointSlice is a binary patch. It
+adds a bookmark, an opaque value that identifies the resulting state. An agent presents its last bookmark when
+it reconnects, and then receives only what has changed since.
+
+In `agent_v1.proto`, an `Order` is one changed object and `Orders` is a batch of them. The agent's handler of
+the session (`daemon/master_handler.py`) calls this module, which does no I/O. See docs/orders.md.
+"""
 
 import zlib
 
@@ -8,44 +17,47 @@ from orchestra.pb import agent_v1_pb2 as wire
 
 
 class Bookmark:
-    """Says which shared objects this node has. Only masters can read it.
+    """Keeps the bookmark that identifies which versions of the shared objects this node has.
 
-    Call `start_session` for each Register, and `begin` and `end` around the handling of each Orders.
+    Call `start_session` for each new stream, and `begin` and `end` around applying each batch of updates.
     """
 
     def __init__(self) -> None:
         self._value = b""
+        # Whether the next batch is the first of its session.
         self._is_first = False
 
     def start_session(self) -> bytes:
-        """Returns Register.bookmark."""
+        """Returns the bookmark to send in the session's Register message, or b"" if there is none."""
         self._is_first = True
         return self._value
 
     def begin(self, orders: wire.Orders) -> None:
         """Drops the bookmark while shared objects change, because the session may end in the middle."""
-        # An older master sends no bookmarks at all.
+        # An older master sends no bookmarks at all, so the first batch always drops the bookmark.
         if self._is_first or orders.HasField("bookmark"):
             self._value = b""
             self._is_first = False
 
     def end(self, orders: wire.Orders) -> None:
-        """Takes the bookmark of orders that have been applied."""
+        """Stores the bookmark of a batch that has been applied completely."""
         if orders.HasField("bookmark"):
             self._value = orders.bookmark
 
 
 class SharedOrders(Bookmark):
-    """Also turns Packs into plain orders. It keeps the encoding of each slice, which the next patch needs."""
+    """Keeps the bookmark, and also expands each Pack into ordinary updates."""
 
     def __init__(self) -> None:
         super().__init__()
+        # By NAMESPACE/NAME: the last encoding of each EndpointSlice, to which its next patch applies.
         self._slices: dict[str, bytes] = {}
 
     def unpack(self, orders: wire.Orders) -> wire.Orders:
-        """Does `begin`, and returns the orders with the content of each Pack in its place.
+        """Calls `begin`, and returns the batch with each Pack replaced by the updates that it contains.
 
-        Raises: ConnectionResetError for a Pack that does not fit. The next session then gets all objects.
+        Raises: ConnectionResetError if a Pack is damaged or a patch does not apply. That ends the session,
+        and the next session receives all objects.
         """
         if self._is_first and not orders.resumed:
             self._slices.clear()
@@ -65,11 +77,12 @@ class SharedOrders(Bookmark):
             try:
                 self._add(wire.Pack.FromString(zlib.decompress(packed)), made)
             except (zlib.error, DecodeError, ValueError) as error:
-                raise ConnectionResetError(f"cannot unpack the master's orders: {error}") from error
+                raise ConnectionResetError(f"cannot unpack the master's updates: {error}") from error
         return made
 
     def _add(self, pack: wire.Pack, made: wire.Orders) -> None:
         made.orders.extend(pack.orders)
+        # An EndpointSlice appears in `pack.orders` only when it was deleted.
         for order in pack.orders:
             if order.object.HasField("endpoint_slice"):
                 metadata = order.object.endpoint_slice.metadata
@@ -84,6 +97,11 @@ class SharedOrders(Bookmark):
 
 
 def _patched(before: bytes, patch: wire.SlicePatch) -> bytes:
+    """Applies a patch to the previous encoding of an EndpointSlice.
+
+    Each group of three steps says how many bytes to copy from `patch.added`, how many to skip in `before`,
+    and how many to copy from `before`. The rest of `patch.added` follows.
+    """
     added = patch.added
     steps = patch.steps[:]
     parts: list[bytes] = []

@@ -1,6 +1,12 @@
-"""One Session call of an agent, from its Register to its end.
+"""Serves one stream of the agent's session with the leading master: one gRPC call of `Agents.Session`.
 
-Up go Register, then reports, events and heartbeats; down come orders, which are handled one after another.
+`master_session.py` creates a `SessionStream` for each attempt. The agent first sends Register, and after the
+master's Welcome it sends reports, Events and heartbeats. The master sends batches of changed objects
+(`Orders` messages), which the agent applies in order and acknowledges. The messages are defined in
+`agent_v1.proto`.
+
+A receipt is the leader's confirmation that it has stored all reported pod statuses. It lets the next Register
+omit them (see `outbox.py`).
 """
 
 import asyncio
@@ -8,7 +14,7 @@ import random
 from collections import deque
 from collections.abc import Awaitable, Callable
 from dataclasses import field
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar
 
 from orchestra.aio.rpc.contract import Call
 from orchestra.base.log import get_logger
@@ -26,25 +32,32 @@ T = TypeVar("T")
 
 GOODBYE_TIMEOUT_S: Final = 1.0
 _HEARTBEAT_DEFAULT_S: Final = 10.0
+# The Goodbye with which the agent ends a stream that it replaces at once.
 _BACK_AT_ONCE: Final = wire.Goodbye(restarting=True, restart_seconds=15)
-# In a large cluster, a heartbeat asks for a receipt once the pods have been quiet for this share of an
-# interval.
+# In a large cluster, an early heartbeat requests a receipt once no pod has been reported for this fraction of
+# the heartbeat interval.
 _QUIET_SHARE: Final = 1 / 3
 
 
 @dataclass(slots=True)
 class Wishes:
-    """What other parts of the agent ask of its stream. wake: is set with each wish, and with each report."""
+    """The requests that other parts of the agent make of the stream's sending task."""
 
+    # Wakes the sending task. It is set with each request, and by the outbox for each report.
     wake: asyncio.Event = field(default_factory=asyncio.Event)
+    # Send this message and end the session, because the agent is exiting.
     goodbye: wire.Goodbye | None = None
+    # Send a heartbeat now.
     heartbeat: bool = False
+    # The next heartbeat answers the leader's request to test the connections to all masters.
     has_tried_masters: bool = False
+    # Drop the connection without a Goodbye, because the machine has lost its IP address.
     reconnect: bool = False
+    # End the stream with a Goodbye, and register again on a new connection.
     replace: bool = False
 
     def beat_now(self, has_tried_masters: bool = False) -> None:
-        """Asks for a heartbeat."""
+        """Requests an immediate heartbeat."""
         self.has_tried_masters |= has_tried_masters
         self.heartbeat = True
         self.wake.set()
@@ -52,7 +65,7 @@ class Wishes:
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """What all streams of an agent share. on_synced: is called when a master has sent all orders."""
+    """The objects that all successive streams of one agent share."""
 
     handler: SessionHandler
     masters: Masters
@@ -62,31 +75,36 @@ class Link:
     wishes: Wishes
     rng: random.Random
     wall_ns: Callable[[], int]
+    # Called when a master has sent its complete initial snapshot of objects.
     on_synced: Callable[[], None]
 
 
 class Stream:
-    """A Session call on a connection. Call `register`, and after a Welcome `serve`."""
+    """One Session call on a connection. Call `register`, and if the answer is a Welcome, call `serve`."""
 
     def __init__(self, link: Link, way: Way, call: Call) -> None:
         self._link = link
         self._way = way
         self._call = call
-        # Whether the master has sent all orders, and whether it has named pods to follow.
-        self.is_synced = self.has_followed = False
+        # Whether the master has sent its complete initial snapshot of objects.
+        self.is_synced = False
+        # Whether the master has asked for the usage of pods that autoscalers watch.
+        self.has_followed = False
         # Whether this agent has ended the stream with a Goodbye.
         self.has_said_goodbye = False
         self._interval_s = _HEARTBEAT_DEFAULT_S
+        # The sequence number of the newest batch that may be acknowledged, and of the newest that has been.
         self._applied = self._applied_sent = 0
-        # (sequence, task) of orders that are in force but not acknowledged, oldest first.
+        # The batches that are applied but not yet acknowledged, oldest first. Each has its sequence number,
+        # and the task, if any, that ends when the node's network has caught up with it.
         self._settling: deque[tuple[int, asyncio.Task[None] | None]] = deque()
-        # The tasks that wait for the call. Cancelling one would end the call, which may have to outlast
-        # `serve`.
-        self._in_call: set[asyncio.Task[Any] | None] = set()
+        # The tasks that are blocked in a read or a write. Cancelling such a task would cancel the call, which
+        # may have to stay open after `serve` until the leader has accepted the next session.
+        self._in_call: set[asyncio.Task[object] | None] = set()
         self._is_left = False
 
     async def register(self, timeout_s: float) -> wire.MasterMessage:
-        """Sends the Register, and returns the answer. Raises: one of BROKEN."""
+        """Sends the Register message, and returns the answer. Raises: CallError, OSError, EOFError."""
         link = self._link
         link.outbox.start_stream()
         message = wire.AgentMessage(register=link.handler.register())
@@ -104,12 +122,18 @@ class Stream:
         return first
 
     def _follow_pace(self, welcome: wire.Welcome) -> None:
+        """Applies the heartbeat interval and the keep-alive, which depend on the cluster's size."""
         self._interval_s = welcome.heartbeat_interval_ms / 1000 or _HEARTBEAT_DEFAULT_S
         self._link.masters.follow_pace(welcome.pace)
         self._way.keep_alive(self._link.masters.keepalive)
 
     async def serve(self, relayed_to: str) -> wire.Refused | None:
-        """Returns after a Goodbye, when a better way is found, or with a refusal. Raises: one of BROKEN."""
+        """Exchanges messages until the stream ends.
+
+        Returns the master's refusal, or None after a Goodbye or when a better connection has been found.
+        relayed_to: the leader's address if another master relays the session, otherwise "".
+        Raises: CallError, OSError, EOFError.
+        """
         loop = asyncio.get_running_loop()
         link = self._link
         way = self._way
@@ -117,33 +141,37 @@ class Stream:
         sending = loop.create_task(self._send(), name="session-up")
         receiving = loop.create_task(self._receive(), name="session-down")
         retrying = link.ways.retry_masters(way.address, relayed_to, link.wishes.beat_now)
-        tasks: tuple[asyncio.Task[Any], ...] = (
+        tasks: tuple[asyncio.Task[object], ...] = (
             sending,
             receiving,
-            loop.create_task(link.ways.leave_if_silent(way), name="session-doubt"),
+            loop.create_task(link.ways.leave_if_silent(way), name="session-silence"),
             loop.create_task(retrying, name="session-retry"),
         )
         try:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             if sending in done and sending.exception() is None:
-                # Cancelling the call could overtake the goodbye: the master ends the stream when it has it.
+                # The Goodbye is written. Cancelling the call now could discard it, so wait for the master to
+                # end the stream.
                 await asyncio.wait((receiving,), timeout=GOODBYE_TIMEOUT_S)
                 self.has_said_goodbye = True
                 return None
             for task in tasks:
-                if task in done and (error := task.exception()) is not None:
+                error = task.exception() if task in done else None
+                if error is not None:
                     raise error
             return receiving.result() if receiving in done else None
         finally:
             self._is_left = True
             for task in tasks:
-                # Nobody wants the error of one that ends later, with the call.
+                # A task in a read or a write ends later, with the call. Retrieve its error so that asyncio
+                # does not log it.
                 task.add_done_callback(lambda ended: ended.cancelled() or ended.exception())
-            if others := [task for task in tasks if task not in self._in_call and task.cancel()]:
-                await asyncio.wait(others)
+            cancelled = [task for task in tasks if task not in self._in_call and task.cancel()]
+            if cancelled:
+                await asyncio.wait(cancelled)
 
     async def _with_call(self, step: Awaitable[T]) -> T:
-        """Awaits a read or a write. It ends the task if `serve` has returned meanwhile."""
+        """Awaits a read or a write on the call. Cancels the current task if `serve` has returned."""
         task = asyncio.current_task()
         self._in_call.add(task)
         try:
@@ -196,10 +224,11 @@ class Stream:
                     return message.refused
                 case other:
                     log.debug("unknown message from the master", which=other)
-            # An initial snapshot is large, and the next message may be minutes away.
+            # Free the memory now: an initial snapshot is large, and the next message may be minutes away.
             del message
 
     def _welcomed_again(self, welcome: wire.Welcome) -> None:
+        """Handles a later Welcome, with which the master updates the list of masters and the intervals."""
         link = self._link
         if welcome.heartbeat_interval_ms:
             self._follow_pace(welcome)
@@ -215,23 +244,29 @@ class Stream:
         if settling is not None:
             settling.add_done_callback(self._acknowledge)
         if orders.synced:
-            # Here and not at the welcome: streams that end between the two have to back off.
+            # The back-off is reset here and not at the Welcome, so that a stream that keeps failing during
+            # the snapshot backs off.
             self.is_synced = True
             self._link.on_synced()
         self._acknowledge()
 
     def _acknowledge(self, _: object = None) -> None:
-        """Sends the sequence of the newest orders that are settled together with all before them."""
-        while self._settling and (self._settling[0][1] is None or self._settling[0][1].done()):
-            self._applied = self._settling.popleft()[0]
+        """Has the sending task acknowledge the newest batch that is in effect along with all earlier ones."""
+        while self._settling:
+            sequence, task = self._settling[0]
+            if task is not None and not task.done():
+                break
+            self._settling.popleft()
+            self._applied = sequence
         self._link.wishes.wake.set()
 
     async def _send(self) -> None:
-        """Sends heartbeats and whatever is queued, until the goodbye is sent."""
+        """Sends heartbeats, acknowledgements and the outbox's reports, until a Goodbye has been sent."""
         loop = asyncio.get_running_loop()
         link = self._link
         wishes = self._link.wishes
         next_heartbeat = loop.time()
+        # When to send an early heartbeat that requests a receipt, or None if none is due.
         quiet_at = None
         reports = link.outbox.reports
         if not link.registration.lease_wanted:
@@ -252,7 +287,8 @@ class Stream:
             if wishes.reconnect:
                 raise ConnectionResetError("this machine's address has changed")
             if wishes.heartbeat:
-                wishes.heartbeat, next_heartbeat = False, loop.time()
+                wishes.heartbeat = False
+                next_heartbeat = loop.time()
             if self._applied > self._applied_sent:
                 self._applied_sent = self._applied
                 await self._write(wire.AgentMessage(applied=wire.Applied(sequence=self._applied)))
@@ -271,7 +307,8 @@ class Stream:
         wishes = self._link.wishes
         heartbeat = link.handler.heartbeat()
         heartbeat.unreached_masters[:] = sorted(link.masters.missed)
-        heartbeat.tried_masters, wishes.has_tried_masters = wishes.has_tried_masters, False
+        heartbeat.tried_masters = wishes.has_tried_masters
+        wishes.has_tried_masters = False
         if link.registration.lease_wanted:
             heartbeat.asked_ns = link.registration.now()
         if link.masters.is_large and self.is_synced:
