@@ -19,7 +19,7 @@ from orchestra.objects.pods.isolation import NAMESPACES
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.daemon.local_store import boot_id
 from orchestra_agent.daemon.master_handler import MasterHandler
-from orchestra_agent.daemon.parts import Parts
+from orchestra_agent.daemon.parts import AgentParts
 from orchestra_agent.daemon.shutdown import RESTART_SECONDS, AgentShutdown
 from orchestra_agent.masters.session.death_notice import DeathNoticeUpdater
 from orchestra_agent.node import user_ids
@@ -42,7 +42,7 @@ class Agent:
     """The agent of one node. `ready` is set once `run` has started all tasks."""
 
     def __init__(self, settings: AgentSettings, clock: Clock | None = None) -> None:
-        self.parts = Parts(settings, clock or SystemClock(), MasterHandler)
+        self.parts = AgentParts(settings, clock or SystemClock(), MasterHandler)
         self.ready = asyncio.Event()
 
     async def run(self, stop: asyncio.Event, live: LiveSettings[AgentSettings] | None = None) -> None:
@@ -71,20 +71,20 @@ class Agent:
             await parts.images.open(user_ids.own.maps if idle and user_ids.machine_user() else None)
             address = NodeAddress(settings.address, settings.masters, stored.address, idle=idle)
             await address.find()
-            parts.proxy.use_sockets(runtime)
-            await parts.proxy.move(address.value)
-            parts.proxy.on_port = parts.reporter.record_port
-            if stored.routes:
-                parts.proxy.catalog.load(stored.routes)
+            parts.node_port_proxy.use_sockets(runtime)
+            await parts.node_port_proxy.move(address.value)
+            parts.node_port_proxy.on_port = parts.reporter.record_port
+            if stored.services:
+                parts.node_port_proxy.catalog.load(stored.services)
             parts.assemble(runtime, address, recovered.lease_ns)
-            await asyncio.to_thread(parts.held.load)
+            await asyncio.to_thread(parts.known_volumes.load)
             parts.fallback.restore(stored.loopback, idle=idle)
             network = parts.network
             await network.open(stored.network, stored.policies, has_pods=bool(recovered.sandboxes))
             # Without the stored Services, a sync would close the node ports that the previous agent left
             # open.
-            if stored.routes:
-                await parts.proxy.sync()
+            if stored.services:
+                await parts.node_port_proxy.sync()
             await parts.allocatable.enforce(runtime)
             async with parts.supervisor:
                 if recovered.checkpoints or recovered.sandboxes:
@@ -92,27 +92,27 @@ class Agent:
                     from orchestra_agent.pods.managers.recovery import recover_pods
 
                     await recover_pods(recovered, parts.context, parts.registry)
-                await parts.orders.fail_stranded()
+                await parts.updates.fail_unroutable_pods()
                 network.start(parts.supervisor, parts.session.synced)
                 for message in (*damage_messages, *stored.damaged):
                     parts.reporter.record(
                         None, instructions.RecordEvent("Warning", "DamagedFile", message, "")
                     )
                 parts.persistence.start(stored, parts.supervisor)
-                parts.edge.start(
-                    stored.proxy, parts.supervisor, parts.orders.start_static, parts.reporter.record
+                parts.ingress.start(
+                    stored.ingress, parts.supervisor, parts.updates.start_static, parts.reporter.record
                 )
                 parts.supervisor.start("address", partial(self._follow_address, stored.address))
                 parts.supervisor.start("address-change", parts.address_change.run)
                 parts.supervisor.start("exits", self._handle_exits, restart=False)
                 parts.supervisor.start("lease", parts.lease.run)
-                death_notice = self._death_notice(linger_s)
+                death_notice = self._create_death_notice(linger_s)
                 parts.supervisor.start("death-notice", death_notice.run)
                 parts.supervisor.start("name", self._stop_if_displaced)
                 # Load the static pods before the session starts. Otherwise the agent would remove their
                 # mirror pods when the master sends them.
-                await parts.static.sync()
-                parts.supervisor.start("static", parts.static.run)
+                await parts.static_pods.sync()
+                parts.supervisor.start("static", parts.static_pods.run)
                 parts.supervisor.start("session", parts.session.run)
                 parts.supervisor.start(
                     "masters", partial(parts.identity.remember_masters, parts.session.registration)
@@ -120,11 +120,11 @@ class Agent:
                 parts.supervisor.start(
                     "identity", partial(parts.identity.run, parts.session, parts.tokens.renew)
                 )
-                parts.supervisor.start("volumes", parts.keeper.run)
+                parts.supervisor.start("volumes", parts.provisioner.run)
                 parts.supervisor.start("disks", parts.disks.run)
-                parts.supervisor.start("known-volumes", parts.held.run)
-                parts.supervisor.start("restore-grace", parts.orders.run)
-                parts.supervisor.start("scale-to-zero", parts.sleep.run)
+                parts.supervisor.start("known-volumes", parts.known_volumes.run)
+                parts.supervisor.start("restore-grace", parts.updates.run)
+                parts.supervisor.start("scale-to-zero", parts.scale_to_zero.run)
                 parts.supervisor.start("pressure", parts.evictions.run)
                 if settings.reboot_command:
                     parts.supervisor.start("reboots", parts.rebooter.run)
@@ -132,7 +132,7 @@ class Agent:
                     parts.supervisor.start("metrics", self._serve_metrics, restart=False)
                 self.ready.set()
                 notify.report_ready(f"node {settings.name}")
-                parts.memory.schedule()
+                parts.memory_trimmer.schedule()
                 log.info("agent started", name=settings.name, runtime=runtime.isolation)
                 try:
                     with (live or LiveSettings(settings)).subscribe(self._reconfigure):
@@ -141,7 +141,7 @@ class Agent:
                     # The next agent restarts the pods on this node, so the master need not replace them.
                     await parts.session.say_goodbye(restarting_s=RESTART_SECONDS)
                     raise
-                parts.store.save_routes(parts.proxy.catalog.dump)
+                parts.store.save_services(parts.node_port_proxy.catalog.dump)
                 shutdown = AgentShutdown(
                     parts.settings,
                     parts.session,
@@ -149,15 +149,15 @@ class Agent:
                     parts.context.volumes,
                     parts.store,
                     death_notice,
-                    self._close,
+                    self._stop_pod_updates,
                 )
                 stop_containers = await shutdown.run()
         finally:
-            parts.memory.close()
+            parts.memory_trimmer.close()
             parts.tokens.close()
             await parts.images.close()
             await parts.streams.close()
-            await parts.proxy.close()
+            await parts.node_port_proxy.close()
             if network is not None:
                 await network.close(remove=stop_containers)
             await runtime.close(stop=stop_containers)
@@ -173,18 +173,18 @@ class Agent:
         parts.images.registries = settings.registries
         parts.images.eviction = settings.eviction
 
-    def _close(self) -> None:
+    def _stop_pod_updates(self) -> None:
         """Stops starting and reporting pods, so that pods which stop with the agent do not look failed."""
-        self.parts.reporter.is_stopping = self.parts.orders.closed = True
+        self.parts.reporter.is_stopping = self.parts.updates.closed = True
 
-    def _death_notice(self, linger_s: float) -> DeathNoticeUpdater:
+    def _create_death_notice(self, linger_s: float) -> DeathNoticeUpdater:
         """Prepares the spawner's call that tells the master that the agent died but its pods still run."""
         parts = self.parts
-        awaited_s = RESTART_SECONDS if linger_s < 0 else min(RESTART_SECONDS, int(linger_s))
-        vouch = wire.VouchRequest(
-            node=parts.settings.name, instance=parts.instance, restart_seconds=awaited_s
+        restart_s = RESTART_SECONDS if linger_s < 0 else min(RESTART_SECONDS, int(linger_s))
+        request = wire.VouchRequest(
+            node=parts.settings.name, instance=parts.instance, restart_seconds=restart_s
         )
-        return DeathNoticeUpdater(parts.session, parts.runtime, vouch, parts.identity.tls_files)
+        return DeathNoticeUpdater(parts.session, parts.runtime, request, parts.identity.tls_files)
 
     async def _follow_address(self, former: str) -> None:
         """Notifies the other components whenever the node's IP address changes. Never returns.
@@ -199,7 +199,7 @@ class Agent:
         async for before in parts.address.changes():
             now = parts.context.node.address = parts.address.value
             parts.store.save_address(now)
-            await parts.proxy.move(now)
+            await parts.node_port_proxy.move(now)
             await parts.network.configure()
             await parts.network.sync()
             parts.reporter.node_changed()
@@ -214,7 +214,7 @@ class Agent:
         while True:
             seen = registration.version
             if registration.displaced:
-                await self.parts.orders.stop_duplicates()
+                await self.parts.updates.stop_duplicates()
             await registration.wait_for_change(seen)
 
     async def _wait_for_stop(self, stop: asyncio.Event, *, has_pods: bool) -> None:

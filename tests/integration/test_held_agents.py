@@ -31,13 +31,13 @@ class Node(SimulatedAgent):
 
     def __init__(self, *addresses: str) -> None:
         super().__init__("n1", "127.0.0.1", ",".join(addresses))
-        self.session._masters.may_choose = False
-        self.session._masters.follow_pace(agent.Pace(ping_interval_ms=1000, ping_timeout_ms=60_000))
+        self.session._masters.may_choose_master = False
+        self.session._masters.apply_pace(agent.Pace(ping_interval_ms=1000, ping_timeout_ms=60_000))
         self.ordered: list[str] = []
 
-    async def orders(self, orders: agent.Orders) -> None:
+    async def apply_updates(self, orders: agent.Orders) -> None:
         self.ordered += filter(None, (each.object.pod.metadata.name for each in orders.orders))
-        await super().orders(orders)
+        await super().apply_updates(orders)
 
     async def has_receipt(self, leader: Master) -> None:
         """Waits for a receipt for the pods as they are in the store."""
@@ -137,7 +137,7 @@ async def test_a_report_that_the_old_leader_has_not_written_is_not_lost() -> Non
             report.status.phase = "Failed"
             node.pods.running[report.uid] = report.SerializeToString()
             node.session.outbox.report(report)
-            asked = node.session.outbox.reports
+            asked = node.session.outbox.pod_report_count
             await until(lambda: hub.session("n1").heartbeat.receipt_id == asked)
             assert hub.session("n1").receipt[0] != asked
             await one.yield_()

@@ -44,7 +44,7 @@ async def _fill(client: Client, agents: list[SimulatedAgent]) -> None:
         await client.create(each)
     await until_objects(client, POD, "default", lambda pods: all(map(is_ready, pods.values())))
     # Those that came while the cluster was small hear of its size with their next heartbeat.
-    await until(lambda: all(each.session._masters.is_large for each in agents))
+    await until(lambda: all(each.session._masters.is_large_cluster for each in agents))
 
 
 async def _versions(client: Client) -> dict[str, object]:

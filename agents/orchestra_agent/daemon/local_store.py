@@ -32,16 +32,16 @@ log = get_logger("agent.store")
 _CONFIGS = "configs"
 _BOOT = "boot"
 _ADDRESS = "address"
-_ROUTES = "routes"
+_SERVICES = "routes"
 _NETWORK = "network"
 _LOOPBACK = "loopback"
 _VOLUMES = "volumes"
-_PROXY = "proxy"
+_INGRESS = "proxy"
 _POLICIES = "policies"
 # These files may contain Secrets or TLS keys.
-_SEALED = (_CONFIGS, _PROXY)
-_POD = "pod-"
-_UNFINISHED = ".tmp"
+_MAY_BE_ENCRYPTED = (_CONFIGS, _INGRESS)
+_POD_PREFIX = "pod-"
+_TEMPORARY_SUFFIX = ".tmp"
 # Changes within this time are written together.
 _BATCH_WAIT_S = 0.2
 _RETRY_MS_MIN = 1_000
@@ -62,7 +62,7 @@ class StoredState(NamedTuple):
     # The node's IP address.
     address: str = ""
     # The Services and EndpointSlices.
-    routes: bytes = b""
+    services: bytes = b""
     # The address ranges of the cluster and its nodes.
     network: bytes = b""
     # The loopback addresses that Services have on a node without a pod network.
@@ -70,7 +70,7 @@ class StoredState(NamedTuple):
     # The PersistentVolumes and PersistentVolumeClaims.
     volumes: bytes = b""
     # The routes and certificates of the ingress proxy.
-    proxy: bytes = b""
+    ingress: bytes = b""
     # The network policies. None if the file is damaged, which is not the same as having no policies.
     policies: bytes | None = b""
 
@@ -82,29 +82,29 @@ def boot_id() -> str:
 
 def without_transient_fields(pod: core.Pod, status: core.PodStatus) -> core.Pod:
     """Returns a copy of a pod with `status`, without fields such as readiness that are not worth a write."""
-    found = core.Pod()
-    found.CopyFrom(pod)
-    found.metadata.resourceVersion = ""
-    del found.metadata.managedFields[:]
-    found.status.CopyFrom(status)
-    del found.status.conditions[:]
-    found.status.observedGeneration = 0
-    for container in (*found.status.initContainerStatuses, *found.status.containerStatuses):
+    trimmed = core.Pod()
+    trimmed.CopyFrom(pod)
+    trimmed.metadata.resourceVersion = ""
+    del trimmed.metadata.managedFields[:]
+    trimmed.status.CopyFrom(status)
+    del trimmed.status.conditions[:]
+    trimmed.status.observedGeneration = 0
+    for container in (*trimmed.status.initContainerStatuses, *trimmed.status.containerStatuses):
         container.ready = container.started = False
-    return found
+    return trimmed
 
 
-def _pod_of(name: str, content: bytes) -> core.Pod:
+def _decode_pod(name: str, content: bytes) -> core.Pod:
     """Decodes a stored pod, and checks its uid against the file's name. Raises: DecodeError, ValueError."""
     pod = core.Pod.FromString(content)
-    if not pod.metadata.uid or name != _POD + pod.metadata.uid:
+    if not pod.metadata.uid or name != _POD_PREFIX + pod.metadata.uid:
         raise ValueError("the pod in it has another uid")
     return pod
 
 
-def _check(name: str, content: bytes) -> None:
+def _validate(name: str, content: bytes) -> None:
     """Validates a file that holds no pod. Raises: DecodeError, ValueError."""
-    if name in (_CONFIGS, _ROUTES, _NETWORK, _VOLUMES, _PROXY, _POLICIES):
+    if name in (_CONFIGS, _SERVICES, _NETWORK, _VOLUMES, _INGRESS, _POLICIES):
         wire.Orders.FromString(content)
     elif name == _BOOT and not (content and content.decode().isprintable()):
         raise ValueError("it holds no boot id")
@@ -116,7 +116,7 @@ def _check(name: str, content: bytes) -> None:
         ipaddress.ip_address(content.decode())
 
 
-class LocalStore:
+class NodeStateStore:
     """Reads and writes the files. `save_*` and `delete_*` only queue changes, and `run` writes them."""
 
     def __init__(self, folder: Path, disk: Disk | None = None) -> None:
@@ -141,28 +141,28 @@ class LocalStore:
             if name.endswith(SUFFIX):
                 continue
             try:
-                if name.endswith(_UNFINISHED):
+                if name.endswith(_TEMPORARY_SUFFIX):
                     self._disk.remove(self._folder / name)
                     continue
                 content = self._disk.read(self._folder / name)
                 if name == _CONFIGS:
-                    content = self._open_configs(content)
-                elif name == _PROXY:
-                    content = secret_encryption.opened(content, self._folder.parent)
-                if name.startswith(_POD):
-                    pods[name.removeprefix(_POD)] = _pod_of(name, content)
+                    content = self._decrypt_configs(content)
+                elif name == _INGRESS:
+                    content = secret_encryption.decrypt(content, self._folder.parent)
+                if name.startswith(_POD_PREFIX):
+                    pods[name.removeprefix(_POD_PREFIX)] = _decode_pod(name, content)
                 else:
-                    _check(name, content)
+                    _validate(name, content)
             except (OSError, ValueError, DecodeError) as error:
                 why = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
                 damaged[name] = move_aside(self._folder / name, why)
             else:
                 self._written[name] = content
-        before = self._written.get(_BOOT, b"").decode()
-        if before != boot:
+        stored_boot = self._written.get(_BOOT, b"").decode()
+        if stored_boot != boot:
             self._write({_BOOT: boot.encode()})
         # A damaged boot id is a sign of a power cut, and so of a reboot.
-        rebooted = _BOOT in damaged or (bool(before) and before != boot)
+        rebooted = _BOOT in damaged or (bool(stored_boot) and stored_boot != boot)
         address = self._written.get(_ADDRESS, b"").decode()
         return StoredState(
             pods,
@@ -170,43 +170,45 @@ class LocalStore:
             rebooted,
             tuple(damaged.values()),
             address,
-            self._written.get(_ROUTES, b""),
+            self._written.get(_SERVICES, b""),
             self._written.get(_NETWORK, b""),
             self._written.get(_LOOPBACK, b""),
             self._written.get(_VOLUMES, b""),
-            self._written.get(_PROXY, b""),
+            self._written.get(_INGRESS, b""),
             None if _POLICIES in damaged else self._written.get(_POLICIES, b""),
         )
 
-    def _open_configs(self, stored: bytes) -> bytes:
+    def _decrypt_configs(self, stored: bytes) -> bytes:
         """Decrypts the stored ConfigMaps and Secrets, and encrypts the file if it was still in plain text.
 
         Raises: OSError, ValueError, DecodeError.
         """
-        content = secret_encryption.opened(stored, self._folder.parent)
+        content = secret_encryption.decrypt(stored, self._folder.parent)
         if content == stored:
             # An agent of version 0.3.0 stored Secrets in plain text. If the disk is full, they stay in plain
             # text until they next change.
             with contextlib.suppress(OSError):
-                if (sealed := secret_encryption.sealed(content, self._folder.parent)) != content:
-                    replace_file(self._disk, self._folder / _CONFIGS, sealed)
+                if (
+                    encrypted := secret_encryption.encrypt_if_secret(content, self._folder.parent)
+                ) != content:
+                    replace_file(self._disk, self._folder / _CONFIGS, encrypted)
         return content
 
     def save_pod(self, pod: core.Pod, status: core.PodStatus) -> None:
         """Stores a pod with its newest status."""
         self._queue(
-            _POD + pod.metadata.uid,
+            _POD_PREFIX + pod.metadata.uid,
             without_transient_fields(pod, status).SerializeToString(deterministic=True),
         )
 
     def delete_pod(self, uid: str) -> None:
         """Deletes a pod."""
-        self._queue(_POD + uid, None)
+        self._queue(_POD_PREFIX + uid, None)
 
     def delete_other_pods(self, uids: set[str]) -> None:
         """Deletes all pods except those with these uids."""
         for name in (*self._written, *self._changed):
-            if name.startswith(_POD) and name.removeprefix(_POD) not in uids:
+            if name.startswith(_POD_PREFIX) and name.removeprefix(_POD_PREFIX) not in uids:
                 self._queue(name, None)
 
     def save_configs(self, dump: Callable[[], bytes]) -> None:
@@ -217,9 +219,9 @@ class LocalStore:
         """Stores the node's address."""
         self._queue(_ADDRESS, address.encode())
 
-    def save_routes(self, dump: Callable[[], bytes]) -> None:
+    def save_services(self, dump: Callable[[], bytes]) -> None:
         """Stores Services and endpoints. `dump` is called when they are written."""
-        self._queue(_ROUTES, dump)
+        self._queue(_SERVICES, dump)
 
     def save_network(self, dump: Callable[[], bytes]) -> None:
         """Stores the ranges of the cluster and its nodes. `dump` is called when they are written."""
@@ -237,9 +239,9 @@ class LocalStore:
         """Stores persistent volumes and claims. `dump` is called when they are written."""
         self._queue(_VOLUMES, dump)
 
-    def save_proxy(self, dump: Callable[[], bytes] | None) -> None:
+    def save_ingress(self, dump: Callable[[], bytes] | None) -> None:
         """Stores the ingress routes, or with None deletes them. `dump` is called when they are written."""
-        self._queue(_PROXY, dump)
+        self._queue(_INGRESS, dump)
 
     def _queue(self, name: str, content: "bytes | Callable[[], bytes] | None") -> None:
         # Skip a write that would change nothing. During a write that cannot be known, because `_written` may
@@ -289,7 +291,9 @@ class LocalStore:
                 del self._written[name]
             else:
                 stored = (
-                    secret_encryption.sealed(content, self._folder.parent) if name in _SEALED else content
+                    secret_encryption.encrypt_if_secret(content, self._folder.parent)
+                    if name in _MAY_BE_ENCRYPTED
+                    else content
                 )
                 replace_file(self._disk, self._folder / name, stored, is_last=False)
                 self._written[name] = content

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 
 from orchestra.objects.pods.images import images_of
 from orchestra.pb import agent_v1_pb2 as wire
-from orchestra_agent.daemon.parts import Parts
-from orchestra_agent.masters.session.shared_updates import SharedOrders
+from orchestra_agent.daemon.parts import AgentParts
+from orchestra_agent.masters.session.shared_updates import SharedUpdateDecoder
 
 if TYPE_CHECKING:
     from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
@@ -23,16 +23,16 @@ if TYPE_CHECKING:
 class MasterHandler:
     """Implements the `SessionHandler` protocol for a real agent."""
 
-    def __init__(self, parts: Parts) -> None:
+    def __init__(self, parts: AgentParts) -> None:
         self._parts = parts
-        self._shared = SharedOrders()
+        self._shared = SharedUpdateDecoder()
 
     def register(self) -> wire.Register:
         """Prepares the components for a new session's snapshot of objects, and returns its first message."""
         parts = self._parts
-        parts.orders.start_session()
-        parts.edge.start_session()
-        parts.sleep.start_session()
+        parts.updates.start_session()
+        parts.ingress.start_session()
+        parts.scale_to_zero.start_session()
         register = parts.status.register(parts.instance, parts.registry.reports())
         # The bookmark lets the master skip the Services and EndpointSlices that this node already has.
         register.bookmark = self._shared.start_session()
@@ -42,14 +42,14 @@ class MasterHandler:
         """Measures the node's resource usage."""
         return self._parts.status.heartbeat(len(self._parts.registry))
 
-    async def orders(self, orders: wire.Orders) -> asyncio.Task[None] | None:
+    async def apply_updates(self, orders: wire.Orders) -> asyncio.Task[None] | None:
         """Applies a batch of changed objects.
 
         Returns a task that ends when the node's Services and ingress proxy have caught up with the batch, or
         None if they already have.
         """
         parts = self._parts
-        parts.memory.schedule()
+        parts.memory_trimmer.schedule()
         received = orders
         orders = self._shared.unpack(received)
         # The image tags that now point to another image in the masters' registry.
@@ -63,15 +63,15 @@ class MasterHandler:
             if order.object.HasField("node_resources"):
                 parts.allocatable.set_extended(order.object.node_resources.extended)
                 parts.disks.follow(order.object.node_resources.folders)
-        settling = await parts.orders.handle(orders)
+        catching_up = await parts.updates.handle(orders)
         # `synced` marks the last batch of a session's initial snapshot.
         if orders.synced:
             parts.store.delete_other_pods(parts.registry.uids())
-        settling = parts.edge.handle(orders, settling)
+        catching_up = parts.ingress.handle(orders, catching_up)
         self._shared.end(received)
-        return settling
+        return catching_up
 
-    def drained(self, uid: str) -> None:
+    def handle_drained(self, uid: str) -> None:
         """Lets a deleted pod stop, now that no node routes new connections to it."""
         worker = self._parts.registry.get(uid)
         if worker is not None:
@@ -85,7 +85,7 @@ class MasterHandler:
         """Replaces the set of pods whose CPU and memory usage the node reports for autoscalers."""
         self._loads.follow(uids)
 
-    def ask_loads(self, query: wire.LoadQuery) -> None:
+    def handle_load_query(self, query: wire.LoadQuery) -> None:
         """Reports the current usage of the pods that were passed to `follow_loads`."""
         self._loads.answer(query)
 
@@ -101,9 +101,9 @@ class MasterHandler:
         parts.supervisor.start("loads", reporter.run)
         return reporter
 
-    def ask_idle(self, query: wire.IdleQuery) -> None:
+    def handle_idle_query(self, query: wire.IdleQuery) -> None:
         """Reports for how long Services have been unused, so that the leader can scale them to zero."""
-        self._parts.sleep.handle_idle_query(query)
+        self._parts.scale_to_zero.handle_idle_query(query)
 
     def open_stream(self, order: wire.MasterMessage, stub: "AgentsAsyncStub") -> None:
         """Opens or closes a stream for logs, exec, attach or port forwarding, or sends the pods' usage."""

@@ -57,7 +57,7 @@ class NodeStatus:
         settings = self.settings
         now_ns = self._clock.wall_ns()
         isolation = self._runtime.isolation
-        groups = self._runtime.cgroups
+        cgroups = self._runtime.cgroups
         message = wire.Register(
             name=settings.name,
             instance=instance,
@@ -71,7 +71,7 @@ class NodeStatus:
             runtime_handlers=self._runtime_handlers(),
             # Identifies the data directory, by which the master recognizes a restarted agent.
             home=str(SpawnerFiles(settings.data_dir).node_tag()),
-            labels=facts.labels(settings.name, isolation, groups.version, settings.labels),
+            labels=facts.labels(settings.name, isolation, cgroups.version, settings.labels),
             node_info=facts.system_info(isolation),
             pods=pods,
             conditions=self._conditions(),
@@ -85,7 +85,7 @@ class NodeStatus:
             message.labels[USER_NAMESPACES_LABEL] = "true"
         message.conditions.append(facts.isolation_condition(isolation, now_ns))
         message.conditions.append(
-            limit_support.condition(groups, limit_support.why_not_enforced(groups), now_ns)
+            limit_support.condition(cgroups, limit_support.why_not_enforced(cgroups), now_ns)
         )
         for name, quantity in facts.quantities(self._capacity).items():
             message.capacity[name].CopyFrom(quantity)
@@ -122,11 +122,11 @@ class NodeStatus:
     def _conditions(self) -> list[core.NodeCondition]:
         address = self._address
         network = facts.network_condition(address.value, address.assigned.is_set(), self._clock.wall_ns())
-        of_pods = self._network.condition(), self._network.policies_condition()
-        for each in of_pods:
+        pod_network_conditions = self._network.condition(), self._network.policies_condition()
+        for each in pod_network_conditions:
             each.lastHeartbeatTime.CopyFrom(network.lastHeartbeatTime)
             each.lastTransitionTime.CopyFrom(network.lastTransitionTime)
-        return [*self._pressure_conditions(), network, *of_pods]
+        return [*self._pressure_conditions(), network, *pod_network_conditions]
 
     def _addresses(self) -> list[core.NodeAddress]:
         return facts.addresses(self.settings.name, self._address.value)

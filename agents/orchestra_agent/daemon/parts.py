@@ -12,11 +12,11 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import Clock
 from orchestra.base.units import NS_PER_MS
 from orchestra.objects.pods.resources import amount_of
-from orchestra_agent.daemon.local_store import LocalStore, boot_id
+from orchestra_agent.daemon.local_store import NodeStateStore, boot_id
 from orchestra_agent.daemon.node_status import NodeStatus
 from orchestra_agent.daemon.persistence import Persistence
 from orchestra_agent.daemon.reporter import NodeReporter
-from orchestra_agent.daemon.updates import OrderHandler
+from orchestra_agent.daemon.updates import UpdateHandler
 from orchestra_agent.images.in_cluster import ClusterImages
 from orchestra_agent.masters.identity.node_identity import NodeIdentity
 from orchestra_agent.masters.session.handler import SessionHandler
@@ -51,11 +51,11 @@ from orchestra_agent.volumes.persistent_volumes.provisioner import VolumeKeeper
 from orchestra_agent.volumes.tokens.node_tokens import NodeTokens
 
 
-class Parts:
+class AgentParts:
     """The components of one agent. Those that need the container runtime exist only after `assemble`."""
 
     def __init__(
-        self, settings: AgentSettings, clock: Clock, handler: Callable[["Parts"], SessionHandler]
+        self, settings: AgentSettings, clock: Clock, handler: Callable[["AgentParts"], SessionHandler]
     ) -> None:
         """`handler` creates the object that dispatches the master's messages to these components."""
         self.settings = settings
@@ -66,35 +66,35 @@ class Parts:
         self.supervisor = Supervisor(f"agent/{settings.name}")
         self.registry = PodRegistry(self.supervisor)
         self.ports = PortReservations(settings.port_range)
-        self.proxy = NodePortProxy(settings.name, settings.address or LOOPBACK)
+        self.node_port_proxy = NodePortProxy(settings.name, settings.address or LOOPBACK)
         self.identity = identity = NodeIdentity(settings)
         self.tokens = NodeTokens(identity)
         # The gRPC stream to the leading master. Its `outbox` queues everything that the agent reports.
         self.session = MasterSession(
             settings.masters,
             handler(self),
-            known=identity.masters,
-            unauthorized=identity.refused,
+            stored_masters=identity.masters,
+            on_unauthorized=identity.on_unauthorized,
             dial=identity.dial,
-            doubted=lambda stub: channel_of(stub).wait_until_unresponsive(),
+            wait_until_silent=lambda stub: channel_of(stub).wait_until_unresponsive(),
             has_streams=lambda: self.streams.is_busy,
         )
-        self.sleep = ScaleToZeroLoader(self.proxy.catalog, self.session.outbox)
-        self.proxy.enable_scale_to_zero(lambda: self.sleep.waker)
+        self.scale_to_zero = ScaleToZeroLoader(self.node_port_proxy.catalog, self.session.outbox)
+        self.node_port_proxy.enable_scale_to_zero(lambda: self.scale_to_zero.waker)
         self.images = ClusterImages(settings, self.session, identity, self.reporter.node_changed)
         self.streams: StreamServer = StreamServer(self.registry.get, self.images, lambda: self.context)
         self.events = EventCorrelator(settings.name, self.clock)
         # The on-disk copy of the node's objects, from which it starts without a master.
-        self.store = LocalStore(settings.data_dir / "kept")
+        self.store = NodeStateStore(settings.data_dir / "kept")
         # Gives Services loopback addresses and names if the node has no pod network.
         self.fallback = Fallback(
             settings,
-            self.proxy,
+            self.node_port_proxy,
             self.registry.on_host_network,
             self.reporter.record,
             self.store.save_loopback,
         )
-        self.memory = memory.MemoryTrimmer()
+        self.memory_trimmer = memory.MemoryTrimmer()
         self.rebooter = Rebooter(settings.reboot_command, boot_id(), self.reporter.node_changed)
 
     def assemble(self, runtime: LocalRuntime, address: NodeAddress, lease_ns: int) -> None:
@@ -125,9 +125,11 @@ class Parts:
             self._ranges_changed,
             lambda: self.reporter.connected,
         )
-        self.network = NodeNetwork(settings, runtime, self.address, self.proxy, self.fallback, listener)
+        self.network = NodeNetwork(
+            settings, runtime, self.address, self.node_port_proxy, self.fallback, listener
+        )
         self.ports.on_host_ports_changed = self.network.health_ports.yield_to
-        self.sleep.install_packet_holder(self.network.pods.rules, partial(self.reporter.record, None))
+        self.scale_to_zero.install_packet_holder(self.network.pods.rules, partial(self.reporter.record, None))
         lease = NodeLease(self.session, runtime, self.registry, lease_ns)
         backoff = BackoffPlan(
             settings.backoff_initial_ms * NS_PER_MS,
@@ -142,7 +144,7 @@ class Parts:
             self.reporter,
             self.clock,
             backoff,
-            services=self.proxy.catalog.services,
+            services=self.node_port_proxy.catalog.services,
             resources_for=self.allocatable.resources_for,
             pod_resized=self.allocatable.retry_resizes,
             leased=lease.wait_until_held,
@@ -157,25 +159,30 @@ class Parts:
         self.address_change = AddressChangeHandler(self.address, self.registry, self.reporter.record)
         self.lease = lease
         folders = DiskFolders(settings.data_dir, are_mounted=bool(runtime.spawner_root))
-        self.keeper = VolumeKeeper(
+        self.provisioner = VolumeKeeper(
             settings.name, self.context.volumes, folders, self.session.outbox.report_volume
         )
         self.disks = DiskMeter(self.session.outbox.report_disks)
         # Remembers the node's volumes, to correct a cluster store that was restored from an old backup.
-        self.held = HeldVolumes(
+        self.known_volumes = HeldVolumes(
             settings.name, settings.data_dir, self.context.volumes, self.session.outbox.report_volume
         )
-        self.orders = OrderHandler(self.context, self.registry, self.network, self.session.outbox.report)
-        self.edge = ProxySwitch(
-            self.context, self.registry, self.network, self.store.save_proxy, self.session.outbox, self.sleep
+        self.updates = UpdateHandler(self.context, self.registry, self.network, self.session.outbox.report)
+        self.ingress = ProxySwitch(
+            self.context,
+            self.registry,
+            self.network,
+            self.store.save_ingress,
+            self.session.outbox,
+            self.scale_to_zero,
         )
-        self.context.prepare_proxy = self.edge.prepare
-        self.static = StaticPods(
+        self.context.prepare_proxy = self.ingress.prepare
+        self.static_pods = StaticPods(
             settings.manifest_dir or settings.data_dir / "manifests",
             settings.name,
             self.registry,
-            self.orders.stored,
-            self.orders.start_static,
+            self.updates.stored,
+            self.updates.start_static,
             partial(self.reporter.record, None),
         )
         self.pod_meter = PodMeter(runtime, self.clock)
@@ -194,14 +201,14 @@ class Parts:
         )
         self.persistence = Persistence(
             self.store,
-            self.orders,
+            self.updates,
             self.context.configs,
             self.context.volumes,
-            self.proxy.catalog,
+            self.node_port_proxy.catalog,
             self.session,
             settings.master_wait_seconds,
         )
 
     async def _ranges_changed(self) -> None:
         """Fails the pods whose IP addresses are no longer valid after a change of the node's pod CIDRs."""
-        await self.orders.fail_stranded()
+        await self.updates.fail_unroutable_pods()

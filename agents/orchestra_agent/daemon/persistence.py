@@ -10,8 +10,8 @@ from typing import Final
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.records import dataclass
 from orchestra.pb import agent_v1_pb2 as wire
-from orchestra_agent.daemon.local_store import LocalStore, StoredState
-from orchestra_agent.daemon.updates import OrderHandler
+from orchestra_agent.daemon.local_store import NodeStateStore, StoredState
+from orchestra_agent.daemon.updates import UpdateHandler
 from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from orchestra_agent.pod_model.lifecycle.unknown_exits import REBOOTED, SPAWNER_LOST
@@ -20,7 +20,7 @@ from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 
 # The shortest interval between writes of the Services and endpoints. Pods that keep failing must not wear out
 # an SD card.
-_ROUTES_INTERVAL_S: Final = 30.0
+_SERVICES_INTERVAL_S: Final = 30.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,8 +30,8 @@ class Persistence:
     master_wait_seconds: how long to wait for a master before stored pods start without one.
     """
 
-    store: LocalStore
-    orders: OrderHandler
+    store: NodeStateStore
+    updates: UpdateHandler
     configs: Configs
     volumes: VolumeCatalog
     catalog: ServiceCatalog
@@ -42,27 +42,27 @@ class Persistence:
         """Restores `stored`, then starts the tasks that store changes."""
         # The second argument explains why the stored pods' containers no longer run: the machine has
         # rebooted, or their parent process (the spawner) has died.
-        self.orders.restore(stored.pods, REBOOTED if stored.rebooted else SPAWNER_LOST)
+        self.updates.restore(stored.pods, REBOOTED if stored.rebooted else SPAWNER_LOST)
         if stored.configs:
             self.configs.load(stored.configs)
         self.configs.subscribe(lambda _: self.store.save_configs(self.configs.dump))
         self.volumes.handle(wire.Orders.FromString(stored.volumes))
         self.volumes.subscribe(lambda: self.store.save_volumes(self.volumes.dump))
         supervisor.start("store", self.store.run)
-        supervisor.start("store-services", self._store_routes)
+        supervisor.start("store-services", self._store_services)
         supervisor.start("start-without-master", self._start_without_master)
 
-    async def _store_routes(self) -> None:
+    async def _store_services(self) -> None:
         changed = asyncio.Event()
         self.catalog.subscribe(lambda _: changed.set())
         # Also write once at start: the stored file may have been damaged, and the Services may not change for
         # months.
-        self.store.save_routes(self.catalog.dump)
+        self.store.save_services(self.catalog.dump)
         while True:
             await changed.wait()
             changed.clear()
-            self.store.save_routes(self.catalog.dump)
-            await asyncio.sleep(_ROUTES_INTERVAL_S)
+            self.store.save_services(self.catalog.dump)
+            await asyncio.sleep(_SERVICES_INTERVAL_S)
 
     async def _start_without_master(self) -> None:
         """Starts the stored pods if no master has sent the node's pods within `master_wait_seconds`."""
@@ -73,6 +73,6 @@ class Persistence:
                     await session.synced.wait()
             except TimeoutError:
                 # While another agent with this name may be alive, its pods must not run here too.
-                if not session.connected and not session.registration.contested:
-                    self.orders.start_stored()
+                if not session.connected and not session.registration.is_name_contested:
+                    self.updates.start_stored()
                     return

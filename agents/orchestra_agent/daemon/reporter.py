@@ -9,7 +9,7 @@ from typing import Protocol
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.daemon.local_store import LocalStore
+from orchestra_agent.daemon.local_store import NodeStateStore
 from orchestra_agent.daemon.node_status import NodeStatus
 from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.network.services.port_events import port_event
@@ -22,7 +22,7 @@ from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.settings import AgentSettings
 
 
-class Concerned(Protocol):
+class ReporterDependencies(Protocol):
     """The agent's components that the reporter uses. They need the reporter, so they are created later."""
 
     address_change: AddressChangeHandler
@@ -31,15 +31,15 @@ class Concerned(Protocol):
     registry: PodRegistry
     session: MasterSession
     settings: AgentSettings
-    static: StaticPods
+    static_pods: StaticPods
     status: NodeStatus
-    store: LocalStore
+    store: NodeStateStore
 
 
 class NodeReporter:
     """Implements the `Reporter` protocol, through which each pod's worker publishes its status and Events."""
 
-    def __init__(self, parts: Concerned) -> None:
+    def __init__(self, parts: ReporterDependencies) -> None:
         self._parts = parts
         # Whether the agent is shutting down. Pods that stop only for that reason are not reported.
         self.is_stopping = False
@@ -82,6 +82,6 @@ class NodeReporter:
         parts = self._parts
         parts.registry.remove(uid)
         parts.allocatable.retry_resizes()
-        parts.static.schedule_sync()
+        parts.static_pods.schedule_sync()
         if not self.is_stopping:
             parts.store.delete_pod(uid)

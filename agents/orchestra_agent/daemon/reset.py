@@ -75,19 +75,19 @@ def plan_reset(data_dir: Path) -> list[str]:
     return steps
 
 
-async def reset(data_dir: Path, say: Callable[[str], None], node_log_dir: Path | None = None) -> None:
+async def reset(data_dir: Path, print_line: Callable[[str], None], node_log_dir: Path | None = None) -> None:
     """Prints the steps of the reset, and then carries them out. Raises: OrchestraError if an agent runs."""
     if not (data_dir / "spawner.sock").exists() and not (data_dir / "spawner.tag").exists():
-        say(f"{data_dir}: no agent has used this directory, nothing to do")
+        print_line(f"{data_dir}: no agent has used this directory, nothing to do")
         return
     with locked(data_dir):
         for step in plan_reset(data_dir):
-            say(step)
+            print_line(step)
         await stop_leftovers(data_dir)
         for left in await asyncio.to_thread(_remove, data_dir):
             is_data = Path(left).name == VOLUMES_FOLDER
             why = "has the data of persistent volumes" if is_data else "was not created by the agent"
-            say(f"{left} {why}, and is kept")
+            print_line(f"{left} {why}, and is kept")
         if node_log_dir is not None:
             node_logs.remove_if_empty(node_log_dir)
 

@@ -22,20 +22,20 @@ from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 # These times count from the restore. Until the first, pods from the backup that have PersistentVolumeClaims
 # do not start, because another node may have newer data. The old endpoints are dropped at the second, and
 # their pods are stopped at the third.
-_VOLUMES_S: Final = 10.0
-_ROUTES_S: Final = 40.0
-_PODS_S: Final = 45.0
+_START_DEFERRED_PODS_S: Final = 10.0
+_DROP_OLD_ENDPOINTS_S: Final = 40.0
+_STOP_OLD_PODS_S: Final = 45.0
 
 
-def _ready(found: discovery.EndpointSlice) -> list[discovery.Endpoint]:
-    return [each for each in found.endpoints if is_ready(each)]
+def _ready_endpoints(endpoint_slice: discovery.EndpointSlice) -> list[discovery.Endpoint]:
+    return [each for each in endpoint_slice.endpoints if is_ready(each)]
 
 
-def _key(found: discovery.EndpointSlice) -> ServiceKey:
-    return found.metadata.namespace, found.metadata.name
+def _slice_key(endpoint_slice: discovery.EndpointSlice) -> ServiceKey:
+    return endpoint_slice.metadata.namespace, endpoint_slice.metadata.name
 
 
-class Bridge:
+class RestoreGracePeriod:
     """Filters the master's EndpointSlices on their way to the node's catalog, and tracks the affected pods.
 
     Outside a grace period it passes everything on unchanged.
@@ -45,7 +45,7 @@ class Bridge:
         self._services = services
         self._volumes = volumes
         # The time of the restore, by the event loop's clock.
-        self._began = -math.inf
+        self._restored_at = -math.inf
         self._has_begun = asyncio.Event()
         # The Services that still use their old slices. Each has the master's new slices, which are withheld,
         # by their namespace and name.
@@ -57,31 +57,42 @@ class Bridge:
         # By uid: pods that the master lists, but whose start is delayed.
         self.deferred: dict[str, core.Pod] = {}
 
-    def _age(self) -> float:
-        return asyncio.get_running_loop().time() - self._began
+    def _seconds_since_restore(self) -> float:
+        return asyncio.get_running_loop().time() - self._restored_at
 
     def begin(self, age_seconds: float) -> None:
         """Starts the grace period. The master announces a restore before it lists pods and Services."""
-        self._began = asyncio.get_running_loop().time() - age_seconds
+        self._restored_at = asyncio.get_running_loop().time() - age_seconds
         self._has_begun.set()
         for key in self._services.service_keys():
-            if ready := [each for found in self._services.slices(key) for each in _ready(found)]:
+            if ready := [
+                each
+                for endpoint_slice in self._services.slices(key)
+                for each in _ready_endpoints(endpoint_slice)
+            ]:
                 for each in ready:
                     self._serving.update([each.targetRef.uid] if each.targetRef.uid else each.addresses)
                 self._withheld[key] = {}
 
     def kept_slices(self) -> set[ServiceKey]:
         """Returns the keys of the old slices, which the catalog keeps even if they are not listed."""
-        return {_key(found) for key in self._withheld for found in self._services.slices(key)}
+        return {
+            _slice_key(endpoint_slice)
+            for key in self._withheld
+            for endpoint_slice in self._services.slices(key)
+        }
 
-    def set_slice(self, found: discovery.EndpointSlice) -> None:
+    def set_slice(self, endpoint_slice: discovery.EndpointSlice) -> None:
         """Passes a slice to the catalog, or withholds it until its Service has a new ready endpoint."""
-        service = found.metadata.namespace, found.metadata.labels.get(SERVICE_NAME_LABEL, "")
+        service = (
+            endpoint_slice.metadata.namespace,
+            endpoint_slice.metadata.labels.get(SERVICE_NAME_LABEL, ""),
+        )
         if service not in self._withheld:
-            self._services.set_slice(found)
+            self._services.set_slice(endpoint_slice)
             return
-        self._withheld[service][_key(found)] = found
-        if _ready(found):
+        self._withheld[service][_slice_key(endpoint_slice)] = endpoint_slice
+        if _ready_endpoints(endpoint_slice):
             self._release(service)
 
     def remove_slice(self, key: ServiceKey) -> None:
@@ -94,51 +105,51 @@ class Bridge:
     def _release(self, service: ServiceKey) -> None:
         """Replaces a Service's old slices by the withheld new ones."""
         new = self._withheld.pop(service)
-        old = set(map(_key, self._services.slices(service)))
-        for found in new.values():
-            self._services.set_slice(found)
+        old = set(map(_slice_key, self._services.slices(service)))
+        for endpoint_slice in new.values():
+            self._services.set_slice(endpoint_slice)
         for key in old - new.keys():
             self._services.remove_slice(*key)
 
-    def lingers(self, pod: core.Pod, addresses: Iterable[str] = ()) -> bool:
+    def keep_if_serving(self, pod: core.Pod, addresses: Iterable[str] = ()) -> bool:
         """Returns whether a pod that the master does not list may keep running, and if so records it."""
         uid = pod.metadata.uid
         spec = pod.spec
         # The pods of the backup may need the same host ports.
-        has_ports = spec.hostNetwork or any(port.hostPort for port in long_running_ports(spec))
+        has_host_ports = spec.hostNetwork or any(port.hostPort for port in long_running_ports(spec))
         # A pod that must not run twice (it is fenced, or has claims) may stay only if its data is on this
         # node, because its replacement can then start on no other node.
-        is_tied = bool(self._volumes.used_by(uid) & self._volumes.held.keys())
-        may_stay = not has_ports and (is_tied or not (is_fenced(pod) or claim_names(pod)))
+        has_local_data = bool(self._volumes.used_by(uid) & self._volumes.held.keys())
+        may_stay = not has_host_ports and (has_local_data or not (is_fenced(pod) or claim_names(pod)))
         is_serving = not self._serving.isdisjoint((uid, *addresses))
-        if may_stay and is_serving and self._age() < _PODS_S:
+        if may_stay and is_serving and self._seconds_since_restore() < _STOP_OLD_PODS_S:
             self.lingering[uid] = pod
             return True
         return False
 
-    def defers(self, pod: core.Pod) -> bool:
+    def defer_if_needed(self, pod: core.Pod) -> bool:
         """Returns whether the start of a newly listed pod has to wait, and if so records it."""
-        if self._age() < _VOLUMES_S and claim_names(pod):
+        if self._seconds_since_restore() < _START_DEFERRED_PODS_S and claim_names(pod):
             self.deferred[pod.metadata.uid] = pod
         return pod.metadata.uid in self.deferred
 
-    def displaced_by(self, pod: core.Pod) -> list[str]:
+    def pop_conflicting_pods(self, pod: core.Pod) -> list[str]:
         """Returns the uids of the lingering pods that share a claim with a starting pod, and forgets them."""
-        found = [
+        displaced = [
             uid
             for uid, other in self.lingering.items()
             if other.metadata.namespace == pod.metadata.namespace
             and set(claim_names(other)) & set(claim_names(pod))
         ]
-        for uid in found:
+        for uid in displaced:
             del self.lingering[uid]
-        return found
+        return displaced
 
     async def run(
         self,
-        start: Callable[[core.Pod], Awaitable[None]],
-        route: Callable[[], Awaitable[object]],
-        stop: Callable[[str], Awaitable[None]],
+        start_pod: Callable[[core.Pod], Awaitable[None]],
+        sync_network: Callable[[], Awaitable[object]],
+        stop_pod: Callable[[str], Awaitable[None]],
     ) -> None:
         """Ends each grace period in three steps. Never returns.
 
@@ -148,14 +159,14 @@ class Bridge:
         while True:
             await self._has_begun.wait()
             self._has_begun.clear()
-            await asyncio.sleep(_VOLUMES_S - self._age())
+            await asyncio.sleep(_START_DEFERRED_PODS_S - self._seconds_since_restore())
             while self.deferred:
-                await start(self.deferred.popitem()[1])
-            await asyncio.sleep(_ROUTES_S - self._age())
+                await start_pod(self.deferred.popitem()[1])
+            await asyncio.sleep(_DROP_OLD_ENDPOINTS_S - self._seconds_since_restore())
             for service in list(self._withheld):
                 self._release(service)
-            await route()
-            await asyncio.sleep(_PODS_S - self._age())
+            await sync_network()
+            await asyncio.sleep(_STOP_OLD_PODS_S - self._seconds_since_restore())
             self._serving.clear()
             while self.lingering:
-                await stop(self.lingering.popitem()[0])
+                await stop_pod(self.lingering.popitem()[0])

@@ -12,11 +12,11 @@ from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.masters.identity.files import IdentityFiles
 
 # The prefix of an encrypted file. No serialized protobuf message begins with a zero byte.
-_MARK: Final = b"\0sealed1"
-_KEY: Final = "secrets.key"
+_ENCRYPTED_PREFIX: Final = b"\0sealed1"
+_KEY_FILE: Final = "secrets.key"
 
 
-def sealed(dump: bytes, data_dir: Path) -> bytes:
+def encrypt_if_secret(dump: bytes, data_dir: Path) -> bytes:
     """Returns the bytes to store for `dump`, a list of objects that is serialized as an `Orders` message.
 
     It is encrypted only if it has a Secret or an ingress route, which may contain a TLS key. Raises: OSError.
@@ -27,16 +27,20 @@ def sealed(dump: bytes, data_dir: Path) -> bytes:
         return dump
     from orchestra.security.pki.encryption import KEY_BYTES, seal
 
-    path = files.folder / _KEY
+    path = files.folder / _KEY_FILE
     if not path.is_file() or path.stat().st_size != KEY_BYTES:
         files.write(path, os.urandom(KEY_BYTES))
-    return _MARK + seal(path.read_bytes(), dump, _MARK)
+    return _ENCRYPTED_PREFIX + seal(path.read_bytes(), dump, _ENCRYPTED_PREFIX)
 
 
-def opened(stored: bytes, data_dir: Path) -> bytes:
+def decrypt(stored: bytes, data_dir: Path) -> bytes:
     """Reverses `encrypt_if_secret`, and returns plain content as is. Raises: OSError, ValueError."""
-    if not stored.startswith(_MARK):
+    if not stored.startswith(_ENCRYPTED_PREFIX):
         return stored
     from orchestra.security.pki.encryption import unseal
 
-    return unseal((IdentityFiles(data_dir).folder / _KEY).read_bytes(), stored.removeprefix(_MARK), _MARK)
+    return unseal(
+        (IdentityFiles(data_dir).folder / _KEY_FILE).read_bytes(),
+        stored.removeprefix(_ENCRYPTED_PREFIX),
+        _ENCRYPTED_PREFIX,
+    )

@@ -13,7 +13,7 @@ from typing import Final
 from orchestra.aio import notify
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
-from orchestra_agent.daemon.local_store import LocalStore
+from orchestra_agent.daemon.local_store import NodeStateStore
 from orchestra_agent.masters.session.death_notice import DeathNoticeUpdater
 from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.pods.managers import node_shutdown
@@ -35,7 +35,7 @@ class AgentShutdown:
     session: MasterSession
     registry: PodRegistry
     volumes: VolumeCatalog
-    store: LocalStore
+    store: NodeStateStore
     death_notice: DeathNoticeUpdater
     # Called before the agent stops its pods. The agent starts and reports no pods from then on.
     close: Callable[[], None]

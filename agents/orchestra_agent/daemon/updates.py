@@ -16,7 +16,7 @@ from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.static_pods import is_static, mirrored_hash
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
-from orchestra_agent.daemon.restore_grace import Bridge
+from orchestra_agent.daemon.restore_grace import RestoreGracePeriod
 from orchestra_agent.network.node_network import NodeNetwork
 from orchestra_agent.pod_model.lifecycle import events
 from orchestra_agent.pod_model.lifecycle.unknown_exits import SPAWNER_LOST, UnknownExit
@@ -32,7 +32,7 @@ log = get_logger("agent")
 _ORPHAN_GRACE_NS = 1 * NS_PER_SECOND
 
 
-class _InitialList:
+class _InitialSnapshot:
     """The objects of a session's initial snapshot so far. At its end, the node removes all other objects."""
 
     def __init__(self) -> None:
@@ -46,7 +46,7 @@ class _InitialList:
         self.slices: set[tuple[str, str]] = set()
 
 
-class OrderHandler:
+class UpdateHandler:
     """Starts and stops pods and passes Services on to the network.
 
     `report` sends a pod's status to the master.
@@ -64,23 +64,23 @@ class OrderHandler:
         self._network = network
         self._report = report
         # None except while a session's snapshot arrives.
-        self._initial: _InitialList | None = None
+        self._initial: _InitialSnapshot | None = None
         # By uid: pods from the node's disk that no longer run, as after a reboot. They are kept until a
         # master has listed the node's pods.
         self._stored: dict[str, core.Pod] = {}
         # The termination reason to record for containers that a pod's last status shows as running.
-        self._lost = SPAWNER_LOST
-        self._bridge = Bridge(network.catalog, context.volumes)
+        self._unknown_exit = SPAWNER_LOST
+        self._restore_grace = RestoreGracePeriod(network.catalog, context.volumes)
         # Set when the agent shuts down, so that no more pods start.
         self.closed = False
 
-    def restore(self, pods: dict[str, core.Pod], lost: UnknownExit) -> None:
+    def restore(self, pods: dict[str, core.Pod], unknown_exit: UnknownExit) -> None:
         """Takes the pods that an earlier agent stored on disk, and reserves their IP addresses.
 
         unknown_exit: the termination reason to record for their containers.
         """
         self._stored = {uid: pod for uid, pod in pods.items() if self._registry.get(uid) is None}
-        self._lost = lost
+        self._unknown_exit = unknown_exit
         for uid, pod in self._stored.items():
             if pod.status.phase not in FINISHED:
                 from orchestra_agent.pod_model.lifecycle import checkpoint
@@ -130,12 +130,12 @@ class OrderHandler:
         if stored is not None and stored is not pod:
             with_status = core.Pod(metadata=pod.metadata, spec=pod.spec, status=stored.status)
         now_ns = self._context.clock.wall_ns()
-        machine = checkpoint.from_status(with_status, self._context.backoff, now_ns, self._lost)
+        machine = checkpoint.from_status(with_status, self._context.backoff, now_ns, self._unknown_exit)
         self._registry.add(new_worker(pod, self._context, machine))
 
-    async def _start_ordered(self, pod: core.Pod) -> None:
+    async def _start_assigned(self, pod: core.Pod) -> None:
         """Starts a pod that the master has assigned here, and stops unlisted pods that use its claims."""
-        for uid in self._bridge.displaced_by(pod):
+        for uid in self._restore_grace.pop_conflicting_pods(pod):
             await self._stop_unlisted(uid)
         if not self.closed and self._registry.get(pod.metadata.uid) is None:
             self._start(pod)
@@ -147,17 +147,17 @@ class OrderHandler:
 
     async def run(self) -> None:
         """Ends the grace period that follows each restore of the cluster from a backup. Never returns."""
-        await self._bridge.run(self._start_ordered, self._route, self._stop_unlisted)
+        await self._restore_grace.run(self._start_assigned, self._sync_network, self._stop_unlisted)
 
-    async def _route(self) -> None:
+    async def _sync_network(self) -> None:
         # During a snapshot this is not needed, because its end syncs the network anyway.
         if self._initial is None:
             await self._network.sync()
 
     def start_session(self) -> None:
         """Prepares for the initial snapshot of a new session."""
-        self._bridge.deferred.clear()
-        self._initial = _InitialList()
+        self._restore_grace.deferred.clear()
+        self._initial = _InitialSnapshot()
         self._context.configs.start_list()
         self._context.volumes.start_list()
         self._network.topology.start_list()
@@ -165,7 +165,7 @@ class OrderHandler:
 
     async def handle(self, orders: wire.Orders) -> asyncio.Task[None] | None:
         """Applies one batch. Returns a task that ends when changed Services are in effect, or None."""
-        routes = False
+        needs_network_sync = False
         self._context.drain_delay_ns = orders.drain_delay_ms * NS_PER_MS
         # Volumes, ConfigMaps and Secrets come first, because pods refer to them.
         self._context.volumes.handle(orders)
@@ -176,23 +176,25 @@ class OrderHandler:
         for order in orders.orders:
             match order.object.WhichOneof("object"):
                 case "restored":
-                    self._bridge.begin(order.object.restored.age_ms / 1000)
+                    self._restore_grace.begin(order.object.restored.age_ms / 1000)
                 # The master omits the pods from its snapshot, because it knows that the node's are current.
                 case "keeps_pods" if self._initial is not None:
                     self._initial.pods.update(self._registry.uids())
                 case "service":
-                    routes = True
-                    self._service(order.object.service, order.removed)
+                    needs_network_sync = True
+                    self._update_service(order.object.service, order.removed)
                 case "endpoint_slice":
-                    routes = True
-                    self._slice(order.object.endpoint_slice, order.removed)
+                    needs_network_sync = True
+                    self._update_slice(order.object.endpoint_slice, order.removed)
         initial = self._initial if orders.synced else None
         if initial is not None:
-            routes = True
+            needs_network_sync = True
             # A resumed snapshot has only the Services and slices that changed since the last session.
             if not orders.resumed:
-                self._network.catalog.keep_only(initial.services, initial.slices | self._bridge.kept_slices())
-        routes |= await self._network.handle(orders)
+                self._network.catalog.keep_only(
+                    initial.services, initial.slices | self._restore_grace.kept_slices()
+                )
+        needs_network_sync |= await self._network.handle(orders)
         await self._network.policies.handle(orders)
         for order in orders.orders:
             if order.object.HasField("pod"):
@@ -201,14 +203,14 @@ class OrderHandler:
                     uid = order.object.pod.metadata.uid
                     if self._registry.get(uid) is None:
                         self._context.tokens.offer(uid, order.token)
-                await self._pod(order.object.pod, order.removed)
+                await self._update_pod(order.object.pod, order.removed)
         if initial is not None:
             self._initial = None
-            await self._sync(initial)
+            await self._finish_snapshot(initial)
         # Do not sync in the middle of a snapshot, where a Service may still lack its slices.
-        return await self._network.sync() if routes and self._initial is None else None
+        return await self._network.sync() if needs_network_sync and self._initial is None else None
 
-    async def fail_stranded(self) -> None:
+    async def fail_unroutable_pods(self) -> None:
         """Fails the pods whose IP addresses are no longer routable, so that controllers replace them."""
         if not self._network.is_mode_known:
             return
@@ -217,7 +219,7 @@ class OrderHandler:
                 why = f"Pod has lost its address {worker.network.addresses[0]}: the node's network changed"
                 await self._registry.tell(worker, events.PodFailed("PodNetworkLost", why))
 
-    def _service(self, service: core.Service, removed: bool) -> None:
+    def _update_service(self, service: core.Service, removed: bool) -> None:
         key = (service.metadata.namespace, service.metadata.name)
         if removed:
             self._network.catalog.remove_service(*key)
@@ -226,16 +228,16 @@ class OrderHandler:
         if self._initial is not None:
             self._initial.services.add(key)
 
-    def _slice(self, found: discovery.EndpointSlice, removed: bool) -> None:
-        key = (found.metadata.namespace, found.metadata.name)
+    def _update_slice(self, endpoint_slice: discovery.EndpointSlice, removed: bool) -> None:
+        key = (endpoint_slice.metadata.namespace, endpoint_slice.metadata.name)
         if removed:
-            self._bridge.remove_slice(key)
+            self._restore_grace.remove_slice(key)
             return
-        self._bridge.set_slice(found)
+        self._restore_grace.set_slice(endpoint_slice)
         if self._initial is not None:
             self._initial.slices.add(key)
 
-    async def _sync(self, initial: _InitialList) -> None:
+    async def _finish_snapshot(self, initial: _InitialSnapshot) -> None:
         """Stops the pods that are missing from a complete snapshot, then starts the snapshot's new pods."""
         # Ended pods may be kept in a compact ("packed") form, without a worker. The unlisted ones need their
         # workers back to be removed.
@@ -243,19 +245,19 @@ class OrderHandler:
         for worker in self._registry:
             if worker.uid not in initial.pods and not is_static(worker.pod):
                 self._context.volumes.unlist(worker.uid)
-                if not self._bridge.lingers(worker.pod, worker.network.addresses):
+                if not self._restore_grace.keep_if_serving(worker.pod, worker.network.addresses):
                     await self._stop_unlisted(worker.uid)
         for uid, pod in initial.new.items():
             if (running := self._registry.get(uid)) is not None:
                 # The pod was started from the disk while the snapshot arrived.
                 await self._registry.tell(running, PodChanged(pod))
-            elif not self._bridge.defers(pod):
-                await self._start_ordered(pod)
+            elif not self._restore_grace.defer_if_needed(pod):
+                await self._start_assigned(pod)
         self._stored.clear()
         self._network.pods.pool.keep_only(self._registry.uids())
         await asyncio.to_thread(remove_others, self._context.settings.data_dir, self._registry.uids)
 
-    def _mirror(self, pod: core.Pod) -> None:
+    def _update_mirror_pod(self, pod: core.Pod) -> None:
         """Handles a mirror pod, which shows a static pod in the API."""
         worker = self._registry.add_mirror(pod.metadata.uid, mirrored_hash(pod))
         if worker is not None and not pod.metadata.HasField("deletionTimestamp"):
@@ -265,10 +267,10 @@ class OrderHandler:
         meta = pod.metadata
         self._report(wire.PodReport(namespace=meta.namespace, name=meta.name, uid=meta.uid, finished=True))
 
-    async def _pod(self, pod: core.Pod, removed: bool) -> None:
+    async def _update_pod(self, pod: core.Pod, removed: bool) -> None:
         uid = pod.metadata.uid
         if mirrored_hash(pod):
-            self._mirror(pod)
+            self._update_mirror_pod(pod)
             return
         static = self._registry.remove_mirror(uid) if removed else None
         if static is not None:
@@ -282,7 +284,7 @@ class OrderHandler:
                 self._initial.pods.add(uid)
             return
         worker = self._registry.get(uid)
-        was_deferred = self._bridge.deferred.pop(uid, None) is not None
+        was_deferred = self._restore_grace.deferred.pop(uid, None) is not None
         if self._initial is not None:
             self._initial.new.pop(uid, None)
         if removed:
@@ -306,5 +308,5 @@ class OrderHandler:
             )
         elif self._initial is not None:
             self._initial.new[uid] = pod
-        elif not (was_deferred and self._bridge.defers(pod)):
-            await self._start_ordered(pod)
+        elif not (was_deferred and self._restore_grace.defer_if_needed(pod)):
+            await self._start_assigned(pod)

@@ -48,7 +48,7 @@ _DIAL_AT_ONCE = 10
 _IDENTITY = identity.DESCRIPTOR.services_by_name["Identity"]
 # The start of the range that RFC 2544 sets aside for benchmarks.
 _FIRST_ADDRESS = IPv4Address("198.18.0.1")
-_TOKEN_SECONDS = 3.0
+_CALL_TIMEOUT_SECONDS = 3.0
 # The conditions of a healthy node, except the pod network's, which depends on whether the node has a pod
 # CIDR.
 _CONDITIONS = {
@@ -86,7 +86,7 @@ class SimulatedAgent:
             master.split(","),
             self,
             dial=self._dial,
-            doubted=lambda stub: channel_of(stub).wait_until_unresponsive(),
+            wait_until_silent=lambda stub: channel_of(stub).wait_until_unresponsive(),
         )
         # The node's credentials, once it has joined a cluster that uses TLS.
         self.tls: Tls | None = None
@@ -109,7 +109,7 @@ class SimulatedAgent:
         # While a session's initial snapshot arrives: the uids of its pods so far. Otherwise None.
         self._listed: set[str] | None = None
         # When the current session began, by the event loop's clock.
-        self._began = 0.0
+        self._session_started_at = 0.0
         # Lets a new session skip the Services and EndpointSlices that were sent before, as for a real agent.
         self._bookmark = Bookmark()
 
@@ -117,7 +117,7 @@ class SimulatedAgent:
         """Runs the session, starts pods, and reports their usage for autoscalers, until it is cancelled."""
         await first_of(self.session.run(), self._loads.run(), self._start_pods())
 
-    async def join(self, owner: Channel) -> None:
+    async def join(self, admin_channel: Channel) -> None:
         """Gets a client certificate, unless the cluster is open.
 
         owner: a channel without TLS to a master on this machine. The master trusts it as an administrator's,
@@ -125,14 +125,16 @@ class SimulatedAgent:
         """
         key = new_key()
         try:
-            made = await stub_of(owner, _IDENTITY).Join(
+            certificate = await stub_of(admin_channel, _IDENTITY).Join(
                 identity.JoinRequest(name=self.name, public_key=public_key_of(key))
             )
         except CallError as error:
             if error.code is not Code.UNIMPLEMENTED:
                 raise
         else:
-            self.tls = Tls(made.authorities, made.certificate, key, server_name=CLUSTER_TLS_NAME)
+            self.tls = Tls(
+                certificate.authorities, certificate.certificate, key, server_name=CLUSTER_TLS_NAME
+            )
 
     @contextlib.asynccontextmanager
     async def _dial(self, master: str) -> AsyncIterator["AgentsAsyncStub"]:
@@ -145,11 +147,11 @@ class SimulatedAgent:
     def register(self) -> wire.Register:
         """Returns the first message of a session, with a fixed capacity."""
         self._listed = set()
-        self._began = asyncio.get_running_loop().time()
+        self._session_started_at = asyncio.get_running_loop().time()
         labels = {"orchestra.dev/runtime": "simulated", "kubernetes.io/hostname": self.name}
         labels[NETWORK_LABEL] = PODS
         info = core.NodeSystemInfo(operatingSystem="linux", architecture="amd64", kubeletVersion="simulated")
-        found = wire.Register(
+        register = wire.Register(
             name=self.name,
             instance=self._instance,
             labels=labels,
@@ -163,36 +165,36 @@ class SimulatedAgent:
             pod_cidrs=filter(None, [self.pods.cidr]),
         )
         for resource, quantity in node.quantities(CAPACITY).items():
-            found.capacity[resource].CopyFrom(quantity)
-            found.allocatable[resource].CopyFrom(quantity)
-        return found
+            register.capacity[resource].CopyFrom(quantity)
+            register.allocatable[resource].CopyFrom(quantity)
+        return register
 
     def _conditions(self) -> list[core.NodeCondition]:
-        holding = {**_CONDITIONS, POD_NETWORK: bool(self.pods.cidr)}
+        is_true = {**_CONDITIONS, POD_NETWORK: bool(self.pods.cidr)}
         return [
             core.NodeCondition(
                 type=kind, status=str(holds), reason="Simulated", message="the node is simulated"
             )
-            for kind, holds in holding.items()
+            for kind, holds in is_true.items()
         ]
 
     def heartbeat(self) -> wire.Heartbeat:
         """Reports an idle machine."""
         return wire.Heartbeat(cpu_millis=100, memory_bytes=1 << 30, pods=len(self.pods.running))
 
-    async def orders(self, orders: wire.Orders) -> None:
+    async def apply_updates(self, orders: wire.Orders) -> None:
         """Starts or removes pods, and takes the node's own pod CIDR. It ignores all other objects."""
         self._bookmark.begin(orders)
         for order in orders.orders:
-            ordered = order.object
-            match ordered.WhichOneof("object"):
+            changed = order.object
+            match changed.WhichOneof("object"):
                 case "pod":
-                    self._pod(ordered.pod, order.removed, has_token=bool(order.token))
+                    self._update_pod(changed.pod, order.removed, has_token=bool(order.token))
                 # The master omits the pods from its snapshot, because it knows that the agent's are current.
                 case "keeps_pods" if self._listed is not None:
                     self._listed.update(self.pods.manifests)
-                case "node_network" if ordered.node_network.name == self.name:
-                    self._own_network(ordered.node_network)
+                case "node_network" if changed.node_network.name == self.name:
+                    self._update_pod_cidr(changed.node_network)
         self._bookmark.end(orders)
         if orders.synced:
             self.synced_ns = self._clock.monotonic_ns()
@@ -201,12 +203,12 @@ class SimulatedAgent:
                     self.pods.remove(uid)
                 self._listed = None
 
-    def _own_network(self, network: wire.NodeNetwork) -> None:
+    def _update_pod_cidr(self, network: wire.NodeNetwork) -> None:
         if network.pod_cidrs and network.pod_cidrs[0] != self.pods.cidr:
             self.pods.cidr = network.pod_cidrs[0]
             self.session.outbox.report_node(wire.NodeReport(conditions=self._conditions()))
 
-    def _pod(self, pod: core.Pod, removed: bool, *, has_token: bool) -> None:
+    def _update_pod(self, pod: core.Pod, removed: bool, *, has_token: bool) -> None:
         metadata = pod.metadata
         uid = metadata.uid
         if self._listed is not None and not removed:
@@ -238,7 +240,7 @@ class SimulatedAgent:
         channel = channel_of(self.session.stub)
         if self._identity is None or channel_of(self._identity) is not channel:
             self._identity = stub_of(channel, _IDENTITY)
-        return self._identity.CreateToken(request, timeout=_TOKEN_SECONDS)
+        return self._identity.CreateToken(request, timeout=_CALL_TIMEOUT_SECONDS)
 
     async def _start_pods(self) -> None:
         """Starts each pod when the call for its token has ended, whatever the answer."""
@@ -252,7 +254,7 @@ class SimulatedAgent:
                 for event in events:
                     self.session.outbox.record(event)
 
-    def drained(self, uid: str) -> None:
+    def handle_drained(self, uid: str) -> None:
         """Does nothing, because deleted pods are gone at once and do not wait for their traffic to drain."""
 
     def reboot(self, order: wire.Reboot) -> None:
@@ -262,23 +264,24 @@ class SimulatedAgent:
         """Starts to report the usage of these pods for autoscalers, with the values from `load`."""
         self._loads.follow(uids)
 
-    def ask_loads(self, query: wire.LoadQuery) -> None:
+    def handle_load_query(self, query: wire.LoadQuery) -> None:
         """Reports the current usage of the pods that were passed to `follow_loads`."""
         self._loads.answer(query)
 
     def _load_now(self, pod: core.Pod, container: str) -> tuple[int, int]:
         return self.load(pod, container)
 
-    def ask_idle(self, query: wire.IdleQuery) -> None:
+    def handle_idle_query(self, query: wire.IdleQuery) -> None:
         """Answers the leader's scale-to-zero query: no Service has been used since the session began."""
-        idle_ms = int((asyncio.get_running_loop().time() - self._began) * 1000)
+        idle_ms = int((asyncio.get_running_loop().time() - self._session_started_at) * 1000)
         self.session.outbox.report_idle(query.id, dict.fromkeys(query.services, idle_ms))
 
     def open_stream(self, order: wire.MasterMessage, stub: "AgentsAsyncStub") -> None:
         """Answers the leader's requests for usage readings. Other requests, such as for logs, time out."""
         if order.measure.detail == metrics.READINGS:
             stub.PushUsage(
-                wire.UsageReport(id=order.measure.id, readings=self._readings()), timeout=_TOKEN_SECONDS
+                wire.UsageReport(id=order.measure.id, readings=self._readings()),
+                timeout=_CALL_TIMEOUT_SECONDS,
             )
 
     def _readings(self) -> Iterator[metrics.Reading]:
@@ -308,11 +311,11 @@ async def run_agents(
     async def dial(agent: SimulatedAgent) -> None:
         async with dialling:
             if agent.tls is None:
-                await agent.join(owner)
+                await agent.join(admin_channel)
             tasks.create_task(agent.run(), name=agent.name)
             await agent.session.synced.wait()
 
-    async with open_channel(master) as owner, asyncio.TaskGroup() as tasks:
+    async with open_channel(master) as admin_channel, asyncio.TaskGroup() as tasks:
         await asyncio.gather(*(dial(agent) for agent in agents))
         if ready is not None:
             ready.set()

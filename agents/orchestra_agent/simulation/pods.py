@@ -56,10 +56,10 @@ class SimulatedPods:
         metadata = pod.metadata
         seconds = now_ns // NS_PER_SECOND
         uid = metadata.uid
-        model = _model_of(pod)
+        prototype = _prototype_of(pod)
         report = wire.PodReport(namespace=metadata.namespace, name=metadata.name, uid=uid)
         status = report.status
-        status.CopyFrom(model.status)
+        status.CopyFrom(prototype.status)
         status.hostIP = status.hostIPs[0].ip = self._address
         status.podIP = status.podIPs[0].ip = address = self._take_address(pod)
         status.startTime.seconds = pod.status.startTime.seconds or seconds
@@ -67,10 +67,10 @@ class SimulatedPods:
             condition.lastTransitionTime.seconds = seconds
         status.conditions.extend(each for each in pod.status.conditions if each.type not in AGENT_CONDITIONS)
         for container in (*status.initContainerStatuses, *status.containerStatuses):
-            _stamp_container(container, uid, address, seconds)
+            _fill_container_status(container, uid, address, seconds)
         self.started += 1
         self.running[uid] = report.SerializeToString()
-        return report, [self._event(each, report, seconds) for each in model.events]
+        return report, [self._event(each, report, seconds) for each in prototype.events]
 
     def remove(self, uid: str) -> wire.PodReport | None:
         """Forgets a pod. Returns its last report, if it ran."""
@@ -104,10 +104,10 @@ class SimulatedPods:
                     return address
         return self._address
 
-    def _event(self, model: core.Event, about: wire.PodReport, seconds: int) -> core.Event:
+    def _event(self, prototype: core.Event, about: wire.PodReport, seconds: int) -> core.Event:
         """Returns a copy of a prototype's Event that is about one particular pod."""
         event = core.Event()
-        event.CopyFrom(model)
+        event.CopyFrom(prototype)
         metadata = event.metadata
         pod = event.involvedObject
         metadata.namespace = about.namespace
@@ -123,7 +123,7 @@ class SimulatedPods:
 _network = lru_cache(maxsize=8192)(ip_network)
 
 
-def _stamp_container(container: core.ContainerStatus, uid: str, address: str, seconds: int) -> None:
+def _fill_container_status(container: core.ContainerStatus, uid: str, address: str, seconds: int) -> None:
     """Fills in the fields of a container's status that differ between the pods of one prototype."""
     container.containerID = container_id(uid, container.name, 1)
     state = container.state
@@ -136,22 +136,22 @@ def _stamp_container(container: core.ContainerStatus, uid: str, address: str, se
         port.hostIP = address
 
 
-class _Model(NamedTuple):
+class _Prototype(NamedTuple):
     """The status and the Events that all pods with the same spec have in common."""
 
     status: core.PodStatus
     events: list[core.Event]
 
 
-def _model_of(pod: core.Pod) -> _Model:
+def _prototype_of(pod: core.Pod) -> _Prototype:
     spec = core.PodSpec()
     spec.CopyFrom(pod.spec)
     spec.ClearField("nodeName")
-    return _model(spec.SerializeToString(deterministic=True), pod.metadata.generation)
+    return _build_prototype(spec.SerializeToString(deterministic=True), pod.metadata.generation)
 
 
 @lru_cache(maxsize=4096)
-def _model(spec: bytes, generation: int) -> _Model:
+def _build_prototype(spec: bytes, generation: int) -> _Prototype:
     """Runs a pod through the real state machine, and answers each of its instructions with a success."""
     pod = core.Pod(spec=core.PodSpec.FromString(spec))
     pod.metadata.generation = generation
@@ -189,4 +189,4 @@ def _model(spec: bytes, generation: int) -> _Model:
             case _:
                 pass
     facts = StatusFacts("", own_ports(pod, ""))
-    return _Model(status_of(machine.state, pod, facts, pod.status, now_ns), recorded)
+    return _Prototype(status_of(machine.state, pod, facts, pod.status, now_ns), recorded)

@@ -12,7 +12,7 @@ from orchestra.objects.pods.readiness import is_marked_node_lost, is_ready
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.masters.session.master_session import MasterSession
-from orchestra_agent.masters.session.shared_updates import SharedOrders
+from orchestra_agent.masters.session.shared_updates import SharedUpdateDecoder
 from orchestra_agent.pod_model.lifecycle import events, instructions
 from orchestra_agent.pod_model.lifecycle.machine import PodMachine
 from orchestra_agent.pod_model.lifecycle.plans import NS, BackoffPlan, plan_of
@@ -74,7 +74,7 @@ class Node:
         self.told_to_stop: Callable[[ModelPod], None] = lambda pod: None
         # Called with each batch of orders once it is applied, and with each query about idle Services.
         self.routed: Callable[[wire.Orders], None] = lambda orders: None
-        self.ask_idle: Callable[[wire.IdleQuery], None] = lambda query: None
+        self.handle_idle_query: Callable[[wire.IdleQuery], None] = lambda query: None
         # Since when neither the machine nor its network has had a fault; None during one.
         self.well_since: float | None = None
         self._skewed = skewed
@@ -86,7 +86,7 @@ class Node:
         self._instance = ""
         self._picture: set[str] | None = None
         self._ports = 20_000
-        self._shared = SharedOrders()
+        self._shared = SharedUpdateDecoder()
 
     # -- life ----------------------------------------------------------------------------------------
 
@@ -134,7 +134,7 @@ class Node:
             rate = self.rng.uniform(1 - error, 1 + error)
             process = self.process = self._wire.timeline.process(f"{self.name}.{self.lives}", rate)
         self._instance = f"{self.rng.getrandbits(64):016x}"
-        self._shared = SharedOrders()
+        self._shared = SharedUpdateDecoder()
         known = list(self._wire.masters)
         self.rng.shuffle(known)
         # The first master that answers tells it the others.
@@ -148,7 +148,7 @@ class Node:
             self,
             rng=self.rng,
             dial=dial,
-            doubted=_doubted,
+            wait_until_silent=_doubted,
             registration=registration,
             wall_ns=self._wall_ns,
         )
@@ -264,7 +264,7 @@ class Node:
     def heartbeat(self) -> wire.Heartbeat:
         return wire.Heartbeat(cpu_millis=100, pods=len(self.pods))
 
-    async def orders(self, orders: wire.Orders) -> None:
+    async def apply_updates(self, orders: wire.Orders) -> None:
         sent, orders = orders, self._shared.unpack(orders)
         routes = orders.synced
         for order in orders.orders:
@@ -336,7 +336,7 @@ class Node:
             return
         made.do(machine.begin(made.now()))
 
-    def drained(self, uid: str) -> None:
+    def handle_drained(self, uid: str) -> None:
         pod = self.pods.get(uid)
         if pod is not None:
             pod.step(events.TimerFired(events.Timer.DRAIN))
@@ -349,7 +349,7 @@ class Node:
         if self._loads is not None:
             self._loads[0].follow(uids)
 
-    def ask_loads(self, query: wire.LoadQuery) -> None:
+    def handle_load_query(self, query: wire.LoadQuery) -> None:
         if self._loads is not None:
             self._loads[0].answer(query)
 

@@ -30,7 +30,7 @@ class Kernel:
         self._slices: dict[str, discovery.EndpointSlice] = {}
         self._open = 0
         self._used_at = world.now()
-        node.routed, node.ask_idle = self._routed, self._ask_idle
+        node.routed, node.handle_idle_query = self._routed, self._ask_idle
 
     def _routed(self, orders: wire.Orders) -> None:
         for order in orders.orders:

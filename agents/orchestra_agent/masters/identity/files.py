@@ -21,7 +21,7 @@ from orchestra.store.persistence.disk import SystemDisk, replace_file
 FOLDER = "identity"
 
 
-class State(NamedTuple):
+class JoinState(NamedTuple):
     """What a node remembers about having joined a cluster, as it is kept in state.json."""
 
     # The node's name.
@@ -48,15 +48,15 @@ class IdentityFiles:
         self.authorities = self.folder / "ca.crt"
         self.state = self.folder / "state.json"
 
-    def load_state(self) -> State:
+    def load_state(self) -> JoinState:
         """Reads state.json. The state is empty if the node has not joined. Raises: OSError, ValueError."""
         try:
             stored = json.loads(self.state.read_bytes())
         except FileNotFoundError:
-            return State()
+            return JoinState()
         if not isinstance(stored, dict):
             raise ValueError(f"{self.state.name} holds no object")
-        return State(*(str(stored.get(field, "")) for field in State._fields))
+        return JoinState(*(str(stored.get(field, "")) for field in JoinState._fields))
 
     def load_tls(self) -> Tls:
         """Reads the authorities, the node's certificate and its key. Raises: OSError."""
@@ -67,7 +67,7 @@ class IdentityFiles:
             server_name=CLUSTER_TLS_NAME,
         )
 
-    def save(self, state: State, issued: pb.Certificate | None = None) -> None:
+    def save(self, state: JoinState, issued: pb.Certificate | None = None) -> None:
         """Writes the state, and before it a newly issued certificate if there is one.
 
         A crash between the writes is harmless, because any mix of old and new files works. Raises: OSError.

@@ -4,7 +4,7 @@ from enum import IntEnum
 from typing import NamedTuple
 
 
-class JoinOrder(NamedTuple):
+class JoinArguments(NamedTuple):
     """The input of the join subprocess, which the agent writes to its standard input as a JSON array."""
 
     # The agent's data directory, in which the subprocess stores the key and the certificate.
@@ -22,13 +22,13 @@ class JoinOrder(NamedTuple):
     only_own_master: bool
 
 
-class Outcome(IntEnum):
+class JoinExitCode(IntEnum):
     """The exit code of the join subprocess."""
 
     JOINED = 0
     # The cluster is open: it runs without TLS and authentication, so the node needs no certificate.
-    OPEN = 10
+    OPEN_CLUSTER = 10
     # The request was rejected, and a retry will not help.
     REFUSED = 11
     # A temporary failure, such as a master that does not answer.
-    LATER = 12
+    RETRY_LATER = 12

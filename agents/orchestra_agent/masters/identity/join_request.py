@@ -20,17 +20,19 @@ from orchestra.base.system.local_sockets import peer_socket_owner
 from orchestra.pb import identity_v1_pb2 as pb
 from orchestra.security.auth.tokens import parse_join_string
 from orchestra.security.pki.keys import new_key, public_key_of
-from orchestra_agent.masters.identity.files import IdentityFiles, State
-from orchestra_agent.masters.identity.join_messages import JoinOrder, Outcome
+from orchestra_agent.masters.identity.files import IdentityFiles, JoinState
+from orchestra_agent.masters.identity.join_messages import JoinArguments, JoinExitCode
 from orchestra_agent.runtime.spawner.linux.process_tags import tag_as_relay
 
-_JOIN = f"/{pb.DESCRIPTOR.services_by_name['Identity'].full_name}/Join"
+_JOIN_METHOD = f"/{pb.DESCRIPTOR.services_by_name['Identity'].full_name}/Join"
 # For connecting, and for the response.
-_SECONDS = (3.0, 15.0)
+_TIMEOUTS_SECONDS = (3.0, 15.0)
 # The exit code for each gRPC status. Any other status is a temporary failure.
-_OUTCOMES = {
-    Code.UNIMPLEMENTED: Outcome.OPEN,
-    **dict.fromkeys((Code.UNAUTHENTICATED, Code.PERMISSION_DENIED, Code.INVALID_ARGUMENT), Outcome.REFUSED),
+_EXIT_CODES = {
+    Code.UNIMPLEMENTED: JoinExitCode.OPEN_CLUSTER,
+    **dict.fromkeys(
+        (Code.UNAUTHENTICATED, Code.PERMISSION_DENIED, Code.INVALID_ARGUMENT), JoinExitCode.REFUSED
+    ),
 }
 
 
@@ -44,49 +46,54 @@ def _public_key(files: IdentityFiles) -> bytes:
         return public_key_of(key)
 
 
-def _join(order: JoinOrder) -> None:
-    files = IdentityFiles(Path(order.data_dir))
+def _join(arguments: JoinArguments) -> None:
+    files = IdentityFiles(Path(arguments.data_dir))
     tls = None
     metadata = []
-    if order.join_string:
+    if arguments.join_string:
         from orchestra.security.pki.certificates import pinned_authority
 
-        join = parse_join_string(order.join_string)
+        join = parse_join_string(arguments.join_string)
         tls = Tls(pinned_authority(join.pin), server_name=CLUSTER_TLS_NAME)
         metadata.append((AUTHORIZATION, f"Bearer {join.token}"))
-    request = pb.JoinRequest(name=order.name, public_key=_public_key(files))
-    channel = BlockingChannel(order.master, tls, _SECONDS)
+    request = pb.JoinRequest(name=arguments.name, public_key=_public_key(files))
+    channel = BlockingChannel(arguments.master, tls, _TIMEOUTS_SECONDS)
     try:
-        answer, _ = channel.unary(_JOIN, request.SerializeToString(), tuple(metadata))
+        answer, _ = channel.unary(_JOIN_METHOD, request.SerializeToString(), tuple(metadata))
     finally:
         # Check which user owns the server's socket. This happens after the call, whatever its result, because
         # only then has the master certainly accepted the connection.
-        owner = peer_socket_owner(*channel.socket_addresses) if order.only_own_master else None
+        owner = peer_socket_owner(*channel.socket_addresses) if arguments.only_own_master else None
         channel.close()
-        if order.only_own_master and (owner is None or not owner.inode or owner.uid not in (0, os.geteuid())):
+        if arguments.only_own_master and (
+            owner is None or not owner.inode or owner.uid not in (0, os.geteuid())
+        ):
             raise BlockingCallError("another user's program, or none, answers there")
     files.state.unlink(missing_ok=True)
     files.write(files.key, files.next_key.read_bytes())
-    files.save(State(order.name, order.joined_by, masters=order.master), pb.Certificate.FromString(answer))
+    files.save(
+        JoinState(arguments.name, arguments.joined_by, masters=arguments.master),
+        pb.Certificate.FromString(answer),
+    )
     files.next_key.unlink()
 
 
-def main() -> Outcome:
+def main() -> JoinExitCode:
     """Joins as standard input specifies, prints the reason for a failure, and returns the exit code."""
     # Remove the mark, inherited from the agent, that makes a master distrust this process's local
     # connections.
     tag_as_relay(False)
     try:
-        _join(JoinOrder(*json.load(sys.stdin)))
+        _join(JoinArguments(*json.load(sys.stdin)))
     except BlockingCallError as error:
         # There is advice only for TLS failures, which a retry does not fix.
         advice = causes.advice(str(error))
         print(advice or error)
-        return Outcome.REFUSED if advice else _OUTCOMES.get(error.code, Outcome.LATER)
+        return JoinExitCode.REFUSED if advice else _EXIT_CODES.get(error.code, JoinExitCode.RETRY_LATER)
     except OSError as error:
         print(error)
-        return Outcome.LATER
+        return JoinExitCode.RETRY_LATER
     except OrchestraError as error:
         print(error)
-        return Outcome.REFUSED
-    return Outcome.JOINED
+        return JoinExitCode.REFUSED
+    return JoinExitCode.JOINED

@@ -29,8 +29,8 @@ from orchestra.base.log import get_logger
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import identity_v1_pb2 as pb
 from orchestra.security.auth.tokens import token_id
-from orchestra_agent.masters.identity.files import IdentityFiles, State
-from orchestra_agent.masters.identity.join_messages import JoinOrder, Outcome
+from orchestra_agent.masters.identity.files import IdentityFiles, JoinState
+from orchestra_agent.masters.identity.join_messages import JoinArguments, JoinExitCode
 from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.masters.session.registration import Registration
 from orchestra_agent.node.damaged_files import SUFFIX, move_aside
@@ -44,8 +44,8 @@ log = get_logger("agent.identity")
 
 # The shortest and the longest back-off after a failure. Joining starts higher, because each attempt starts a
 # process.
-_JOIN_MS: Final = (200, 10_000)
-_RENEW_MS: Final = (100, 30_000)
+_JOIN_BACKOFF_MS: Final = (200, 10_000)
+_RENEW_BACKOFF_MS: Final = (100, 30_000)
 
 
 class NodeIdentity:
@@ -61,30 +61,30 @@ class NodeIdentity:
         self.files = IdentityFiles(settings.data_dir)
         # None until the node has joined, and in an open cluster.
         self.tls: Tls | None = None
-        self.state = State()
+        self.state = JoinState()
         # The stub for the Identity service on the session's connection, if that has TLS.
         self.calls: IdentityAsyncStub | None = None
         self._settings = settings
         # What `JoinState.joined_by` would be if the node joined with the current settings.
-        self._by = token_id(settings.join.token) if settings.join else ",".join(settings.masters)
+        self._joined_by = token_id(settings.join.token) if settings.join else ",".join(settings.masters)
         # By master address: the open channel, and whether it uses TLS.
         self._channels: dict[str, tuple[Channel, bool]] = {}
         # The current or the last attempt to join. Its result is the reason for its failure, or "".
         self._joining: asyncio.Task[str] | None = None
-        self._backoff = Backoff(*_JOIN_MS)
-        self._failed = False
+        self._backoff = Backoff(*_JOIN_BACKOFF_MS)
+        self._last_join_failed = False
         self._saving = asyncio.Lock()
         # By master address: why that master rejected the join string.
         self._refusals: dict[str, str] = {}
         # Set once it is certain that the join string will never work.
-        self._hopeless = asyncio.Event()
+        self._permanently_refused = asyncio.Event()
         self._load()
         # Whether the node joins without a join string, at masters on this machine.
-        self._is_local = (
+        self._joins_locally = (
             settings.joins_locally and not settings.join and all(map(is_loopback, settings.masters))
         )
         # Whether the next `dial` has to join first.
-        self._must_join = self.tls is None and (settings.join is not None or self._is_local)
+        self._must_join = self.tls is None and (settings.join is not None or self._joins_locally)
 
     def _load(self) -> None:
         """Reads the state and the certificate from the disk, and moves the files aside if they are damaged.
@@ -99,7 +99,7 @@ class NodeIdentity:
                 client_context(tls)
         except (FileNotFoundError, IsADirectoryError, NotADirectoryError, ValueError, UsageError) as error:
             move_aside(self.files.folder, str(error))
-            state = State()
+            state = JoinState()
             tls = None
         self.state = state
         self.tls = tls
@@ -125,11 +125,11 @@ class NodeIdentity:
     async def dial(self, master: str) -> AsyncIterator["AgentsAsyncStub"]:
         """Connects to a master, after joining the cluster if that is needed. Raises: OSError, CallError."""
         if self._must_join:
-            await _reach(master)
+            await _check_listening(master)
             await self._join(master)
         has_tls = self.tls is not None
         # With damaged credentials the node has joined before, so it must not fall back to plain text.
-        if not has_tls and not self._is_local and self.files.folder.with_suffix(SUFFIX).exists():
+        if not has_tls and not self._joins_locally and self.files.folder.with_suffix(SUFFIX).exists():
             raise ConnectionRefusedError(
                 f"this node's key is damaged: run `orchestra revoke node/{self._settings.name}` on a "
                 "master, and start the agent with --join and a new string"
@@ -142,7 +142,7 @@ class NodeIdentity:
                 # if the settings allow it.
                 if advice := causes.advice(str(error).partition(f"{master}: ")[2]):
                     self._must_join = self._has_new_token or (
-                        self._is_local and self.state.joined_by == self._by
+                        self._joins_locally and self.state.joined_by == self._joined_by
                     )
                     raise ConnectionRefusedError(advice) from None
                 raise
@@ -156,9 +156,9 @@ class NodeIdentity:
 
     @property
     def _has_new_token(self) -> bool:
-        return self._settings.join is not None and self.state.joined_by != self._by
+        return self._settings.join is not None and self.state.joined_by != self._joined_by
 
-    def refused(self) -> None:
+    def on_unauthorized(self) -> None:
         """Handles a master's rejection of the credentials.
 
         The node joins again only if it has a new join string or a new name, so a revoked node stays out.
@@ -179,31 +179,36 @@ class NodeIdentity:
 
     async def _run_join(self, master: str) -> str:
         """Makes one attempt to join. Returns the reason for its failure, or "" after a success."""
-        if self._failed:
+        if self._last_join_failed:
             await asyncio.sleep(self._backoff.next_ms() / 1000)
         settings = self._settings
         join = self._settings.join
         # Without a join string nothing authenticates the master. So a node that has already joined a cluster
         # accepts only a master of its own user.
-        only_own = self.tls is not None and join is None
-        order = JoinOrder(
-            str(settings.data_dir), settings.name, master, join.text() if join else "", self._by, only_own
+        only_own_master = self.tls is not None and join is None
+        arguments = JoinArguments(
+            str(settings.data_dir),
+            settings.name,
+            master,
+            join.text() if join else "",
+            self._joined_by,
+            only_own_master,
         )
-        outcome, why = await _run_program(order)
-        self._failed = outcome not in (Outcome.JOINED, Outcome.OPEN) or (
-            outcome == Outcome.OPEN and join is not None
+        outcome, why = await _run_join_process(arguments)
+        self._last_join_failed = outcome not in (JoinExitCode.JOINED, JoinExitCode.OPEN_CLUSTER) or (
+            outcome == JoinExitCode.OPEN_CLUSTER and join is not None
         )
-        if self._failed:
+        if self._last_join_failed:
             # If the node has an older certificate, its next attempt connects with that instead of joining.
-            self._must_join = self.tls is None and (join is not None or self._is_local)
-            if outcome == Outcome.REFUSED and join is not None and self.tls is None:
+            self._must_join = self.tls is None and (join is not None or self._joins_locally)
+            if outcome == JoinExitCode.REFUSED and join is not None and self.tls is None:
                 self._refusals[master] = why
                 # An untrusted certificate may only mean one wrong address, so wait until all masters have
                 # failed.
                 if causes.UNTRUSTED not in why or self._refusals.keys() >= set(settings.masters):
-                    self._hopeless.set()
+                    self._permanently_refused.set()
             return why or f"joining has failed with exit code {outcome}"
-        if outcome == Outcome.OPEN:
+        if outcome == JoinExitCode.OPEN_CLUSTER:
             self.files.state.unlink(missing_ok=True)
         else:
             log.info("joined the cluster", master=master, node=settings.name)
@@ -217,7 +222,7 @@ class NodeIdentity:
         It never returns, and it does not raise on a node that has pods, so that those keep running.
         """
         try:
-            await self._hopeless.wait()
+            await self._permanently_refused.wait()
             if not has_pods:
                 master, why = self._refusals.popitem()
                 raise OrchestraError(f"cannot join the cluster at {master}: {why}")
@@ -246,13 +251,13 @@ class NodeIdentity:
         `renew_tokens` replaces the pods' ServiceAccount tokens after the authorities have changed.
         """
         registration = session.registration
-        backoff = Backoff(*_RENEW_MS)
+        backoff = Backoff(*_RENEW_BACKOFF_MS)
         while True:
             seen = registration.version
             pause_s = None
             if session.connected and registration.master in self._channels:
                 try:
-                    await self._follow(session, renew_tokens)
+                    await self._renew_on_connection(session, renew_tokens)
                 except (CallError, OSError) as error:
                     # Masters of version 0.3.0 do not implement Renew. Wait for the next session then.
                     if not isinstance(error, CallError) or error.code is not Code.UNIMPLEMENTED:
@@ -264,7 +269,9 @@ class NodeIdentity:
                     await registration.wait_for_change(seen)
                 backoff.reset()
 
-    async def _follow(self, session: MasterSession, renew_tokens: Callable[[], Awaitable[None]]) -> None:
+    async def _renew_on_connection(
+        self, session: MasterSession, renew_tokens: Callable[[], Awaitable[None]]
+    ) -> None:
         """Calls Renew repeatedly. The master answers each call only once the credentials are out of date."""
         master = session.registration.master
         channel, has_tls = self._channels[master]
@@ -290,21 +297,21 @@ class NodeIdentity:
                 log.info("renewed the node's certificate", authorities=issued.version)
 
 
-async def _reach(master: str) -> None:
+async def _check_listening(master: str) -> None:
     """Checks that a master listens, which is cheaper than a failed join. Raises: ConnectionRefusedError."""
     async with open_channel(master) as channel:
         await channel.connected()
 
 
-async def _run_program(order: JoinOrder) -> tuple[int, str]:
+async def _run_join_process(arguments: JoinArguments) -> tuple[int, str]:
     """Runs `join.py`. Returns its exit code and its output, which is the reason for a failure."""
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-P", "-m", "orchestra_agent.masters.identity.join",
         stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE,
     )  # fmt: skip
     try:
-        said, _ = await process.communicate(json.dumps(order).encode())
+        output, _ = await process.communicate(json.dumps(arguments).encode())
     finally:
         if process.returncode is None:
             process.kill()
-    return await process.wait(), said.decode(errors="replace").strip()
+    return await process.wait(), output.decode(errors="replace").strip()

@@ -24,7 +24,7 @@ from orchestra.aio.rpc.services import stub as stub_of
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
 from orchestra.pb import agent_v1_pb2 as wire
-from orchestra_agent.masters.session.master_choice import Masters
+from orchestra_agent.masters.session.master_choice import MasterChooser
 
 if TYPE_CHECKING:
     from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
@@ -32,31 +32,31 @@ if TYPE_CHECKING:
 log = get_logger("agent.session")
 
 # The exceptions that mean that a master is gone or does not answer.
-BROKEN: Final = (CallError, OSError, EOFError)
+CONNECTION_ERRORS: Final = (CallError, OSError, EOFError)
 # The interval between attempts to connect to the masters that were unreachable.
-RETRY_SECONDS: Final = 3.0
+RETRY_MASTERS_SECONDS: Final = 3.0
 # The longest time that a retired connection stays open.
-PARKED_SECONDS: Final = 5.0
+_RETIRED_SECONDS_MAX: Final = 5.0
 # While only one master is known: the interval between checks whether more have become known.
-_ALONE_SECONDS: Final = 10.0
+_SINGLE_MASTER_RECHECK_SECONDS: Final = 10.0
 # The timeout for checking that a master is still silent. If it is, the check returns at once.
-_LOOK_SECONDS: Final = 0.01
+_CONFIRM_SILENCE_SECONDS: Final = 0.01
 
 # Connects to a master's address; leaving the context closes the connection.
 Dial: TypeAlias = Callable[[str], contextlib.AbstractAsyncContextManager["AgentsAsyncStub"]]
 # Returns once the master behind a stub has stopped answering pings, as `Channel.wait_until_unresponsive`
 # does.
-Doubted: TypeAlias = Callable[["AgentsAsyncStub"], Awaitable[None]]
+WaitUntilSilent: TypeAlias = Callable[["AgentsAsyncStub"], Awaitable[None]]
 
 
 @dataclass(slots=True)
-class Way:
+class MasterConnection:
     """An open connection to one master."""
 
     address: str
     stub: "AgentsAsyncStub"
     # Closing this stack cancels `calls` and closes the connection.
-    closing: contextlib.AsyncExitStack = field(repr=False)
+    exit_stack: contextlib.AsyncExitStack = field(repr=False)
     # The Session calls that were started on the connection.
     calls: list[Call] = field(default_factory=list)
     keepalive: Keepalive = AGENT_KEEPALIVE
@@ -66,7 +66,7 @@ class Way:
         """Whether the connection can carry another call."""
         return channel_of(self.stub).is_connected
 
-    def keep_alive(self, keepalive: Keepalive) -> None:
+    def set_keepalive(self, keepalive: Keepalive) -> None:
         """Sets the connection's keep-alive."""
         if keepalive != self.keepalive:
             self.keepalive = keepalive
@@ -77,16 +77,16 @@ class Way:
         while self.calls:
             self.calls.pop().cancel()
 
-    def moved(self) -> "Way":
+    def detach(self) -> "MasterConnection":
         """Moves ownership of the connection to a new object. Closing this object then has no effect."""
-        return replace(self, closing=self.closing.pop_all())
+        return replace(self, exit_stack=self.exit_stack.pop_all())
 
     async def close(self) -> None:
         """Closes the connection. Safe to call twice."""
-        await self.closing.aclose()
+        await self.exit_stack.aclose()
 
 
-class Ways:
+class MasterDialer:
     """Opens a connection for each session, and finds a replacement when the current one is silent or relayed.
 
     wait_until_silent: detects a silent master early. With None, only the keep-alive detects it.
@@ -97,75 +97,81 @@ class Ways:
 
     def __init__(
         self,
-        masters: Masters,
+        masters: MasterChooser,
         dial: Dial | None,
-        doubted: Doubted | None,
+        wait_until_silent: WaitUntilSilent | None,
         has_streams: Callable[[], bool],
-        failed: Callable[[str, BaseException], None],
+        on_dial_failed: Callable[[str, BaseException], None],
     ) -> None:
         self._masters = masters
-        self._dial = dial or _dial
-        self._doubted = doubted
+        self._dial = dial or _dial_without_tls
+        self._wait_until_silent = wait_until_silent
         self._has_streams = has_streams
-        self._failed = failed
+        self._on_dial_failed = on_dial_failed
         # A new connection that is ready for the next session.
-        self._better: Way | None = None
+        self._replacement: MasterConnection | None = None
         # The connection of the last session, if the next session should use it again.
-        self._kept: Way | None = None
+        self._reusable: MasterConnection | None = None
         # One task for each retired connection, which closes it once `_session_accepted` is set.
-        self._parked: set[asyncio.Task[None]] = set()
-        self._settled = asyncio.Event()
-        self._is_asked = asyncio.Event()
+        self._closing_tasks: set[asyncio.Task[None]] = set()
+        self._session_accepted = asyncio.Event()
+        self._probe_requested = asyncio.Event()
 
-    async def connect(self, master: str) -> Way:
+    async def connect(self, master: str) -> MasterConnection:
         """Connects to `master`, or to another master that answers sooner. Raises: CONNECTION_ERRORS."""
-        way = await self._first((master, *self._masters.others(master)))
-        self._masters.reached(way.address)
-        return way
+        connection = await self._connect_to_first((master, *self._masters.fallback_addresses(master)))
+        self._masters.on_connected(connection.address)
+        return connection
 
-    async def _first(self, addresses: Sequence[str]) -> Way:
+    async def _connect_to_first(self, addresses: Sequence[str]) -> MasterConnection:
         """Dials the addresses in order, with overlapping attempts. Returns the first open connection."""
-        async with asyncio.timeout(self._masters.connect_seconds()):
+        async with asyncio.timeout(self._masters.connect_timeout_seconds()):
             attempts = [partial(self._open, address) for address in addresses]
             stagger_s = self._masters.stagger_seconds()
-            return (await first_to_succeed(attempts, BROKEN, Way.close, stagger_seconds=stagger_s))[1]
+            return (
+                await first_to_succeed(
+                    attempts, CONNECTION_ERRORS, MasterConnection.close, stagger_seconds=stagger_s
+                )
+            )[1]
 
-    async def _open(self, master: str) -> Way:
-        closing = contextlib.AsyncExitStack()
+    async def _open(self, master: str) -> MasterConnection:
+        exit_stack = contextlib.AsyncExitStack()
         try:
-            way = Way(master, await closing.enter_async_context(self._dial(master)), closing)
-        except BROKEN as error:
-            self._failed(master, error)
+            connection = MasterConnection(
+                master, await exit_stack.enter_async_context(self._dial(master)), exit_stack
+            )
+        except CONNECTION_ERRORS as error:
+            self._on_dial_failed(master, error)
             raise
-        closing.callback(way.end_calls)
-        return way
+        exit_stack.callback(connection.end_calls)
+        return connection
 
-    async def leave_if_silent(self, way: Way) -> None:
+    async def find_replacement_if_silent(self, connection: MasterConnection) -> None:
         """Returns once the master is silent and another one answers. `take_next` has the new connection."""
-        while self._doubted is not None:
+        while self._wait_until_silent is not None:
             # The agent may learn of other masters later.
-            if not (others := self._masters.others(way.address)):
-                await asyncio.sleep(_ALONE_SECONDS)
+            if not (others := self._masters.fallback_addresses(connection.address)):
+                await asyncio.sleep(_SINGLE_MASTER_RECHECK_SECONDS)
                 continue
-            await self._doubted(way.stub)
+            await self._wait_until_silent(connection.stub)
             try:
-                found = await self._first(others)
-            except BROKEN:
+                new_connection = await self._connect_to_first(others)
+            except CONNECTION_ERRORS:
                 await asyncio.sleep(STAGGER_SECONDS)
                 continue
-            async with found.closing:
+            async with new_connection.exit_stack:
                 # The master may have answered meanwhile.
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(_LOOK_SECONDS):
-                        await self._doubted(way.stub)
-                    log.warning("the master is silent: turning to another one", master=way.address)
-                    await self._choose(found.moved())
+                    async with asyncio.timeout(_CONFIRM_SILENCE_SECONDS):
+                        await self._wait_until_silent(connection.stub)
+                    log.warning("the master is silent: turning to another one", master=connection.address)
+                    await self._set_replacement(new_connection.detach())
                     return
         await asyncio.Event().wait()
 
-    def try_all(self) -> None:
+    def probe_all_masters(self) -> None:
         """Makes `retry_masters` test every master now. The leader asks for this."""
-        self._is_asked.set()
+        self._probe_requested.set()
 
     async def retry_masters(self, current: str, leader: str, report: Callable[[bool], None]) -> None:
         """Periodically retries unreachable masters. Returns once a relayed session can move to the leader.
@@ -178,92 +184,94 @@ class Ways:
         masters = self._masters
         while True:
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(RETRY_SECONDS if masters.missed or leader else None):
-                    await self._is_asked.wait()
-            is_asked = self._is_asked.is_set()
-            self._is_asked.clear()
-            addresses = sorted(set(masters.announced) - {current} if is_asked else masters.missed)
-            reached = await asyncio.gather(*map(self._reaches, addresses))
-            before = masters.missed
-            masters.missed = {
+                async with asyncio.timeout(RETRY_MASTERS_SECONDS if masters.unreachable or leader else None):
+                    await self._probe_requested.wait()
+            is_probe = self._probe_requested.is_set()
+            self._probe_requested.clear()
+            addresses = sorted(set(masters.announced) - {current} if is_probe else masters.unreachable)
+            reached = await asyncio.gather(*map(self._is_reachable, addresses))
+            before = masters.unreachable
+            masters.unreachable = {
                 address for address, is_reachable in zip(addresses, reached, strict=True) if not is_reachable
             }
-            if is_asked or masters.missed != before:
-                report(is_asked)
-            if leader and leader not in masters.missed and not is_asked and not self._has_streams():
+            if is_probe or masters.unreachable != before:
+                report(is_probe)
+            if leader and leader not in masters.unreachable and not is_probe and not self._has_streams():
                 try:
-                    found = await self._first((leader,))
-                except BROKEN:
-                    masters.missed.add(leader)
+                    new_connection = await self._connect_to_first((leader,))
+                except CONNECTION_ERRORS:
+                    masters.unreachable.add(leader)
                     continue
                 log.info("this node reaches the leader again", leader=leader)
-                await self._choose(found)
+                await self._set_replacement(new_connection)
                 return
 
-    async def _reaches(self, address: str) -> bool:
+    async def _is_reachable(self, address: str) -> bool:
         try:
-            await (await self._first((address,))).close()
-        except BROKEN:
+            await (await self._connect_to_first((address,))).close()
+        except CONNECTION_ERRORS:
             return False
         return True
 
-    async def _choose(self, found: Way) -> None:
-        before, self._better = self._better, found
+    async def _set_replacement(self, new_connection: MasterConnection) -> None:
+        before, self._replacement = self._replacement, new_connection
         if before is not None:
             await before.close()
 
     @property
-    def has_better(self) -> bool:
+    def has_replacement(self) -> bool:
         """Whether a new connection was found for the next session."""
-        return self._better is not None
+        return self._replacement is not None
 
-    def keep(self, way: Way) -> None:
+    def keep_for_reuse(self, connection: MasterConnection) -> None:
         """Keeps the connection of an ended session, so that the next session can use it."""
-        way.end_calls()
-        self._kept = way.moved()
+        connection.end_calls()
+        self._reusable = connection.detach()
 
-    async def take_next(self, *, keeps: bool) -> Way | None:
+    async def take_next(self, *, may_reuse: bool) -> MasterConnection | None:
         """Returns an open connection for the next session, or None if the caller has to dial.
 
         may_reuse: whether the connection of the last session is acceptable.
         """
-        if (kept := self._kept) is not None:
-            self._kept = None
-            if keeps and kept.is_open:
-                return kept
-            await kept.close()
-        better, self._better = self._better, None
-        return better
+        if (reusable := self._reusable) is not None:
+            self._reusable = None
+            if may_reuse and reusable.is_open:
+                return reusable
+            await reusable.close()
+        replacement, self._replacement = self._replacement, None
+        return replacement
 
-    def leave_for_better(self, old: Way) -> None:
+    def retire_if_replaced(self, old: MasterConnection) -> None:
         """If there is a replacement connection, takes over `old` and keeps it open until `close_retired`."""
-        if self._better is not None:
-            self._masters.leave(old.address, self._better.address)
-            self._settled.clear()
-            task = asyncio.get_running_loop().create_task(self._park(old.closing.pop_all()), name="parked")
-            self._parked.add(task)
-            task.add_done_callback(self._parked.discard)
+        if self._replacement is not None:
+            self._masters.on_switch(old.address, self._replacement.address)
+            self._session_accepted.clear()
+            task = asyncio.get_running_loop().create_task(
+                self._close_retired_later(old.exit_stack.pop_all()), name="parked"
+            )
+            self._closing_tasks.add(task)
+            task.add_done_callback(self._closing_tasks.discard)
 
-    async def _park(self, closing: contextlib.AsyncExitStack) -> None:
-        async with closing:
+    async def _close_retired_later(self, exit_stack: contextlib.AsyncExitStack) -> None:
+        async with exit_stack:
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(PARKED_SECONDS):
-                    await self._settled.wait()
+                async with asyncio.timeout(_RETIRED_SECONDS_MAX):
+                    await self._session_accepted.wait()
 
-    def settled(self) -> None:
+    def close_retired(self) -> None:
         """Closes the retired connections. Call it when the leader has accepted a new session."""
-        self._settled.set()
+        self._session_accepted.set()
 
     async def aclose(self) -> None:
         """Closes all connections except the one that the current session uses."""
-        self.settled()
-        for way in filter(None, (self._better, self._kept)):
-            await way.close()
-        await asyncio.gather(*self._parked)
+        self.close_retired()
+        for connection in filter(None, (self._replacement, self._reusable)):
+            await connection.close()
+        await asyncio.gather(*self._closing_tasks)
 
 
 @contextlib.asynccontextmanager
-async def _dial(master: str) -> AsyncIterator["AgentsAsyncStub"]:
+async def _dial_without_tls(master: str) -> AsyncIterator["AgentsAsyncStub"]:
     """Connects without TLS. This is the default `Dial`."""
     async with open_channel(master, keepalive=AGENT_KEEPALIVE) as channel:
         await channel.connected()

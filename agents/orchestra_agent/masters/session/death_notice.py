@@ -47,16 +47,16 @@ class DeathNoticeUpdater:
         self,
         session: MasterSession,
         runtime: Runtime,
-        vouch: wire.VouchRequest,
+        request: wire.VouchRequest,
         tls: Callable[[], Sequence[str]],
     ) -> None:
         """`tls` returns the server name and the files that the spawner needs for TLS, if TLS is used."""
         self._tls = tls
         self._session = session
         self._runtime = runtime
-        self._request = vouch.SerializeToString()
+        self._request = request.SerializeToString()
         # The longest time for which the spawner keeps an Attend call open.
-        self._hold_s = float(vouch.restart_seconds)
+        self._hold_s = float(request.restart_seconds)
         # Whether the current notice is an Attend call, which the spawner keeps open, and not a Vouch call.
         self.stays_open = False
 
@@ -72,13 +72,15 @@ class DeathNoticeUpdater:
                 and (registration.master, registration.supports_attend, self._tls()) != current
             ):
                 current = registration.master, registration.supports_attend, self._tls()
-                self.stays_open = registration.supports_attend and await self._set("Attend", self._hold_s)
+                self.stays_open = registration.supports_attend and await self._set_notice(
+                    "Attend", self._hold_s
+                )
                 if not self.stays_open:
                     # The master or the spawner is of version 0.3 and does not know Attend.
-                    await self._set("Vouch", 0.0)
+                    await self._set_notice("Vouch", 0.0)
             await registration.wait_for_change(seen)
 
-    async def _set(self, method: str, hold_s: float) -> bool:
+    async def _set_notice(self, method: str, hold_s: float) -> bool:
         """Gives the spawner a call of this RPC. Returns whether it will keep the call open for `hold_s`."""
         master = self._session.registration.master
         host, _, port = master.rpartition(":")

@@ -26,7 +26,7 @@ class SessionHandler(Protocol):
         """Returns a heartbeat with the node's current resource usage."""
         ...
 
-    async def orders(self, orders: wire.Orders) -> "asyncio.Task[None] | None":
+    async def apply_updates(self, orders: wire.Orders) -> "asyncio.Task[None] | None":
         """Applies a batch of changed pods, Services and other objects from the master.
 
         Returns a task that ends when the node no longer sends traffic to removed endpoints, or None if that
@@ -34,7 +34,7 @@ class SessionHandler(Protocol):
         """
         ...
 
-    def drained(self, uid: str) -> None:
+    def handle_drained(self, uid: str) -> None:
         """Notes that no node routes new connections to this deleted pod any more, so it may be stopped."""
         ...
 
@@ -46,11 +46,11 @@ class SessionHandler(Protocol):
         """Replaces the set of pods whose CPU and memory usage the node reports for autoscalers."""
         ...
 
-    def ask_loads(self, query: wire.LoadQuery) -> None:
+    def handle_load_query(self, query: wire.LoadQuery) -> None:
         """Reports the current usage of the pods that were passed to `follow_loads`."""
         ...
 
-    def ask_idle(self, query: wire.IdleQuery) -> None:
+    def handle_idle_query(self, query: wire.IdleQuery) -> None:
         """Reports for how long Services have been unused, so that the leader can scale them to zero."""
         ...
 

@@ -31,260 +31,280 @@ _ELECTION_MS_MIN: Final = 50
 _ELECTION_MS_MAX: Final = 200
 # Redirects that are followed without a pause. Masters that redirect in circles have not agreed on a leader
 # yet.
-_HOPS_MAX: Final = 3
+_REDIRECTS_MAX: Final = 3
 # The connect timeout if there are several masters.
 _CONNECT_S: Final = 3.0
 # The connect timeout if there is only one master. The handshake may queue behind those of a thousand agents.
-_CONNECT_ALONE_S: Final = 10.0
+_CONNECT_SINGLE_MASTER_S: Final = 10.0
 # When a master of a large cluster dies, all its agents reconnect together. An agent that gave up, or dialled
 # a second master, would waste a TLS handshake. So it waits longer: this factor times the seconds by which the
 # cluster's ping timeout exceeds the default.
-_LINE_FACTOR: Final = 6
+_HANDSHAKE_QUEUE_FACTOR: Final = 6
 # The largest number of master addresses to remember.
 _KNOWN_MAX: Final = 32
 # In a large cluster: how many streams in a row may fail on one open connection before the agent tries another
 # master. With the back-off, these failures take a few seconds.
-_STAYS_MAX: Final = 7
-_HERD_SECONDS_MAX: Final = 3
+_STREAM_FAILURES_MAX: Final = 7
+_STARTUP_EXTRA_SECONDS_MAX: Final = 3
 # How long to wait for the answer to a Register message in a large cluster, where the agent may queue behind
 # thousands of others. The keep-alive still detects a master that is gone.
-_LINE_SECONDS: Final = 120.0
+_LARGE_CLUSTER_WELCOME_SECONDS: Final = 120.0
 
 
-class Masters:
+class MasterChooser:
     """The known master addresses, configured or announced, and the state of the search among them.
 
     The `on_*` methods return their delays in milliseconds.
     """
 
-    def __init__(self, own: Sequence[str], rng: random.Random) -> None:
+    def __init__(self, configured: Sequence[str], rng: random.Random) -> None:
         # The master that the agent lost last, or "" once a master has accepted the agent. The agent sends it
         # along, so that other masters do not simply redirect it back there.
-        self.lost = ""
+        self.lost_master = ""
         self._rng = rng
         # Both come from the last `Pace` that a leader sent.
-        self.is_large = False
+        self.is_large_cluster = False
         self.keepalive = AGENT_KEEPALIVE
         # True until the agent has had a session or has chosen a master at random. Sent in the Register
         # message.
-        self.may_choose = True
+        self.may_choose_master = True
         # Streams in a row that have ended on the same connection before their initial snapshot was complete.
-        self._stays = 0
+        self._stream_failures = 0
         # Extra seconds of patience of a new agent, which grow with each timeout. See `on_timeout`.
-        self._herd_seconds = 0
+        self._startup_extra_seconds = 0
         # All addresses. The first `_configured_count` come from the settings, and the rest from a master.
-        self._known = list(dict.fromkeys(own))
-        self._own = len(self._known)
+        self._known = list(dict.fromkeys(configured))
+        self._configured_count = len(self._known)
         # The position of the round-robin through `_known`.
-        self._at = 0
+        self._round_robin_index = 0
         # The address that the next attempt must use, or "" to continue the round-robin.
-        self._next = ""
+        self._next_address = ""
         # The address that `take_next_address` returned last.
-        self._taken = ""
+        self._attempted = ""
         # The address that accepted a connection last.
-        self._reached = ""
+        self._last_connected = ""
         # Whether `_attempted` came from a redirect or a lost session, and not from the round-robin.
-        self._named = False
+        self._is_targeted = False
         # A master that this agent considered lost, but that another master has named as the leader. It is
         # only slow, for example from many TLS handshakes. It is dialled alone, because it would lose every
         # race against the others.
-        self._confirmed = ""
+        self._slow_leader = ""
         # Whether `lost_master` is only a redirect's target that answered later than another master. It then
         # gets another chance before the agent asks for a relay.
         self._may_be_slow = False
         # The addresses of all masters, as a master sent them last.
         self.announced: Sequence[str] = ()
         # The addresses that could not be reached at the last attempt. Heartbeats report them.
-        self.missed: set[str] = set()
+        self.unreachable: set[str] = set()
         # The leader that the last session was relayed to, or "".
         self._relayed_to = ""
         # Redirects since a master last accepted the agent.
-        self._hops = 0
+        self._redirects = 0
         # Failed registrations since the last complete session.
         self._failures = 0
-        self._no_answer = Backoff(_NO_ANSWER_MS_MIN, _NO_ANSWER_MS_MAX, rng=rng)
-        self._election = Backoff(_ELECTION_MS_MIN, _ELECTION_MS_MAX, rng=rng)
+        self._no_answer_backoff = Backoff(_NO_ANSWER_MS_MIN, _NO_ANSWER_MS_MAX, rng=rng)
+        self._election_backoff = Backoff(_ELECTION_MS_MIN, _ELECTION_MS_MAX, rng=rng)
 
     @property
-    def are_several(self) -> bool:
+    def has_several_masters(self) -> bool:
         """Whether more than one master is known."""
         return len(self._known) > 1
 
     @property
-    def likeliest_first(self) -> list[str]:
+    def addresses_by_preference(self) -> list[str]:
         """All addresses, beginning with the one that has answered last."""
-        return list(dict.fromkeys(filter(None, (self._reached, *self._known))))
+        return list(dict.fromkeys(filter(None, (self._last_connected, *self._known))))
 
     @property
     def wants_relay(self) -> bool:
         """Whether to ask for a relay to the lost master, if that still leads."""
-        return bool(self.lost) and (self.lost in self.missed or not self._may_be_slow)
+        return bool(self.lost_master) and (self.lost_master in self.unreachable or not self._may_be_slow)
 
-    def follow_pace(self, pace: wire.Pace) -> None:
+    def apply_pace(self, pace: wire.Pace) -> None:
         """Applies the keep-alive of a large cluster. An empty message means that the cluster is small."""
-        self.is_large = pace.ping_interval_ms > 0 and pace.ping_timeout_ms > 0
+        self.is_large_cluster = pace.ping_interval_ms > 0 and pace.ping_timeout_ms > 0
         self.keepalive = AGENT_KEEPALIVE
-        if self.is_large:
+        if self.is_large_cluster:
             self.keepalive = AGENT_KEEPALIVE._replace(
                 interval_ms=pace.ping_interval_ms, timeout_ms=pace.ping_timeout_ms
             )
 
-    def choose(self, addresses: Sequence[str], current: str) -> str:
+    def choose_at_random(self, addresses: Sequence[str], current: str) -> str:
         """Chooses the master of a large cluster to stay connected to, and returns its address."""
-        self.welcomed(addresses)
-        self.may_choose = False
-        self._next = self._rng.choice(self.announced or [current])
-        return self._next
+        self.on_welcome(addresses)
+        self.may_choose_master = False
+        self._next_address = self._rng.choice(self.announced or [current])
+        return self._next_address
 
-    def stays(self, address: str, *, synced: bool) -> int | None:
+    def on_stream_interrupted(self, address: str, *, synced: bool) -> int | None:
         """Handles a stream that has ended in a large cluster while its connection stayed open.
 
         Returns the delay before the next stream on that connection, or None to give the connection up.
         synced: whether the stream had received its complete initial snapshot of objects.
         """
-        self._stays = 0 if synced else self._stays + 1
-        if self._stays > _STAYS_MAX:
-            self._stays = 0
-            self._next = ""
+        self._stream_failures = 0 if synced else self._stream_failures + 1
+        if self._stream_failures > _STREAM_FAILURES_MAX:
+            self._stream_failures = 0
+            self._next_address = ""
             return None
-        self._next = address
-        return 0 if synced else self._no_answer.next_ms()
+        self._next_address = address
+        return 0 if synced else self._no_answer_backoff.next_ms()
 
-    def leave(self, address: str, other: str) -> None:
+    def on_switch(self, address: str, other: str) -> None:
         """Records that the session moves from the master at `address` to `other`, which has answered."""
-        self.lost = self._relayed_to or address
+        self.lost_master = self._relayed_to or address
         self._may_be_slow = False
-        self._reached = other
-        self._named = False
+        self._last_connected = other
+        self._is_targeted = False
 
-    def take(self) -> str:
+    def take_next_address(self) -> str:
         """Returns the address to dial now."""
-        self._named = bool(self._next)
-        self._taken, self._next = self._next, ""
-        if not self._taken:
-            self._taken = self._known[self._at % len(self._known)]
-            self._at += 1
-        return self._taken
+        self._is_targeted = bool(self._next_address)
+        self._attempted, self._next_address = self._next_address, ""
+        if not self._attempted:
+            self._attempted = self._known[self._round_robin_index % len(self._known)]
+            self._round_robin_index += 1
+        return self._attempted
 
-    def others(self, address: str) -> Sequence[str]:
+    def fallback_addresses(self, address: str) -> Sequence[str]:
         """Returns the addresses to dial in parallel if `address` is slow, in order of preference."""
-        if self._named and address == self._confirmed:
+        if self._is_targeted and address == self._slow_leader:
             return ()
-        at = self._at % len(self._known)
-        others = [other for other in (*self._known[at:], *self._known[:at]) if other != address]
-        if self.is_large:
+        start = self._round_robin_index % len(self._known)
+        others = [other for other in (*self._known[start:], *self._known[:start]) if other != address]
+        if self.is_large_cluster:
             # Spread the agents of a lost master evenly over the remaining masters.
             self._rng.shuffle(others)
         return sorted(
-            others, key=lambda other: other in self.missed or (self.is_large and other == self.lost)
+            others,
+            key=lambda other: (
+                other in self.unreachable or (self.is_large_cluster and other == self.lost_master)
+            ),
         )
 
-    def connect_seconds(self) -> float:
+    def connect_timeout_seconds(self) -> float:
         """Returns the timeout for connecting to any master."""
-        return max(_CONNECT_S + 2 * self._patience_seconds(), 0 if self.are_several else _CONNECT_ALONE_S)
+        return max(
+            _CONNECT_S + 2 * self._handshake_queue_seconds(),
+            0 if self.has_several_masters else _CONNECT_SINGLE_MASTER_S,
+        )
 
     def stagger_seconds(self) -> float:
         """Returns how long a master has to answer before another master is dialled in parallel."""
-        return STAGGER_SECONDS + self._patience_seconds()
+        return STAGGER_SECONDS + self._handshake_queue_seconds()
 
-    def _patience_seconds(self) -> float:
+    def _handshake_queue_seconds(self) -> float:
         """Returns the extra time for a handshake that queues behind other agents. It is normally 0."""
         slower_s = (self.keepalive.timeout_ms - AGENT_KEEPALIVE.timeout_ms) / 1000
-        return max(_LINE_FACTOR * slower_s, self._herd_seconds)
+        return max(_HANDSHAKE_QUEUE_FACTOR * slower_s, self._startup_extra_seconds)
 
-    def timed_out(self) -> int:
+    def on_timeout(self) -> int:
         """Handles an attempt that timed out. Returns a delay to add to the back-off.
 
         A new agent may be one of thousands that start together, and does not know the cluster's size yet. If
         all of them retried just as soon and with the same short timeouts, none would get through.
         """
-        if not self.may_choose:
+        if not self.may_choose_master:
             return 0
-        wait_ms = int(self._rng.uniform(0, 2000 * self._herd_seconds)) if self._herd_seconds else 0
-        self._herd_seconds = min(self._herd_seconds + 1, _HERD_SECONDS_MAX)
+        wait_ms = (
+            int(self._rng.uniform(0, 2000 * self._startup_extra_seconds))
+            if self._startup_extra_seconds
+            else 0
+        )
+        self._startup_extra_seconds = min(self._startup_extra_seconds + 1, _STARTUP_EXTRA_SECONDS_MAX)
         return wait_ms
 
-    def welcome_seconds(self, usual: float) -> float:
+    def welcome_timeout_seconds(self, usual: float) -> float:
         """Returns how long to wait for the answer to a Register message. `usual` is for a small cluster."""
-        return _LINE_SECONDS if self.is_large else usual * (1 + self._herd_seconds)
+        return (
+            _LARGE_CLUSTER_WELCOME_SECONDS
+            if self.is_large_cluster
+            else usual * (1 + self._startup_extra_seconds)
+        )
 
-    def reached(self, address: str) -> None:
+    def on_connected(self, address: str) -> None:
         """Records the address that was the first to accept a connection."""
-        self._reached = address
-        if self._named and address != self._taken:
+        self._last_connected = address
+        if self._is_targeted and address != self._attempted:
             # Report the intended master as lost, so that the master that answered does not redirect back to
             # it.
-            self.lost = self._taken
-            self._may_be_slow = self._hops > 0
+            self.lost_master = self._attempted
+            self._may_be_slow = self._redirects > 0
 
-    def welcomed(self, addresses: Sequence[str]) -> None:
+    def on_welcome(self, addresses: Sequence[str]) -> None:
         """Takes all masters' addresses from a master that has accepted the agent, and ends the search."""
-        self.lost = self._confirmed = ""
+        self.lost_master = self._slow_leader = ""
         self._may_be_slow = False
-        self._hops = 0
+        self._redirects = 0
         # Replace the addresses that were announced earlier, but keep the configured ones.
         valid = [address for address in addresses if _is_address(address)]
-        self._known = list(dict.fromkeys((*self._known[: self._own], *valid)))[:_KNOWN_MAX]
+        self._known = list(dict.fromkeys((*self._known[: self._configured_count], *valid)))[:_KNOWN_MAX]
         self.announced = valid[:_KNOWN_MAX]
-        self.missed &= set(self._known)
+        self.unreachable &= set(self._known)
 
-    def accepted(self, address: str, relayed_to: str) -> None:
+    def on_session_started(self, address: str, relayed_to: str) -> None:
         """Records a new session at `address`. `relayed_to` is the leader if that master relays, else ""."""
         self._relayed_to = relayed_to
-        self._next = ""
-        self.may_choose = False
-        self.missed.discard(address)
+        self._next_address = ""
+        self.may_choose_master = False
+        self.unreachable.discard(address)
         if relayed_to:
-            self.missed.add(relayed_to)
+            self.unreachable.add(relayed_to)
 
-    def synced(self) -> None:
+    def on_synced(self) -> None:
         """Resets all back-offs, because the session has received its complete initial snapshot of objects."""
-        self._failures = self._stays = self._herd_seconds = 0
-        self._no_answer.reset()
-        self._election.reset()
+        self._failures = self._stream_failures = self._startup_extra_seconds = 0
+        self._no_answer_backoff.reset()
+        self._election_backoff.reset()
 
-    def ended(self, address: str, *, synced: bool) -> int:
+    def on_session_ended(self, address: str, *, synced: bool) -> int:
         """Handles the end of a session that a master had accepted. Returns the delay before a retry."""
-        self.lost = self._next = address
-        if self.is_large:
+        self.lost_master = self._next_address = address
+        if self.is_large_cluster:
             # Any master will do. Retrying a master that has lost power would cost the whole, long timeout.
-            self._next = next(iter(self.others(address)), address)
+            self._next_address = next(iter(self.fallback_addresses(address)), address)
         elif self._relayed_to:
             # The relaying master may have lost its connection to the leader, so try another relay first.
-            relays = (other for other in self.others(address) if other != self._relayed_to)
-            self.lost = self._relayed_to
-            self._next = next(relays, address)
-        return 0 if synced else self._no_answer.next_ms()
+            relays = (other for other in self.fallback_addresses(address) if other != self._relayed_to)
+            self.lost_master = self._relayed_to
+            self._next_address = next(relays, address)
+        return 0 if synced else self._no_answer_backoff.next_ms()
 
-    def redirected(self, leader: str) -> int:
+    def on_redirect(self, leader: str) -> int:
         """Handles a redirect to the leader. Returns the delay before the next attempt."""
-        self._hops += 1
-        self._confirmed = leader if leader == self.lost and leader not in self.missed else ""
+        self._redirects += 1
+        self._slow_leader = leader if leader == self.lost_master and leader not in self.unreachable else ""
         if _is_address(leader):
-            self._next = leader
-        return 0 if self._hops <= _HOPS_MAX and self._next else self._election.next_ms()
+            self._next_address = leader
+        return (
+            0
+            if self._redirects <= _REDIRECTS_MAX and self._next_address
+            else self._election_backoff.next_ms()
+        )
 
-    def refused(self, retry_after_ms: int) -> int:
+    def on_refusal(self, retry_after_ms: int) -> int:
         """Handles a master that refuses the agent or knows no leader. Returns the delay before a retry."""
-        if self.is_large:
+        if self.is_large_cluster:
             # This master may be cut off from the others, so try a different one.
-            self._next = ""
-        return max(self._election.next_ms(), retry_after_ms if retry_after_ms > _ELECTION_MS_MAX else 0)
+            self._next_address = ""
+        return max(
+            self._election_backoff.next_ms(), retry_after_ms if retry_after_ms > _ELECTION_MS_MAX else 0
+        )
 
-    def unreached(self) -> int:
+    def on_no_answer(self) -> int:
         """Handles an attempt in which no master answered. Returns the delay before the next attempt."""
         self._may_be_slow = False
-        return self._no_answer.next_ms()
+        return self._no_answer_backoff.next_ms()
 
-    def failed(self, address: str) -> int:
+    def on_registration_failed(self, address: str) -> int:
         """Handles a master that accepted the connection but failed before its Welcome. Returns the delay."""
-        if self._named and self._hops <= _HOPS_MAX and self.are_several:
-            self.lost = address
+        if self._is_targeted and self._redirects <= _REDIRECTS_MAX and self.has_several_masters:
+            self.lost_master = address
             self._may_be_slow = False
             return 0
         self._failures += 1
         # Try each master once without a pause, then back off.
-        return 0 if self._failures % len(self._known) else self._no_answer.next_ms()
+        return 0 if self._failures % len(self._known) else self._no_answer_backoff.next_ms()
 
 
 def _is_address(text: str) -> bool:

@@ -20,12 +20,23 @@ from orchestra.aio.rpc.contract import CallError, Code
 from orchestra.aio.rpc.metadata import LOST_MASTER, RELAY_VIA_FOLLOWER, WANTS_RELAY
 from orchestra.base.log import get_logger
 from orchestra.pb import agent_v1_pb2 as wire
-from orchestra_agent.masters.session.connections import BROKEN, Dial, Doubted, Way, Ways
+from orchestra_agent.masters.session.connections import (
+    CONNECTION_ERRORS,
+    Dial,
+    MasterConnection,
+    MasterDialer,
+    WaitUntilSilent,
+)
 from orchestra_agent.masters.session.handler import SessionHandler as SessionHandler
-from orchestra_agent.masters.session.master_choice import Masters
+from orchestra_agent.masters.session.master_choice import MasterChooser
 from orchestra_agent.masters.session.outbox import Outbox
 from orchestra_agent.masters.session.registration import Registration
-from orchestra_agent.masters.session.stream import GOODBYE_TIMEOUT_S, Link, Stream, Wishes
+from orchestra_agent.masters.session.stream import (
+    GOODBYE_TIMEOUT_S,
+    SessionContext,
+    SessionStream,
+    StreamRequests,
+)
 
 if TYPE_CHECKING:
     from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
@@ -50,28 +61,35 @@ class MasterSession:
         masters: Sequence[str],
         handler: SessionHandler,
         *,
-        known: Sequence[str] = (),
-        unauthorized: Callable[[], None] = lambda: None,
+        stored_masters: Sequence[str] = (),
+        on_unauthorized: Callable[[], None] = lambda: None,
         rng: random.Random | None = None,
         dial: Dial | None = None,
-        doubted: Doubted | None = None,
+        wait_until_silent: WaitUntilSilent | None = None,
         has_streams: Callable[[], bool] = lambda: False,
         registration: Registration | None = None,
         wall_ns: Callable[[], int] = time.time_ns,
     ) -> None:
         self._handler = handler
-        self._unauthorized = unauthorized
+        self._on_unauthorized = on_unauthorized
         rng = rng or random.Random()
-        self._masters = Masters(masters, rng)
-        self._masters.welcomed(known)
-        self._ways = Ways(self._masters, dial, doubted, has_streams, self._warn_unreached)
-        self._wishes = Wishes()
-        self.outbox = Outbox(self._wishes.wake)
+        self._masters = MasterChooser(masters, rng)
+        self._masters.on_welcome(stored_masters)
+        self._dialer = MasterDialer(self._masters, dial, wait_until_silent, has_streams, self._warn_unreached)
+        self._requests = StreamRequests()
+        self.outbox = Outbox(self._requests.wake)
         self.registration = registration or Registration()
-        self._link = Link(
-            handler, self._masters, self._ways, self.outbox, self.registration, self._wishes, rng, wall_ns,
-            self._synced,
-        )  # fmt: skip
+        self._context = SessionContext(
+            handler,
+            self._masters,
+            self._dialer,
+            self.outbox,
+            self.registration,
+            self._requests,
+            rng,
+            wall_ns,
+            self._on_synced,
+        )
         self._connected = False
         # For other calls on the session's connection. None while no session is open.
         self.stub: AgentsAsyncStub | None = None
@@ -89,27 +107,27 @@ class MasterSession:
     @property
     def masters(self) -> list[str]:
         """The masters' addresses, beginning with the one that has answered last."""
-        return self._masters.likeliest_first
+        return self._masters.addresses_by_preference
 
     @property
     def has_other_masters(self) -> bool:
         """Whether another master is known that could take over from the connected one."""
-        return self._masters.are_several
+        return self._masters.has_several_masters
 
     def reconnect(self) -> None:
         """Drops the stream and its connection, because the machine has lost the IP address that they use."""
-        self._wishes.reconnect = True
-        self._wishes.wake.set()
+        self._requests.reconnect = True
+        self._requests.wake.set()
 
     def replace_stream(self) -> None:
         """Replaces a working stream, after telling the master to wait for the next one."""
-        self._wishes.replace = True
-        self._wishes.wake.set()
+        self._requests.replace = True
+        self._requests.wake.set()
 
     def request_lease(self) -> None:
         """Requests the node's lease (see `registration.py`) with a heartbeat now, and keeps renewing it."""
         self.registration.lease_wanted = True
-        self._wishes.beat_now()
+        self._requests.request_heartbeat()
 
     async def say_goodbye(self, *, restarting_s: int = 0, attended: bool = False) -> None:
         """Tells the master that this agent is exiting. It waits for at most one second.
@@ -120,125 +138,136 @@ class MasterSession:
         """
         if not self._connected:
             return
-        self._wishes.goodbye = wire.Goodbye(
+        self._requests.goodbye = wire.Goodbye(
             restarting=restarting_s > 0, restart_seconds=restarting_s, attended=attended
         )
-        self._wishes.wake.set()
+        self._requests.wake.set()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(GOODBYE_TIMEOUT_S):
                 await self._said_goodbye.wait()
 
     async def run(self) -> None:
         """Opens one stream after another, until `say_goodbye` has been delivered."""
-        async with contextlib.aclosing(self._ways):
+        async with contextlib.aclosing(self._dialer):
             while not self._said_goodbye.is_set():
                 wait_ms = await self._attempt()
-                if not self._ways.has_better and not self._said_goodbye.is_set():
+                if not self._dialer.has_replacement and not self._said_goodbye.is_set():
                     await asyncio.sleep(wait_ms / 1000)
 
     async def _attempt(self) -> int:
         """Runs one stream. Returns the milliseconds to wait before the next."""
-        wishes = self._wishes
-        way = await self._ways.take_next(keeps=not (wishes.reconnect or wishes.replace))
-        wishes.reconnect = wishes.replace = False
-        master = way.address if way else self._masters.take()
+        requests = self._requests
+        connection = await self._dialer.take_next(may_reuse=not (requests.reconnect or requests.replace))
+        requests.reconnect = requests.replace = False
+        master = connection.address if connection else self._masters.take_next_address()
         try:
-            way = way or await self._ways.connect(master)
-        except BROKEN as error:
-            self._note_refusal(error)
+            connection = connection or await self._dialer.connect(master)
+        except CONNECTION_ERRORS as error:
+            self._notify_if_unauthorized(error)
             if isinstance(error, TimeoutError):
                 self._warn_unreached(master, error)
-                return self._masters.unreached() + self._masters.timed_out()
-            return self._masters.unreached()
-        stream: Stream | None = None
+                return self._masters.on_no_answer() + self._masters.on_timeout()
+            return self._masters.on_no_answer()
+        stream: SessionStream | None = None
         try:
-            way.keep_alive(self._masters.keepalive)
+            connection.set_keepalive(self._masters.keepalive)
             # The generated stub does not describe the calls of our own RPC layer.
-            open_session: Any = way.stub.Session
+            open_session: Any = connection.stub.Session
             call = open_session(metadata=self._metadata())
-            way.calls.append(call)
-            stream = Stream(self._link, way, call)
-            wait_ms = await self._register(stream, way)
-            self._ways.leave_for_better(way)
+            connection.calls.append(call)
+            stream = SessionStream(self._context, connection, call)
+            wait_ms = await self._register(stream, connection)
+            self._dialer.retire_if_replaced(connection)
             return wait_ms
-        except BROKEN as error:
+        except CONNECTION_ERRORS as error:
             # The call and the stream's tasks keep the error, so its traceback would form a reference cycle.
             error.__traceback__ = None
-            return self._broke(way, error, is_synced=stream is not None and stream.is_synced)
+            return self._handle_stream_error(
+                connection, error, is_synced=stream is not None and stream.is_synced
+            )
         finally:
             self._connected = False
             self.stub = None
             # Each session starts without pods whose usage is reported for autoscalers.
-            if stream is not None and stream.has_followed:
+            if stream is not None and stream.was_asked_for_loads:
                 self._handler.follow_loads(())
-            await way.close()
+            await connection.close()
 
-    def _note_refusal(self, error: BaseException) -> None:
+    def _notify_if_unauthorized(self, error: BaseException) -> None:
         if isinstance(error, CallError) and error.code in (Code.UNAUTHENTICATED, Code.PERMISSION_DENIED):
-            self._unauthorized()
+            self._on_unauthorized()
 
-    def _broke(self, way: Way, error: BaseException, *, is_synced: bool) -> int:
+    def _handle_stream_error(
+        self, connection: MasterConnection, error: BaseException, *, is_synced: bool
+    ) -> int:
         """Handles a stream that has ended with an error. Returns the milliseconds to wait before the next."""
-        self._note_refusal(error)
+        self._notify_if_unauthorized(error)
         is_interrupted = isinstance(error, EOFError) or (
             isinstance(error, CallError) and error.code is Code.UNAVAILABLE
         )
         # In a large cluster, a change of leader ends the stream but not the connection to the relaying
         # master.
-        may_reuse = is_interrupted and self._masters.is_large and way.is_open and not self._ways.has_better
+        may_reuse = (
+            is_interrupted
+            and self._masters.is_large_cluster
+            and connection.is_open
+            and not self._dialer.has_replacement
+        )
         if may_reuse:
-            wait_ms = self._masters.stays(way.address, synced=is_synced)
+            wait_ms = self._masters.on_stream_interrupted(connection.address, synced=is_synced)
             if wait_ms is not None:
-                log.info("the session has ended: registering again", master=way.address, why=_cause(error))
-                self._ways.keep(way)
+                log.info(
+                    "the session has ended: registering again", master=connection.address, why=_cause(error)
+                )
+                self._dialer.keep_for_reuse(connection)
                 return wait_ms
-        self._warn_unreached(way.address, error)
+        self._warn_unreached(connection.address, error)
         if not self._connected:
-            late_ms = self._masters.timed_out() if isinstance(error, TimeoutError) else 0
-            return self._masters.failed(way.address) + late_ms
-        wait_ms = self._masters.ended(way.address, synced=is_synced)
-        self._ways.leave_for_better(way)
+            late_ms = self._masters.on_timeout() if isinstance(error, TimeoutError) else 0
+            return self._masters.on_registration_failed(connection.address) + late_ms
+        wait_ms = self._masters.on_session_ended(connection.address, synced=is_synced)
+        self._dialer.retire_if_replaced(connection)
         return wait_ms
 
-    async def _register(self, stream: Stream, way: Way) -> int:
+    async def _register(self, stream: SessionStream, connection: MasterConnection) -> int:
         """Registers, and serves the stream to its end. Returns the milliseconds to wait before the next."""
-        master = way.address
-        first = await stream.register(self._masters.welcome_seconds(_WELCOME_TIMEOUT_S))
+        master = connection.address
+        first = await stream.register(self._masters.welcome_timeout_seconds(_WELCOME_TIMEOUT_S))
         if first.HasField("refused"):
-            return self._refused(way, first.refused)
+            return self._handle_refusal(connection, first.refused)
         welcome = first.welcome
         log.info("registered", master=welcome.master or master)
         self._connected = True
-        self.stub = way.stub
+        self.stub = connection.stub
         self.registration.masters = tuple(welcome.masters)
-        self.registration.welcomed(master, int(welcome.lease_ms), supports_attend=welcome.attends)
-        self._masters.welcomed(welcome.masters)
-        self._ways.settled()
-        self._masters.accepted(master, welcome.relayed_to)
+        self.registration.on_welcome(master, int(welcome.lease_ms), supports_attend=welcome.attends)
+        self._masters.on_welcome(welcome.masters)
+        self._dialer.close_retired()
+        self._masters.on_session_started(master, welcome.relayed_to)
         if welcome.relayed_to:
             log.warning("this node does not reach the leader", leader=welcome.relayed_to, relay=master)
         # A heartbeat reports the unreachable masters, so send one at once if there are any.
-        self._wishes.heartbeat |= bool(self._masters.missed)
+        self._requests.send_heartbeat |= bool(self._masters.unreachable)
         if (refused := await stream.serve(welcome.relayed_to)) is not None:
-            return self._refused(way, refused)
-        if stream.has_said_goodbye and self._wishes.goodbye is None:
+            return self._handle_refusal(connection, refused)
+        if stream.has_said_goodbye and self._requests.goodbye is None:
             # The Goodbye came from `replace_stream`: register again at the same master.
-            return self._masters.redirected(master)
+            return self._masters.on_redirect(master)
         if stream.has_said_goodbye:
             self._said_goodbye.set()
         return 0
 
-    def _synced(self) -> None:
+    def _on_synced(self) -> None:
         self.synced.set()
         self._warned.clear()
-        self._masters.synced()
+        self._masters.on_synced()
 
     def _metadata(self) -> tuple[tuple[str, str], ...] | None:
         """Returns the gRPC metadata of the Session call, which may ask a follower to relay the call."""
-        if self._masters.is_large:
+        if self._masters.is_large_cluster:
             return ((RELAY_VIA_FOLLOWER, "true"),)
         relay = ((WANTS_RELAY, "true"),) if self._masters.wants_relay else ()
-        return ((LOST_MASTER, self._masters.lost), *relay) if self._masters.lost else None
+        return ((LOST_MASTER, self._masters.lost_master), *relay) if self._masters.lost_master else None
 
     def _warn_unreached(self, master: str, error: BaseException) -> None:
         self._warn_once("cannot connect to the master", master, _cause(error))
@@ -249,21 +278,21 @@ class MasterSession:
             self._warned.add((master, why))
             log.warning(message, master=master, why=why)
 
-    def _refused(self, way: Way, refused: wire.Refused) -> int:
+    def _handle_refusal(self, connection: MasterConnection, refused: wire.Refused) -> int:
         """Handles a Refused message. Returns the milliseconds to wait before registering again."""
-        master = way.address
+        master = connection.address
         if refused.HasField("pace"):
             # The cluster is large, and the leader asks the agent to choose any master at random.
-            self._masters.follow_pace(refused.pace)
-            if self._masters.choose(refused.masters, master) == master:
-                self._ways.keep(way)
+            self._masters.apply_pace(refused.pace)
+            if self._masters.choose_at_random(refused.masters, master) == master:
+                self._dialer.keep_for_reuse(connection)
             return 0
         if refused.leader_address:
             log.info("redirected to the leading master", master=master, leader=refused.leader_address)
-            return self._masters.redirected(refused.leader_address)
-        self.registration.refused(taken=refused.taken, displaced=refused.displaced)
+            return self._masters.on_redirect(refused.leader_address)
+        self.registration.on_refusal(taken=refused.taken, displaced=refused.displaced)
         self._warn_once("refused by the master", master, refused.reason)
-        return self._masters.refused(int(refused.retry_after_ms))
+        return self._masters.on_refusal(int(refused.retry_after_ms))
 
 
 def _cause(error: BaseException) -> str:

@@ -25,7 +25,7 @@ _EVENTS_PER_MESSAGE: Final = 200
 # The reasons of the Events that precede a container's start. These Events wait for the container's status
 # report, or else for the next heartbeat, so that the master does not spend time on writing them while the pod
 # starts.
-_BEFORE_START: Final = frozenset(("Pulled", "Created"))
+_REASONS_BEFORE_START: Final = frozenset(("Pulled", "Created"))
 _IDLE_REPORTS_MAX: Final = 64
 _LOAD_REPORTS_MAX: Final = 512
 _PODS_PER_MESSAGE: Final = 500
@@ -55,31 +55,31 @@ class Outbox:
         self._proxy_sent = False
         self._loads: deque[wire.LoadReport] = deque(maxlen=_LOAD_REPORTS_MAX)
         # NAMESPACE/NAME of the Services whose workloads should be scaled up from zero.
-        self._wakes: set[str] = set()
+        self._services_to_wake: set[str] = set()
         self._idle: deque[wire.IdleReport] = deque(maxlen=_IDLE_REPORTS_MAX)
         # Grows with each pod report, and serves as the id of a receipt: a receipt is valid only while this
         # still equals its id. It starts at 1, because 0 asks for no receipt.
-        self.reports = 1
+        self.pod_report_count = 1
         # The digest of the valid receipt, or b"" if there is none.
         self._receipt = b""
 
     def report(self, report: wire.PodReport) -> None:
         """Queues a pod's status, in place of an older unsent one."""
         self._pods[report.uid] = report
-        self.reports += 1
+        self.pod_report_count += 1
         self._receipt = b""
         self._changed.set()
 
     def receipt_id(self) -> int:
         """Returns the id with which a heartbeat requests a receipt, or 0 while a pod report is unsent."""
-        return 0 if self._pods else self.reports
+        return 0 if self._pods else self.pod_report_count
 
     def take_receipt(self, receipt: wire.Receipt) -> None:
         """Keeps a receipt, unless a pod was reported after the heartbeat that requested it."""
-        if receipt.id == self.reports:
+        if receipt.id == self.pod_report_count:
             self._receipt = receipt.digest
 
-    def show_receipt(self, register: wire.Register) -> list[wire.PodReport]:
+    def use_receipt(self, register: wire.Register) -> list[wire.PodReport]:
         """Replaces the pod reports in `register` by the receipt, if any. Returns the removed reports.
 
         A receipt does not cover finished pods or static pods, which are the reports with a manifest.
@@ -99,7 +99,7 @@ class Outbox:
         register.pods.extend(others)
         return covered
 
-    def report_after_all(self, reports: Iterable[wire.PodReport]) -> None:
+    def requeue_omitted_reports(self, reports: Iterable[wire.PodReport]) -> None:
         """Queues the reports that a rejected receipt had replaced, unless newer ones are queued."""
         self._receipt = b""
         for report in reports:
@@ -120,7 +120,7 @@ class Outbox:
             elif event.type == "Normal":
                 return
         self._events.append(event)
-        if event.reason not in _BEFORE_START:
+        if event.reason not in _REASONS_BEFORE_START:
             self._changed.set()
 
     @property
@@ -151,7 +151,7 @@ class Outbox:
 
     def wake(self, service: str) -> None:
         """Queues a request to scale up from zero the workload of the Service NAMESPACE/NAME."""
-        self._wakes.add(service)
+        self._services_to_wake.add(service)
         self._changed.set()
 
     def report_idle(self, query: int, idle_ms: Mapping[str, int]) -> None:
@@ -172,20 +172,20 @@ class Outbox:
         """Prepares for a new stream, whose Register has the newest status of the node and its pods."""
         self._pods.clear()
         self._loads.clear()
-        self._wakes.clear()
+        self._services_to_wake.clear()
         self._idle.clear()
         self._node = None
         self._shutdown_sent = self._proxy_sent = False
 
-    async def gather(self, *, closing: bool) -> None:
+    async def wait_for_more(self, *, closing: bool) -> None:
         """Waits a moment for more reports to share a message. With `closing`, a single one does not wait."""
         if len(self._pods) + len(self._events) > 1 or not closing:
             await asyncio.sleep(_BATCH_WAIT_S if len(self._pods) > 1 else 0)
 
     async def send(self, write: Callable[[wire.AgentMessage], Awaitable[None]]) -> None:
         """Writes everything that is queued."""
-        if self._wakes:
-            services, self._wakes = sorted(self._wakes), set()
+        if self._services_to_wake:
+            services, self._services_to_wake = sorted(self._services_to_wake), set()
             await write(wire.AgentMessage(wake=wire.Wake(services=services)))
         while self._idle:
             await write(wire.AgentMessage(idle_report=self._idle.popleft()))

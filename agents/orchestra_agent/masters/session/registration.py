@@ -67,7 +67,7 @@ class Registration:
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
 
-    def welcomed(self, master: str, lease_ms: int, *, supports_attend: bool = False) -> None:
+    def on_welcome(self, master: str, lease_ms: int, *, supports_attend: bool = False) -> None:
         """Records that a master has accepted the agent."""
         self.master = master
         self.supports_attend = supports_attend
@@ -76,7 +76,7 @@ class Registration:
         self.lease_ns = lease_ms * NS_PER_MS
         self.notify()
 
-    def refused(self, *, taken: bool, displaced: bool) -> None:
+    def on_refusal(self, *, taken: bool, displaced: bool) -> None:
         """Records that a master has refused the agent."""
         self.taken = taken
         self.displaced = displaced
@@ -84,11 +84,11 @@ class Registration:
         self.notify()
 
     @property
-    def contested(self) -> bool:
+    def is_name_contested(self) -> bool:
         """Whether a master has reported within the last minute that another agent has this node's name."""
         return self.taken and self.now() - self._refused_ns < _CONTESTED_NS
 
-    def acknowledged(self, sent_ns: int, extension_ms: int = 0) -> None:
+    def renew_lease(self, sent_ns: int, extension_ms: int = 0) -> None:
         """Renews the lease, because a master has acknowledged the heartbeat that was sent at `sent_ns`.
 
         `extension_ms` is extra time that the leader of a large cluster grants.

@@ -45,7 +45,7 @@ class Bookmark:
             self._value = orders.bookmark
 
 
-class SharedOrders(Bookmark):
+class SharedUpdateDecoder(Bookmark):
     """Keeps the bookmark, and also expands each Pack into ordinary updates."""
 
     def __init__(self) -> None:
@@ -64,7 +64,7 @@ class SharedOrders(Bookmark):
         self.begin(orders)
         if not any(order.packed for order in orders.orders):
             return orders
-        made = wire.Orders(
+        expanded = wire.Orders(
             sequence=orders.sequence,
             synced=orders.synced,
             resumed=orders.resumed,
@@ -72,16 +72,16 @@ class SharedOrders(Bookmark):
         )
         for order in orders.orders:
             if not (packed := order.packed):
-                made.orders.append(order)
+                expanded.orders.append(order)
                 continue
             try:
-                self._add(wire.Pack.FromString(zlib.decompress(packed)), made)
+                self._add(wire.Pack.FromString(zlib.decompress(packed)), expanded)
             except (zlib.error, DecodeError, ValueError) as error:
                 raise ConnectionResetError(f"cannot unpack the master's updates: {error}") from error
-        return made
+        return expanded
 
-    def _add(self, pack: wire.Pack, made: wire.Orders) -> None:
-        made.orders.extend(pack.orders)
+    def _add(self, pack: wire.Pack, expanded: wire.Orders) -> None:
+        expanded.orders.extend(pack.orders)
         # An EndpointSlice appears in `pack.orders` only when it was deleted.
         for order in pack.orders:
             if order.object.HasField("endpoint_slice"):
@@ -89,14 +89,14 @@ class SharedOrders(Bookmark):
                 self._slices.pop(f"{metadata.namespace}/{metadata.name}", None)
         checksum = 0
         for patch in pack.slices:
-            encoded = self._slices[patch.key] = _patched(self._slices.get(patch.key, b""), patch)
+            encoded = self._slices[patch.key] = _apply_patch(self._slices.get(patch.key, b""), patch)
             checksum = zlib.crc32(encoded, checksum)
-            made.orders.add().object.endpoint_slice.ParseFromString(encoded)
+            expanded.orders.add().object.endpoint_slice.ParseFromString(encoded)
         if checksum != pack.checksum:
             raise ValueError("a patch does not fit this node's EndpointSlice")
 
 
-def _patched(before: bytes, patch: wire.SlicePatch) -> bytes:
+def _apply_patch(before: bytes, patch: wire.SlicePatch) -> bytes:
     """Applies a patch to the previous encoding of an EndpointSlice.
 
     Each group of three steps says how many bytes to copy from `patch.added`, how many to skip in `before`,

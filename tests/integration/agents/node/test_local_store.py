@@ -5,7 +5,7 @@ import threading
 from pathlib import Path
 
 from orchestra.store.persistence.disk import SystemDisk
-from orchestra_agent.daemon.local_store import LocalStore
+from orchestra_agent.daemon.local_store import NodeStateStore
 from tests.unit.agents.daemon.test_local_store import pod
 from tests.waiting import DEADLINE_SECONDS
 
@@ -26,7 +26,7 @@ class _SlowDisk(SystemDisk):
 async def test_pod_deleted_during_a_write_is_deleted(tmp_path: Path) -> None:
     disk = _SlowDisk()
     disk.go_on.set()
-    store = LocalStore(tmp_path / "kept", disk)
+    store = NodeStateStore(tmp_path / "kept", disk)
     store.load("boot")
     disk.writing.clear()
     disk.go_on.clear()
@@ -37,4 +37,4 @@ async def test_pod_deleted_during_a_write_is_deleted(tmp_path: Path) -> None:
     disk.go_on.set()
     await writing
     await store.flush()
-    assert not LocalStore(tmp_path / "kept").load("boot").pods
+    assert not NodeStateStore(tmp_path / "kept").load("boot").pods

@@ -10,7 +10,7 @@ import pytest
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra.store.persistence.disk import SystemDisk
-from orchestra_agent.daemon.local_store import LocalStore, without_transient_fields
+from orchestra_agent.daemon.local_store import NodeStateStore, without_transient_fields
 from tests.unit.store.persistence.crashing import Crash, CrashingDisk
 
 
@@ -24,7 +24,7 @@ def pod(uid: str, restarts: int = 0) -> core.Pod:
     return made
 
 
-def counts(store: LocalStore) -> dict[str, int]:
+def counts(store: NodeStateStore) -> dict[str, int]:
     """restartCount by pod, as the next agent finds it."""
     return {
         uid: found.status.containerStatuses[0].restartCount for uid, found in store.load("boot").pods.items()
@@ -33,7 +33,7 @@ def counts(store: LocalStore) -> dict[str, int]:
 
 def test_transient_changes_are_not_written(tmp_path: Path) -> None:
     disk = SystemDisk()
-    store = LocalStore(tmp_path / "kept", disk)
+    store = NodeStateStore(tmp_path / "kept", disk)
     assert store.load("boot 1").pods == {}
     first = pod("a")
     store.save_pod(first, first.status)
@@ -49,7 +49,7 @@ def test_transient_changes_are_not_written(tmp_path: Path) -> None:
     store.save_pod(first, first.status)
     asyncio.run(store.flush())
     assert disk.bytes_written > written
-    again = LocalStore(tmp_path / "kept").load("boot 2")
+    again = NodeStateStore(tmp_path / "kept").load("boot 2")
     assert again.rebooted
     assert again.pods == {"a": without_transient_fields(first, first.status)}
     assert stat.S_IMODE((tmp_path / "kept").stat().st_mode) == 0o700
@@ -57,7 +57,7 @@ def test_transient_changes_are_not_written(tmp_path: Path) -> None:
 
 
 def test_deleted_pods_stay_deleted_and_configs_are_loaded(tmp_path: Path) -> None:
-    store = LocalStore(tmp_path / "kept")
+    store = NodeStateStore(tmp_path / "kept")
     store.load("boot")
     configs = wire.Orders(synced=True).SerializeToString()
     for uid in "abc":
@@ -67,7 +67,7 @@ def test_deleted_pods_stay_deleted_and_configs_are_loaded(tmp_path: Path) -> Non
     store.delete_pod("a")
     store.delete_other_pods({"b"})
     asyncio.run(store.flush())
-    found = LocalStore(tmp_path / "kept").load("boot")
+    found = NodeStateStore(tmp_path / "kept").load("boot")
     assert (set(found.pods), found.configs, found.rebooted) == ({"b"}, configs, False)
 
 
@@ -77,7 +77,7 @@ def test_power_cut_leaves_each_pod_old_or_new(tmp_path: Path, seed: int) -> None
     step = 0
     while True:
         disk = CrashingDisk(random.Random(seed * 1000 + step))
-        store = LocalStore(tmp_path / "kept", disk)
+        store = NodeStateStore(tmp_path / "kept", disk)
         store.load("boot")
         for restarts in (0, 1):
             for uid in "ab":
@@ -91,23 +91,23 @@ def test_power_cut_leaves_each_pod_old_or_new(tmp_path: Path, seed: int) -> None
             asyncio.run(store.flush())
         except Crash:
             disk.crash()
-            found = counts(LocalStore(tmp_path / "kept", disk))
+            found = counts(NodeStateStore(tmp_path / "kept", disk))
             assert found["a"] in (1, 2)
             assert found.get("b", 1) == 1
             assert found.get("c", 0) == 0
         else:
             disk.crash()
-            assert counts(LocalStore(tmp_path / "kept", disk)) == {"a": 2, "c": 0}
+            assert counts(NodeStateStore(tmp_path / "kept", disk)) == {"a": 2, "c": 0}
             assert step > 8
             return
         step += 1
 
 
 def test_damaged_file_loses_only_its_pod(tmp_path: Path) -> None:
-    store = LocalStore(tmp_path / "kept")
+    store = NodeStateStore(tmp_path / "kept")
     store.load("boot")
     for uid in "ab":
         store.save_pod(pod(uid), pod(uid).status)
     asyncio.run(store.flush())
     (tmp_path / "kept" / "pod-a").write_bytes(b"\xff\xff\xff")
-    assert set(LocalStore(tmp_path / "kept").load("boot").pods) == {"b"}
+    assert set(NodeStateStore(tmp_path / "kept").load("boot").pods) == {"b"}

@@ -4,7 +4,7 @@ import asyncio
 
 from orchestra.objects.pods.fencing import fence
 from orchestra.pb import core, discovery
-from orchestra_agent.daemon.restore_grace import Bridge
+from orchestra_agent.daemon.restore_grace import RestoreGracePeriod
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
@@ -32,8 +32,8 @@ def bridged():
     services.set_slice(slice_of("newer", web=True, db=True, only=True))
     volumes.held["v"] = None
     volumes.use("db", {"v"})
-    bridge = Bridge(services, volumes)
-    assert not bridge.lingers(pod("web"))
+    bridge = RestoreGracePeriod(services, volumes)
+    assert not bridge.keep_if_serving(pod("web"))
     bridge.begin(1)
     return bridge, lambda: [each.metadata.name for each in services.slices(("", "web"))]
 
@@ -51,8 +51,8 @@ async def test_pods_that_serve_run_on_unless_they_could_run_twice():
     bridge, _ = bridged()
     fence(only := pod("only"), has_local_data=False)
     pods = pod("web"), pod("db", "data"), only, pod("worker")
-    assert [bridge.lingers(each) for each in pods] == [True, True, False, False]
-    assert bridge.displaced_by(pod("old-db", "data")) == ["db"]
+    assert [bridge.keep_if_serving(each) for each in pods] == [True, True, False, False]
+    assert bridge.pop_conflicting_pods(pod("old-db", "data")) == ["db"]
 
 
 async def test_a_pod_is_known_by_its_address_where_slices_have_no_uids():
@@ -61,19 +61,22 @@ async def test_a_pod_is_known_by_its_address_where_slices_have_no_uids():
     slim = slice_of("web")
     slim.endpoints.add(addresses=["10.1.0.2"])
     services.set_slice(slim)
-    bridge = Bridge(services, VolumeCatalog())
+    bridge = RestoreGracePeriod(services, VolumeCatalog())
     bridge.begin(1)
-    assert [bridge.lingers(pod("web"), [address]) for address in ("10.1.0.2", "10.1.0.3")] == [True, False]
+    assert [bridge.keep_if_serving(pod("web"), [address]) for address in ("10.1.0.2", "10.1.0.3")] == [
+        True,
+        False,
+    ]
 
 
 async def test_everything_ends_in_its_order():
     bridge, slices = bridged()
     done = asyncio.Queue()
-    assert bridge.lingers(pod("web"))
-    assert [bridge.defers(each) for each in (pod("old-db", "data"), pod("old-web"))] == [True, False]
+    assert bridge.keep_if_serving(pod("web"))
+    assert [bridge.defer_if_needed(each) for each in (pod("old-db", "data"), pod("old-web"))] == [True, False]
     running = asyncio.create_task(
         bridge.run(lambda pod: done.put(pod.metadata.uid), lambda: done.put(slices()), done.put)
     )
     assert [await done.get() for _ in range(3)] == ["old-db", [], "web"]
-    assert not bridge.lingers(pod("web"))
+    assert not bridge.keep_if_serving(pod("web"))
     running.cancel()

@@ -16,7 +16,7 @@ from orchestra.store.events import EventRecorder
 from orchestra.store.informer import Informers
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
-from orchestra_agent.masters.session.shared_updates import SharedOrders
+from orchestra_agent.masters.session.shared_updates import SharedUpdateDecoder
 from orchestra_agent.network.addressing.topology import Topology
 
 
@@ -25,7 +25,7 @@ class Agent:
 
     def __init__(self, name, *, is_old=False):
         self.name, self.is_old = name, is_old
-        self.shared, self.topology, self.objects = SharedOrders(), Topology(), {}
+        self.shared, self.topology, self.objects = SharedUpdateDecoder(), Topology(), {}
         # The messages of the current session as they came, and the kind and name of each order in them.
         self.messages, self.orders, self.drained = [], [], []
         self.reading = asyncio.Event()
