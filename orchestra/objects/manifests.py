@@ -245,12 +245,13 @@ class _Loader:
             # Unknown fields are the problems that only the strict decoding has.
             strict_problems = problems
             obj, problems = decoder(item.data, strict=False)
-            for unknown in [one for one in strict_problems if one not in problems][
-                : PROBLEMS_MAX - len(self.warnings)
-            ]:
-                path = (*item.path, *unknown.path)
-                self.warnings.append(self._problem(root.line_at(path), render_path(path), unknown.message))
+            for unknown in [each for each in strict_problems if each not in problems]:
                 data = without_field(data, unknown.path)
+                if len(self.warnings) < PROBLEMS_MAX:
+                    path = (*item.path, *unknown.path)
+                    self.warnings.append(
+                        self._problem(root.line_at(path), render_path(path), unknown.message)
+                    )
         if self._by_name:
             # Problems in the metadata and at the top level still count: they may hide the namespace, and the
             # name would then refer to another object.

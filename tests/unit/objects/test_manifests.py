@@ -326,3 +326,10 @@ def test_is_whole_is_false_when_reading_stops_early(rest):
     result = load_documents((POD + rest).encode(), "x")
     assert not result.is_whole
     assert result.problems
+
+
+def test_unknown_fields_are_left_out_also_beyond_the_limit_of_warnings():
+    text = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\nunknown: 1\n---\n" * 201
+    loaded = load_documents(text.encode(), "x", strict=False)
+    assert (len(loaded.objects), len(loaded.warnings)) == (201, 200)
+    assert "unknown" not in loaded.objects[-1].data
