@@ -20,8 +20,18 @@ _SECONDS_MAX = 253_402_300_799
 _RFC3339 = lazy_pattern(
     r"(\d{4})-(\d\d)-(\d\d)T(\d\d):(\d\d):(\d\d)(?:\.(\d{1,9})\d*)?(Z|[+-]\d\d:\d\d)", re.ASCII
 )
-_UNIT_NS = {"ns": 1, "us": 10**3, "µs": 10**3, "ms": 10**6, "s": 10**9, "m": 60 * 10**9, "h": 3600 * 10**9}
-_DURATION_PART = lazy_pattern(r"(?=\.?\d)(\d*+)\.?(\d*+)(ns|us|µs|ms|s|m|h)", re.ASCII)
+# As in Go, microseconds can be written with the micro sign or with the Greek letter mu, which look alike.
+_UNIT_NS = {
+    "ns": 1,
+    "us": 10**3,
+    "µs": 10**3,
+    "μs": 10**3,
+    "ms": 10**6,
+    "s": 10**9,
+    "m": 60 * 10**9,
+    "h": 3600 * 10**9,
+}
+_DURATION_PART = lazy_pattern(r"(?=\.?\d)(\d*+)\.?(\d*+)(ns|us|µs|μs|ms|s|m|h)", re.ASCII)
 _DURATION = lazy_pattern(rf"[+-]?(?:0|(?:{_DURATION_PART.pattern})+)", re.ASCII)
 
 

@@ -57,3 +57,8 @@ def test_there_and_back(when: datetime) -> None:
     time = times.parse_micro_time(text)
     assert times.format_time(time) == text
     assert times.micro_time_from_ns(times.ns_of(time)) == time
+
+
+@pytest.mark.parametrize("unit", ["us", "\N{MICRO SIGN}s", "\N{GREEK SMALL LETTER MU}s"])
+def test_a_duration_has_all_of_go_s_spellings_of_microseconds(unit):
+    assert times.parse_duration_ns(f"1ms5{unit}") == 1_005_000
