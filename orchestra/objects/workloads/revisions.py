@@ -23,9 +23,10 @@ def owned_replica_sets(deployment: apps.Deployment, sets: Sequence[apps.ReplicaS
 
 
 def revision_of(replica_set: apps.ReplicaSet) -> int:
-    """Returns the revision number, or 0 if the controller has not set one yet."""
+    """Returns the revision number, or 0 if the annotation is missing or malformed."""
     text = replica_set.metadata.annotations.get(REVISION, "")
-    return int(text) if text.isdecimal() else 0
+    # A revision is an int64 in Kubernetes, and int() would raise an error for thousands of digits.
+    return int(text) if text.isdecimal() and len(text) <= 19 else 0
 
 
 def current_replica_set(

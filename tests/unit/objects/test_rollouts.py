@@ -7,6 +7,7 @@ from orchestra.objects.kinds import DAEMON_SET
 from orchestra.objects.pods.fencing import AT_MOST_ONE
 from orchestra.objects.strategies.daemon_set import STRATEGY
 from orchestra.objects.validation.violations import FieldErrors
+from orchestra.objects.workloads.revisions import REVISION, revision_of
 from orchestra.objects.workloads.rollouts import progress_of, rollout_status
 from orchestra.pb import apps
 from tests.unit.store import samples
@@ -77,3 +78,12 @@ def test_stateful_sets(partition, updated, ready, done):
     assert progress_of(made).complete == (ready == 3)
     with pytest.raises(ValueError, match="only available for RollingUpdate"):
         rollout_status(made)
+
+
+@pytest.mark.parametrize(
+    ("text", "number"), [("12", 12), ("x", 0), ("9" * 5000, 0)], ids=["valid", "word", "huge"]
+)
+def test_a_malformed_revision_counts_as_none(text, number):
+    replica_set = apps.ReplicaSet()
+    replica_set.metadata.annotations[REVISION] = text
+    assert revision_of(replica_set) == number
