@@ -77,6 +77,8 @@ class ApiError(OrchestraError):
     # For an error of an admission webhook: the fields of the Status object, which the REST API returns
     # unchanged.
     given_status: dict[str, object] | None = None
+    # Whether `invalid` has built the message from `violations`, so that it can be built again from others.
+    message_lists_violations = False
 
     def __init__(
         self,
@@ -209,7 +211,9 @@ API_ERRORS: tuple[type[ApiError], ...] = (
 def invalid(kind: str, name: str, violations: Sequence[Violation]) -> Invalid:
     """The error for an object that fails validation, with Kubernetes' wording."""
     causes = str(violations[0]) if len(violations) == 1 else "[" + ", ".join(map(str, violations)) + "]"
-    return Invalid(f'{kind} "{name}" is invalid: {causes}', kind=kind, name=name, violations=violations)
+    error = Invalid(f'{kind} "{name}" is invalid: {causes}', kind=kind, name=name, violations=violations)
+    error.message_lists_violations = True
+    return error
 
 
 def too_many_values(subject: str, limit: int) -> TooLarge:

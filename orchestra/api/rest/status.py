@@ -1,7 +1,6 @@
 """Errors as Kubernetes' Status objects, with their HTTP codes. Pure."""
 
 import math
-import re
 from collections.abc import Mapping
 from typing import Any, Final, cast
 
@@ -16,6 +15,7 @@ from orchestra.base.errors import (
     Violation,
     invalid,
 )
+from orchestra.objects.validation.causes import CombinatorViolation
 from orchestra.pb import meta
 from orchestra.pb.rest_v1_pb2 import Status
 
@@ -38,8 +38,6 @@ _CODES: Final = {
 }
 _CAUSES_MAX: Final = 200
 _TEXT_CHARS_MAX: Final = 64 << 10
-# The message of a fault of allOf, anyOf, oneOf or not. It has the field's path in it.
-_OF_JUNCTOR: Final = re.compile(r'Invalid value: "": ".*" must (not )?validate ')
 
 
 class NotAcceptable(BadRequest):
@@ -103,12 +101,10 @@ def failure(error: ApiError, group: str = "") -> Status:
 def _with_nil_paths(error: ApiError) -> ApiError:
     """Names the field `<nil>` where Kubernetes does. The tests of operators compare such messages."""
     worded = [
-        each._replace(path="<nil>") if not each.path or _OF_JUNCTOR.match(each.message) else each
+        each._replace(path="<nil>") if not each.path or isinstance(each, CombinatorViolation) else each
         for each in error.violations
     ]
-    if worded == list(error.violations) or not error.message.startswith(
-        f'{error.kind} "{error.name}" is inv'
-    ):
+    if worded == list(error.violations) or not error.message_lists_violations:
         return error
     return invalid(error.kind, error.name, worded)
 

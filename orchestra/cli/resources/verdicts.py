@@ -41,6 +41,8 @@ _TYPES = {
     "integer,string": "a whole number or a string",
 }
 # Follows from another mistake: the rules in CEL were not run, or the replicas could not be read.
+# This module has to recognize violations by their wording, which is Kubernetes' own: the API sends only
+# a path, a message and a reason for each.
 _CONSEQUENCES = ("some validation rules were not checked", " accessor error: ")
 
 

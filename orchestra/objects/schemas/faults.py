@@ -6,6 +6,7 @@ from typing import Any, Final, NamedTuple
 from orchestra.base.errors import Violation
 from orchestra.objects.codec.problems import INVALID, NOT_SUPPORTED, REQUIRED, TYPE_INVALID
 from orchestra.objects.schemas.paths import Link, text_of
+from orchestra.objects.validation.causes import CombinatorViolation
 from orchestra.objects.validation.violations import format_value
 
 DUPLICATE: Final = "FieldValueDuplicate"
@@ -46,6 +47,12 @@ class Fault(NamedTuple):
     detail: Any = ""
 
 
+class CombinatorFault(Fault):
+    """A value fails `allOf`, `anyOf`, `oneOf` or `not`."""
+
+    __slots__ = ()
+
+
 def violations_of(faults: Iterable[Fault]) -> list[Violation]:
     """The faults in Kubernetes' words, each once."""
     texts: dict[int, str] = {}
@@ -57,7 +64,8 @@ def violations_of(faults: Iterable[Fault]) -> list[Violation]:
 
     violations = []
     # The list keeps each value alive, so that no other takes its id.
-    for link, reason, value, detail in list(faults):
+    for fault in list(faults):
+        link, reason, value, detail = fault
         path = text_of(link)
         if reason == NOT_SUPPORTED:
             listed = (
@@ -68,5 +76,6 @@ def violations_of(faults: Iterable[Fault]) -> list[Violation]:
             detail = "".join(path if part is PATH else str(part)[:_DETAIL_LENGTH_MAX] for part in detail)
         has_value = reason not in (REQUIRED, FORBIDDEN, TOO_LONG)
         parts = (_PHRASES[reason], said(value) if has_value else "", detail[:_DETAIL_LENGTH_MAX])
-        violations.append(Violation(path, ": ".join(filter(None, parts)), reason))
+        violation_class = CombinatorViolation if isinstance(fault, CombinatorFault) else Violation
+        violations.append(violation_class(path, ": ".join(filter(None, parts)), reason))
     return list(dict.fromkeys(violations))

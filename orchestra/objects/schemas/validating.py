@@ -6,7 +6,7 @@ from orchestra.base.errors import Violation
 from orchestra.objects.codec.problems import INVALID, NOT_SUPPORTED, REQUIRED, MapKey
 from orchestra.objects.schemas.correlation import ABSENT, Comparison, key_of, old_field, old_items
 from orchestra.objects.schemas.embedded import embedded_violations
-from orchestra.objects.schemas.faults import DUPLICATE, FAULTS_MAX, PATH, TOO_MANY, Fault
+from orchestra.objects.schemas.faults import DUPLICATE, FAULTS_MAX, PATH, TOO_MANY, CombinatorFault, Fault
 from orchestra.objects.schemas.formats import format_check
 from orchestra.objects.schemas.nodes import NO_LIMITS, Limits, Node
 from orchestra.objects.schemas.paths import Link, text_of
@@ -239,7 +239,7 @@ class Validator:
         return sum(1 + self._reach(known[key], item) for key, item in value.items() if key in known)
 
     def _must(self, link: Link, what: str, causes: list[Fault]) -> None:
-        for fault in (Fault(link, INVALID, "", ('"', PATH, '" must ', what)), *causes):
+        for fault in (CombinatorFault(link, INVALID, "", ('"', PATH, '" must ', what)), *causes):
             self._add(fault)
 
 

@@ -11,6 +11,16 @@ in `orchestra.store.objects` selects Kubernetes' version with `as_in_kubernetes`
 from orchestra.base.errors import LenientViolation, Violation
 
 
+class CombinatorViolation(Violation):
+    """A value fails `allOf`, `anyOf`, `oneOf` or `not` in a custom resource's schema.
+
+    Kubernetes names the field only in the message of such an error, and reports its path as `<nil>`. The REST
+    API recognizes this class and does the same.
+    """
+
+    __slots__ = ()
+
+
 class _DualViolation(Violation):
     """A violation that Kubernetes reports with another path or reason.
 
@@ -45,6 +55,8 @@ def _kubernetes_version(violation: Violation) -> Violation:
 
 def with_path_prefix(prefix: str, violation: Violation) -> Violation:
     """Returns the violation with `prefix` before both of its paths. The result is never lenient."""
+    if isinstance(violation, CombinatorViolation):
+        return violation._replace(path=prefix + violation.path)
     path, message, reason = _kubernetes_version(violation)
     return with_kubernetes_version(
         Violation(prefix + violation.path, violation.message, violation.reason),
@@ -57,6 +69,8 @@ def as_in_kubernetes(violation: Violation) -> Violation:
 
     If Kubernetes' path is shorter, and so less precise, the message ends with Orchestra's own path.
     """
+    if isinstance(violation, CombinatorViolation):
+        return violation
     path, message, reason = _kubernetes_version(violation)
     if len(path) < len(violation.path) and reason != "FieldValueRequired":
         message += f" (at {violation.path})"

@@ -59,3 +59,8 @@ async def test_causes_of_objects(rest):
     await good(rest, "POST", path(), widget(spec={"size": 2**63 - 1}))
     moved = await rest.ask("PATCH", path("a"), {"apiVersion": "example.com/v1beta1"}, content_type=MERGE)
     assert causes(moved) == ["apiVersion"]
+
+
+async def test_a_default_that_fails_one_of_has_no_field(rest):
+    sent = defining(fields(either={**EITHER, "default": {"a": 1, "b": 1}}))
+    assert causes(await rest.ask("POST", DEFINITIONS, sent)) == ["<nil>"]
