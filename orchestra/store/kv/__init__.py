@@ -1,6 +1,11 @@
-"""The Store contract, which is etcd's (bytes and revisions), and its implementations.
+"""`Store`, the etcd-like key-value interface on which Kubernetes objects are stored, and its implementations.
 
-`contract` defines the protocol that everything above uses. `local` implements it on a member's state machine,
-with `watch_hub` and `lessor`; `memory` does so without a log, for tests; `etcd` does so on an etcd cluster.
-Nothing here knows what the bytes mean.
+    contract               the `Store` protocol, which all higher layers use; start here
+    local                  a Store on this process's state machine, as a member of the masters' Raft group has
+    watch_hub, lessor      the watches of a Store, and the expiry of its leases
+    memory                 a Store without Raft or disk, for tests
+    etcd/, etcd_access     a Store on an external etcd cluster
+    election               the protocol for electing the master that runs the controllers
+
+Keys and values are plain bytes here.
 """

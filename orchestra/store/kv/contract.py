@@ -1,7 +1,8 @@
-"""The Store protocol: etcd's range, txn, watch, lease and compact over bytes and revisions.
+"""The `Store` protocol: a key-value store with etcd's range, txn, watch, lease and compact operations.
 
-Typed objects, informers and controllers use this protocol only, so they run the same on a single member, a
-Raft group and an etcd cluster. Requests and results are those of orchestra.store.mvcc.model.
+The object store, informers and controllers use only this protocol. So they work the same on the masters'
+built-in Raft store, on an external etcd cluster, and in memory. `orchestra.store.mvcc.model` defines the
+requests and results. A "revision" is the store's global counter of writes, as in etcd.
 """
 
 from collections.abc import AsyncIterator, Sequence
@@ -32,7 +33,7 @@ class StoreUnavailable(OrchestraError):
 
 
 class NotProposed(StoreUnavailable):
-    """The store is unavailable, and the write was never proposed: it has not taken effect and never will."""
+    """The write never reached the Raft log, so it has not taken effect and never will. A retry is safe."""
 
 
 class NoSpace(StoreUnavailable):
@@ -43,7 +44,8 @@ class NoSpace(StoreUnavailable):
 class WatchBatch:
     """The watched events of one or more whole revisions, in order.
 
-    revision: all events up to and including it have been delivered; a batch without events is a bookmark.
+    All events up to and including `revision` have now been delivered. A batch without events only reports
+    that progress, and is called a bookmark.
     """
 
     revision: int
@@ -53,7 +55,7 @@ class WatchBatch:
 class Watch(Protocol):
     """An open watch, for one reader.
 
-    Iterating raises Compacted when the next revision has been compacted, StoreUnavailable when the store
+    Iterating raises Compacted when the next revision has been compacted, and StoreUnavailable when the store
     stops.
     """
 
@@ -63,15 +65,15 @@ class Watch(Protocol):
 
     @property
     def read_revision(self) -> int:
-        """Every matching event up to this revision has been delivered. Asking costs nothing."""
+        """Every matching event up to this revision has been delivered. Reading it makes no request."""
         ...
 
     def request_progress(self) -> None:
-        """Requests a batch soon, a bookmark if there are no events."""
+        """Requests that a batch is delivered soon. It will be a bookmark if there are no events."""
         ...
 
     def close(self) -> None:
-        """Ends the watch and a waiting iteration; safe to call twice."""
+        """Ends the watch, and any iteration that is waiting on it. Idempotent."""
         ...
 
     def __enter__(self) -> Self: ...
@@ -104,9 +106,9 @@ class Store(Protocol):
     def watch(
         self, key: bytes, range_end: bytes = b"", *, start_revision: int = 0, prev_kv: bool = False
     ) -> Watch:
-        """Watches a range from start_revision on (0: from the next one).
+        """Watches a key range from `start_revision` on (0: from the next revision).
 
-        Bound: a slow reader costs a position in the history, not a queue of events.
+        A slow reader uses no extra memory: a watch is a position in the store's history, not a queue.
         """
         ...
 

@@ -1,6 +1,10 @@
-"""Leader election: at most one master at a time runs the scheduler and the controllers.
+"""The interface for electing the one master that runs the scheduler and the controllers.
 
-A leader's writes carry the guards of its term. The store refuses them once the term is over.
+A leader's "term" lasts from a won election until another master may lead. Every write of the leader carries
+the term's "guards": transaction comparisons that hold only during the term, like a fencing token. So the
+store refuses the late writes of a former leader.
+
+`store/replication/leader/election.py` implements it for the built-in store, and `etcd/election.py` for etcd.
 """
 
 import json
@@ -10,22 +14,22 @@ from typing import Protocol
 from orchestra.base.records import dataclass
 from orchestra.store.mvcc.model import Compare, Result, Target
 
-# Outside /registry/, so that no list of objects sees it.
+# Holds the leader's name and address as JSON. It is outside /registry/, where the API's objects are.
 LEADER_KEY = b"/orchestra/leader"
-# The guards of a master that waits for its term. They never hold.
+# The guards of a master that is not the leader. They never hold, because no version is negative.
 NO_TERM = (Compare(LEADER_KEY, Target.VERSION, Result.LESS, 0),)
 
 
 @dataclass(frozen=True, slots=True)
 class Leader:
-    """The leading master. address: of its API."""
+    """The name of the leading master, and the address of its API."""
 
     name: str
     address: str
 
 
 def decode_leader(value: bytes) -> Leader | None:
-    """The leader in the value of LEADER_KEY; None if it is not readable."""
+    """Decodes the value of LEADER_KEY. Returns None if it is malformed."""
     try:
         fields = json.loads(value)
         return Leader(str(fields["name"]), str(fields["address"]))
@@ -42,7 +46,7 @@ class LeaderTerm(Protocol):
         ...
 
     async def over(self) -> None:
-        """Returns when the term may have ended. The leader has to stop then."""
+        """Waits until the term may have ended. The leader must then stop its controllers."""
         ...
 
 

@@ -1,8 +1,10 @@
-"""The lessor: expires leases by the leader's clock. Its model is etcd's lessor.
+"""Expires the key-value store's leases by the Raft leader's clock. The model is etcd's "lessor".
 
-Only the leader runs one. It proposes an expiry to the log when a lease runs out, and sleeps until then. It
-checkpoints the remaining time of long leases only along with writes that happen anyway (an expiry, an orderly
-stop), so that an idle store writes nothing and a restart still extends leases little.
+Only the leader runs a lessor. It sleeps until a lease runs out, and then proposes the expiry to the Raft log.
+
+A new leader restarts each lease with the remaining time in the lease's replicated record. A "checkpoint"
+updates that time, so that a restart or failover does not extend a long lease by much. Checkpoints are written
+only after an expiry and at an orderly stop, so that an idle store writes nothing.
 """
 
 import asyncio
@@ -18,16 +20,19 @@ from orchestra.store.mvcc.errors import LeaseNotFound
 from orchestra.store.mvcc.leases import Lease, LeaseDeadlines
 from orchestra.store.mvcc.machine import CommandResult, Machine
 
+# The most leases that are expired, or checkpointed, at once.
 EXPIRE_LEASES = 512
+# A lease is checkpointed when its record overstates its remaining time by at least this much.
 CHECKPOINT_SECONDS = 60
 _RETRY_MS = 100
 _RETRY_MS_MAX = 5000
 
+# Appends an encoded command to the log, and returns its result once it is applied.
 Propose = Callable[[bytes], Awaitable[CommandResult]]
 
 
 class Lessor:
-    """Keeps the deadlines of a machine's leases, which start with the remaining time that it has recorded."""
+    """Keeps the deadlines of a state machine's leases, renews them, and proposes their expiry."""
 
     def __init__(
         self,
@@ -44,23 +49,23 @@ class Lessor:
         self._propose = propose
         self._deadlines = LeaseDeadlines()
         self._changed = asyncio.Event()
-        # Leases with a checkpoint that was proposed and may be applied yet.
+        # Leases with a proposed checkpoint that is not known to be applied, and may still be.
         self._checkpointing: set[int] = set()
         now_ns = clock.monotonic_ns()
         for lease in machine.leases.values():
             self._deadlines.start(lease.lease, lease.remaining_seconds, now_ns + grace_ns)
 
     def granted(self, lease: Lease) -> None:
-        """Starts the time of a lease that was granted."""
+        """Starts the countdown of a lease. Call it after a grant has been applied."""
         self._deadlines.start(lease.lease, lease.ttl_seconds, self._clock.monotonic_ns())
         self._changed.set()
 
     def revoked(self, lease: int) -> None:
-        """Drops a lease that was revoked."""
+        """Drops the deadline of a lease. Call it after a revocation has been applied."""
         self._deadlines.forget(lease)
 
     def knows(self, lease: int) -> bool:
-        """Whether the machine has this lease."""
+        """Whether the lease exists in the state machine."""
         return lease in self._machine.leases
 
     async def keep_alive(self, lease: int) -> int:
@@ -85,9 +90,9 @@ class Lessor:
     async def expire_due(self) -> int:
         """Proposes the expiry of every lease that has run out; returns their number.
 
-        Each lease with keys gets a log entry, and so a revision, of its own, as in etcd. (Version 0.3.0 wrote
-        entries with several leases; the machine still applies those in one revision.)
-        Bound: EXPIRE_LEASES at once. Raises: StoreUnavailable; the leases stay due.
+        Each lease that has keys gets its own log entry, and thus its own revision, as in etcd. (Version 0.3.0
+        wrote entries with several such leases; the state machine still applies those in one revision.)
+        Raises: StoreUnavailable. The leases then stay due.
         """
         ended = 0
         while taken := self._deadlines.take_due(self._clock.monotonic_ns(), EXPIRE_LEASES):
@@ -95,8 +100,8 @@ class Lessor:
             for lease in set(taken).difference(due):
                 self._deadlines.forget(lease)
             entries = [[lease] for lease in due if self._machine.leases[lease].keys]
-            if empty := [lease for lease in due if not self._machine.leases[lease].keys]:
-                entries.append(empty)
+            if without_keys := [lease for lease in due if not self._machine.leases[lease].keys]:
+                entries.append(without_keys)
             outcomes = await asyncio.gather(*map(self._expire, entries), return_exceptions=True)
             for outcome in outcomes:
                 if isinstance(outcome, BaseException):
@@ -119,7 +124,7 @@ class Lessor:
         """Writes the remaining time of leases whose record is off by CHECKPOINT_SECONDS or more."""
         leases = self._deadlines.leases()
         for at in range(0, len(leases), EXPIRE_LEASES):
-            # Computed for each batch: leases may be renewed while the batch before is written.
+            # Computed for each batch, because leases may be renewed while the previous batch is written.
             remaining = self._outdated(leases[at : at + EXPIRE_LEASES])
             if not remaining:
                 continue
@@ -130,7 +135,7 @@ class Lessor:
             self._checkpointing -= added
 
     def _outdated(self, leases: Sequence[int]) -> list[tuple[int, int]]:
-        """The leases, with their remaining seconds, whose record has CHECKPOINT_SECONDS too many or more."""
+        """Returns (lease, remaining seconds) for those of the leases that need a checkpoint."""
         now_ns = self._clock.monotonic_ns()
         found = []
         for lease in leases:

@@ -1,7 +1,8 @@
-"""The Store on a state machine in this process: used by cluster members and by tests.
+"""Implements the `Store` protocol on the key-value state machine in this process.
 
-Reads come from the machine; writes go through a Proposer, which puts them into the log. MemoryStore and a
-member of a Raft group differ in their Proposer only.
+Reads and watches are served from the state machine. Writes go through a `CommandProposer`, which appends them
+to the Raft log and waits until they are applied. A member of the masters' Raft group and the tests'
+`MemoryStore` differ only in their proposer.
 """
 
 from collections.abc import Awaitable, Callable
@@ -26,13 +27,13 @@ from orchestra.store.mvcc.model import Put, Range, RangeResult, Txn, TxnResult
 
 
 class Proposer(Protocol):
-    """Appends commands to the log: a Raft member, or for tests one that applies them at once."""
+    """Appends commands to the Raft log. The one for tests applies them immediately instead."""
 
     def propose(self, command: bytes, decoded: Command | None = None) -> Awaitable[CommandResult]:
         """Returns the command's result once it is durable and applied to the machine.
 
         decoded: the decoded `command`, if the caller has it; saves decoding it again.
-        Raises: Refused by the machine; StoreUnavailable, NoSpace.
+        Raises: CommandRefused, StoreUnavailable, NoSpace.
         """
         ...
 
@@ -44,14 +45,14 @@ class Proposer(Protocol):
         ...
 
     def keep_alive(self, lease: int) -> Awaitable[int]:
-        """Renews the lease at the lessor (the leader). Raises: LeaseNotFound, StoreUnavailable."""
+        """Renews a lease at the Raft leader, and returns its TTL. Raises: LeaseNotFound, StoreUnavailable."""
         ...
 
 
 class LocalStore:
-    """The Store contract on a Machine.
+    """A `Store` on a local state machine.
 
-    Code that applies commands to the machine calls `applied()` after it.
+    The code that applies commands to the state machine must call `applied()` afterwards.
     """
 
     def __init__(self, machine: Machine, proposer: Proposer) -> None:
@@ -66,7 +67,7 @@ class LocalStore:
 
     @property
     def machine(self) -> Machine:
-        """The machine, read-only, for what the Store contract does not offer (leases, alarms, hashes)."""
+        """The state machine, for reading what `Store` does not offer: leases, alarms and hashes."""
         return self._machine
 
     @property
@@ -92,7 +93,7 @@ class LocalStore:
     async def txn(self, request: Txn) -> TxnResult:
         """Runs a transaction. One that only reads does not go through the log.
 
-        Raises: Refused, StoreUnavailable, NoSpace.
+        Raises: CommandRefused, StoreUnavailable, NoSpace.
         """
         check_txn(request)
         if reads_only(request):
@@ -105,7 +106,7 @@ class LocalStore:
     async def put(self, put: Put, command: bytes) -> TxnResult:
         """Writes one put that the caller has checked and encoded: the fast path of etcd's Put.
 
-        Raises: Refused, StoreUnavailable, NoSpace.
+        Raises: CommandRefused, StoreUnavailable, NoSpace.
         """
         result = await self._proposer.propose(command, Txn((), (put,)))
         assert isinstance(result, TxnResult)
@@ -122,7 +123,7 @@ class LocalStore:
     ) -> HistoryWatch:
         """Watches a range from start_revision on (0: from the next one). Raises: EmptyKey.
 
-        ready: called when there is a batch to `take`, for readers that do not iterate.
+        ready: called when the watch's `take` method has a batch, for readers that do not iterate.
         """
         if not key:
             raise EmptyKey

@@ -1,6 +1,7 @@
-"""The Store for fast tests: a member's machine, watches and leases, without the log.
+"""An in-memory key-value `Store` without Raft or disk, for tests and for reading a backup.
 
-Writes are applied at once and lost with the process; everything else is the code that members run.
+Writes are applied immediately, and are lost with the process. The state machine, the watches and the leases
+are the same code that a member of the Raft group runs.
 """
 
 from orchestra.base.clock import Clock, SystemClock
@@ -14,9 +15,11 @@ from orchestra.store.mvcc.retention import Retention, plan_compaction
 
 
 class MemoryStore(LocalStore):
-    """A Store in memory. Leases expire in `expire_due()` (move the clock first), or by themselves in `run()`.
+    """A Store in memory.
 
-    machine: the initial state, for instance from a backup; None for an empty store."""
+    Leases expire when the caller advances the clock and calls `expire_due`, or automatically during `run`.
+    machine: the initial state, for instance from a backup; None for an empty store.
+    """
 
     def __init__(
         self,
@@ -44,7 +47,7 @@ class MemoryStore(LocalStore):
 
 
 class _ImmediateLog:
-    """A Proposer that applies commands at once."""
+    """A CommandProposer that applies commands immediately, and compacts as the Raft leader would."""
 
     def __init__(self, store: LocalStore, machine: Machine, clock: Clock, retention: Retention) -> None:
         self.closed = False
@@ -54,8 +57,9 @@ class _ImmediateLog:
         self._retention = retention
 
     async def propose(self, command: bytes, decoded: Command | None = None) -> CommandResult:
-        """Applies the command. Raises: Refused, StoreUnavailable once closed."""
+        """Applies the command. Raises: CommandRefused, and StoreUnavailable once closed."""
         await self.read_barrier()
+        # Ignores the caller's decoded command, so that tests exercise the encoding too.
         decoded = decode(command)
         result = self._machine.apply(self._machine.applied_index + 1, decoded)
         if isinstance(decoded, LeaseGrant):

@@ -1,7 +1,12 @@
-"""Watches of keys on a machine's history, for LocalStore and, on a history of recent changes, for EtcdStore.
+"""The watches of the key-value store: delivers each change of a key to the watches whose range contains it.
 
-A watch is a position in the history, not a queue: events that slow readers have yet to read are held once.
-A write costs a look-up by its key and by each length of watched prefix; other watches cost nothing.
+`LocalStore` uses it on its state machine's history, and `EtcdStore` on its buffer of etcd's recent changes.
+
+A watch is a position in the history, not a queue, so slow readers use no extra memory. A write costs one
+dictionary lookup for its key and one for each distinct length of the watched prefixes, however many watches
+there are. Only watches of other ranges are checked one by one.
+
+A "bookmark" is a batch without events. It tells the reader up to which revision nothing matched.
 """
 
 import asyncio
@@ -15,15 +20,19 @@ from orchestra.store.mvcc.history import History
 from orchestra.store.mvcc.keyindex import in_range, prefix_end
 from orchestra.store.mvcc.model import Event
 
+# About the most events in one batch.
 BATCH_EVENTS = 1024
+# An idle watch gets a bookmark after this many revisions.
 BOOKMARK_REVISIONS = 1024
+# The most batches that are cached for other watches, and the most events in such a batch.
 SHARED_BATCHES = 64
 SHARED_EVENTS = 256
+# After more new revisions than this, all watches are woken, instead of matching each event against them.
 _NOTIFY_REVISIONS_MAX = 8192
 
 
 class WatchSource(Protocol):
-    """A history to watch: events up to `revision`, kept from `compact_revision` on. A Machine is one."""
+    """A history of events from `compact_revision` to `revision`, such as that of a KvStateMachine."""
 
     @property
     def revision(self) -> int: ...
@@ -37,16 +46,18 @@ class WatchSource(Protocol):
     def events_since(
         self, revision: int, key: bytes, range_end: bytes = b"", limit: int = 0
     ) -> tuple[list[Event], int | None]:
-        """A range's events from `revision` on, about `limit`, and the revision to continue at (None: end)."""
+        """Returns about `limit` events of a range from `revision` on, and the revision to continue at.
+
+        That revision is None at the end of the history.
+        """
         ...
 
 
 class HistoryWatch:
-    """One watch. `_next`: every matching event before this revision has been delivered.
+    """One watch, which implements the `Watch` protocol.
 
-    `_pending`: there is something to deliver from `_next` on; the history is read only then.
-    A task that serves many watches passes `ready` instead of iterating: it is called when `take` has a batch,
-    and again only after that batch was taken.
+    A task that serves many watches passes the callback `ready` and calls `take`, instead of iterating.
+    `ready` is called when `take` has a batch, and is called again only after that batch has been taken.
     """
 
     __slots__ = (
@@ -79,14 +90,20 @@ class HistoryWatch:
         self.prev_kv = prev_kv
         self._hub = hub
         self._ready = ready
+        # Every matching event before this revision has been delivered.
         self._next = start
-        # The revision of the last batch.
+        # The revision of the last delivered batch.
         self._delivered = start - 1
+        # Whether there are events or a bookmark to deliver from `_next` on. Only then is the history read.
         self._pending = start <= hub.revision
+        # Whether a bookmark was requested while the watch's start is still in the future.
         self._progress_requested = False
+        # Whether the last batch ended before the end of the history.
         self._behind = False
+        # Set while the reader waits in `__anext__`.
         self._waiter: asyncio.Future[None] | None = None
         self._closed = False
+        # If set, reading raises StoreUnavailable with this message.
         self._failure: str | None = None
 
     def __aiter__(self) -> Self:
@@ -131,10 +148,10 @@ class HistoryWatch:
         return batch
 
     def _progress(self) -> WatchBatch | None:
-        """The bookmark requested of a watch that starts at a future revision.
+        """Returns the bookmark that was requested of a watch that starts at a future revision, if any.
 
-        Its revision is never below the watch's start: a reader that resumes here may have read up to there
-        from another member, which is ahead of this one.
+        Its revision is never before the watch's position. A reader that resumes here may already have read
+        up to that position from another Raft member, which is ahead of this one.
         """
         if not self._progress_requested:
             return None
@@ -142,7 +159,7 @@ class HistoryWatch:
         return WatchBatch(max(self._hub.revision, self._delivered), ())
 
     def changed(self, revision: int) -> None:
-        """There is a matching event at this revision. Called by the hub."""
+        """Called by the hub when there is a matching event at this revision."""
         if not self._pending:
             if revision < self._next:
                 return
@@ -151,14 +168,14 @@ class HistoryWatch:
             self._wake()
 
     def catch_up(self, revision: int) -> None:
-        """There is no matching event up to this revision: delivers a bookmark."""
+        """Schedules a bookmark, unless events are pending. The hub must have reached `revision`."""
         if not self._pending and self._next <= revision + 1:
             self._next = revision + 1
             self._pending = True
             self._wake()
 
     def request_progress(self) -> None:
-        """Requests a batch soon, a bookmark if there are no events."""
+        """Requests that a batch is delivered soon. It will be a bookmark if there are no events."""
         if not self._pending and self._next > self._hub.revision + 1:
             self._progress_requested = True
             self._wake()
@@ -167,7 +184,7 @@ class HistoryWatch:
 
     @property
     def next_revision(self) -> int:
-        """Every matching event before this revision has been delivered."""
+        """The revision from which the next batch starts."""
         return self._next
 
     @property
@@ -213,23 +230,27 @@ class HistoryWatch:
 
 
 class WatchHub:
-    """All watches on one machine. `advance` wakes those that match newly applied events."""
+    """All watches on one history. `advance` wakes those that match newly applied events."""
 
     def __init__(self, machine: WatchSource) -> None:
         self.machine = machine
         # The revision up to which watches were notified; the machine may be ahead until `advance`.
         self.revision = machine.revision
+        # The revision at which idle watches were last checked for a bookmark.
         self._bookmarked = machine.revision
         self._failure: str | None = None
-        # Batches read at the machine's revision, shared by watches of the same range and position.
+        # Results of `batch` by its arguments, shared by watches with the same range and position. They are
+        # valid while the history's revision is `_batches_revision`.
         self._batches_at = 0
         self._batches: dict[tuple[int, bytes, bytes, bool], tuple[WatchBatch, int | None]] = {}
-        # Sets in insertion order, so that watches wake in the order they were opened in every run.
+        # The watches of single keys, of prefixes, and of all other ranges. The dicts with None values are
+        # ordered sets, so that watches wake in a deterministic order.
         self._keys: dict[bytes, dict[HistoryWatch, None]] = {}
         self._prefixes: dict[bytes, dict[HistoryWatch, None]] = {}
-        self._prefix_lengths: dict[int, int] = {}
         self._ranges: dict[HistoryWatch, None] = {}
-        # The common prefix of all watched keys; None: to be computed.
+        # A prefix's length -> the number of watches of such prefixes.
+        self._prefix_lengths: dict[int, int] = {}
+        # The cached result of `_common_prefix`, or None after the set of watches has changed.
         self._common: bytes | None = None
 
     def __len__(self) -> int:
@@ -258,26 +279,25 @@ class WatchHub:
         return watch
 
     def batch(self, start: int, key: bytes, range_end: bytes, prev_kv: bool) -> tuple[WatchBatch, int | None]:
-        """The next batch of a range from a revision on, and the revision to continue at (None: end).
+        """Returns a range's next batch from revision `start` on, and the revision to continue at, or None.
 
-        Watches that ask for the same until the next write get the same batch: the first one reads the
-        history, the others cost a look-up.
+        Until the next write, calls with the same arguments return the same batch from a cache.
         """
         machine = self.machine
         if self._batches_at != machine.revision or len(self._batches) >= SHARED_BATCHES:
             self._batches.clear()
             self._batches_at = machine.revision
-        wanted = (start, key, range_end, prev_kv)
-        found = self._batches.get(wanted)
-        if found is None:
+        cache_key = (start, key, range_end, prev_kv)
+        result = self._batches.get(cache_key)
+        if result is None:
             events, following = machine.events_since(start, key, range_end, BATCH_EVENTS)
             if not prev_kv:
                 events = [event if event.prev_kv is None else Event(event.type, event.kv) for event in events]
             revision = machine.revision if following is None else following - 1
-            found = WatchBatch(revision, events), following
+            result = WatchBatch(revision, events), following
             if len(events) <= SHARED_EVENTS:
-                self._batches[wanted] = found
-        return found
+                self._batches[cache_key] = result
+        return result
 
     def remove(self, watch: HistoryWatch) -> None:
         """Forgets a watch."""
@@ -303,7 +323,8 @@ class WatchHub:
         machine = self.machine
         if machine.revision == self.revision:
             return
-        since, self.revision = self.revision, machine.revision
+        since = self.revision
+        self.revision = machine.revision
         if machine.compact_revision > since + 1 or self.revision - since > _NOTIFY_REVISIONS_MAX:
             # The events are many, or some are compacted. Each watch reads the history, or raises Compacted.
             for watch in self._all():
@@ -311,7 +332,9 @@ class WatchHub:
                 if start <= self.revision:
                     watch.changed(start)
         elif self._keys or self._prefixes or self._ranges:
-            common = self._common = self._common_prefix() if self._common is None else self._common
+            if self._common is None:
+                self._common = self._common_prefix()
+            common = self._common
             for event in machine.history.after(since):
                 if event.kv.key.startswith(common):
                     self._notify(event)
@@ -343,7 +366,7 @@ class WatchHub:
                 watch.changed(revision)
 
     def _bookmark(self) -> None:
-        """Bookmarks watches without events for long, before their position in the history is compacted."""
+        """Sends bookmarks to idle watches, so that their readers can resume even after a compaction."""
         self._bookmarked = self.revision
         for watch in self._all():
             if watch.delivered_revision <= self.revision - BOOKMARK_REVISIONS:

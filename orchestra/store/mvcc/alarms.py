@@ -1,6 +1,7 @@
-"""Alarms: NOSPACE and CORRUPT make the whole cluster refuse writes while a member has that problem.
+"""etcd's alarms, NOSPACE and CORRUPT, as part of the replicated key-value state machine.
 
-Source: etcd's alarm store and its capped and corrupt appliers.
+An alarm names a member of the Raft group and its problem. While any alarm is raised, the whole cluster
+refuses some or all writes. Source: etcd's alarm store and its "capped" and "corrupt" appliers.
 """
 
 from collections.abc import Sequence
@@ -13,14 +14,15 @@ from orchestra.store.mvcc.model import AlarmMember, AlarmType, Put, Txn
 
 @record
 class AlarmResult:
-    """The alarms that the command has raised or ended. revision: the store's."""
+    """The alarms that a command has raised or cleared."""
 
+    # The store's revision, which alarm commands do not change.
     revision: int
     alarms: Sequence[AlarmMember]
 
 
 class Alarms:
-    """The raised alarms, as part of the machine's state."""
+    """The set of alarms that are currently raised."""
 
     __slots__ = ("_raised",)
 
@@ -32,8 +34,8 @@ class Alarms:
 
     def raised(self, alarm: AlarmType = AlarmType.NONE) -> list[AlarmMember]:
         """The alarms of a type (NONE: all), sorted by type and member."""
-        found = [each for each in self._raised if alarm in (AlarmType.NONE, each.alarm)]
-        return sorted(found, key=lambda each: (each.alarm, each.member))
+        matching = [raised for raised in self._raised if alarm in (AlarmType.NONE, raised.alarm)]
+        return sorted(matching, key=lambda raised: (raised.alarm, raised.member))
 
     def activate(self, alarm: AlarmMember) -> Sequence[AlarmMember]:
         """Raises the alarm, if it is not raised yet; returns it."""
@@ -41,7 +43,7 @@ class Alarms:
         return (alarm,)
 
     def deactivate(self, alarm: AlarmMember) -> Sequence[AlarmMember]:
-        """Ends the alarm; returns it, or nothing if it was not raised."""
+        """Clears the alarm. Returns it, or an empty sequence if it was not raised."""
         if alarm not in self._raised:
             return ()
         self._raised.discard(alarm)
@@ -50,9 +52,9 @@ class Alarms:
     def check(self, command: Command) -> None:
         """Raises SpaceExceeded or Corrupt if a raised alarm forbids the command.
 
-        Lease expiry is never forbidden: the store does it by itself, and it frees space.
+        Lease expiry is never forbidden: the store starts it by itself, and it frees space.
         """
-        types = {each.alarm for each in self._raised}
+        types = {raised.alarm for raised in self._raised}
         if AlarmType.CORRUPT in types and isinstance(command, Txn | Compact | LeaseGrant | LeaseRevoke):
             raise Corrupt
         if AlarmType.NOSPACE in types and (

@@ -1,8 +1,6 @@
-"""Validates requests before they are proposed: checks that need the request only, not the machine's state.
+"""Validates requests to the key-value store before they are proposed to the Raft log.
 
-Bounds: MAX_OPERATIONS comparisons, and operations in a branch, counted along the widest path of nested
-transactions; MAX_DEPTH levels of nesting; MAX_COMMAND_BYTES for a command, which leaves MAX_VALUE_BYTES for a
-value beside its key.
+These checks need only the request, not the store's state.
 Source: etcd's checks (server/etcdserver/api/v3rpc/key.go) and default limits.
 """
 
@@ -21,9 +19,13 @@ from orchestra.store.mvcc.errors import (
 from orchestra.store.mvcc.keyindex import in_range
 from orchestra.store.mvcc.model import Compare, DeleteRange, Op, Put, Range, Target, Txn
 
+# The most comparisons in a transaction, and the most operations in each of its branches. A nested transaction
+# may use only what is left after the longest of these three lists in each enclosing transaction.
 MAX_OPERATIONS = 128
+# The most levels of nested transactions.
 MAX_DEPTH = 16
 MAX_COMMAND_BYTES = 1536 * 1024
+# Leaves space in the command for the key and the encoding.
 MAX_VALUE_BYTES = MAX_COMMAND_BYTES - 4 * 1024
 MAX_LEASE_TTL_SECONDS = 9_000_000_000
 
@@ -36,6 +38,7 @@ def check_txn(txn: Txn) -> None:
     """
     _check_operations(txn, MAX_OPERATIONS, 0)
     for branch in (txn.success, txn.failure):
+        # A single operation cannot overlap with itself, unless it is a nested transaction.
         if len(branch) > 1 or (branch and type(branch[0]) is Txn):
             _check_overlaps(branch)
 
@@ -49,7 +52,7 @@ def check_range(request: Range) -> None:
 def check_lease_ttl(ttl_seconds: int) -> None:
     """Raises LeaseTtlTooLarge if a TTL is above the maximum.
 
-    A TTL that is too small is no error: the machine raises it to the minimum.
+    A TTL that is too small is not an error: the state machine increases it to the minimum.
     """
     if ttl_seconds > MAX_LEASE_TTL_SECONDS:
         raise LeaseTtlTooLarge(f"too large lease TTL: {ttl_seconds} seconds, at most {MAX_LEASE_TTL_SECONDS}")
@@ -109,6 +112,7 @@ def _check_overlaps(ops: Sequence[Op]) -> tuple[set[bytes], list[DeleteRange]]:
             continue
         then_puts, then_deletes = _check_overlaps(op.success)
         else_puts, else_deletes = _check_overlaps(op.failure)
+        # Only one of the two branches runs, so both may put the same key.
         for key in sorted(then_puts | else_puts):
             _check_put(key, puts, deletes)
         puts |= then_puts | else_puts

@@ -1,4 +1,14 @@
-"""The commands in the log's entries, and their encoding (protos/orchestra/pb/store_v1.proto)."""
+"""The commands of the key-value state machine, and their encoding as the data of Raft log entries.
+
+The format is the protobuf message `Command` in protos/orchestra/pb/store_v1.proto. It is stored on disk and
+sent between members of different versions, so it must stay compatible.
+
+Nearly all commands are transactions. For speed, they are encoded by concatenating protobuf's wire format by
+hand, which takes half as long as filling in messages. The byte literals are the tags of length-delimited
+fields, `(number << 3) | 2`: 0x0a is field 1, 0x12 is field 2, 0x1a is field 3, and 0x22 is field 4.
+
+The "lessor" is the part of the Raft leader that keeps the deadlines of leases (`store/kv/lessor.py`).
+"""
 
 from collections.abc import Sequence
 from functools import lru_cache
@@ -28,8 +38,9 @@ from orchestra.store.mvcc.model import (
 
 @dataclass(frozen=True, slots=True)
 class LeaseGrant:
-    """Grants a lease. lease: its id; 0: the machine chooses one."""
+    """Grants a lease."""
 
+    # The lease's id, or 0 to let the state machine choose one.
     lease: int
     ttl_seconds: int
 
@@ -50,7 +61,7 @@ class LeaseExpire:
 
 @dataclass(frozen=True, slots=True)
 class LeaseCheckpoint:
-    """Records the remaining time of leases, as pairs (lease, seconds), for the next lessor."""
+    """Records the remaining time of leases, as pairs (lease id, seconds), for the next leader's lessor."""
 
     remaining: Sequence[tuple[int, int]]
 
@@ -71,7 +82,7 @@ class AlarmActivate:
 
 @dataclass(frozen=True, slots=True)
 class AlarmDeactivate:
-    """Ends an alarm."""
+    """Clears an alarm."""
 
     alarm: AlarmMember
 
@@ -80,6 +91,7 @@ Command = (
     Txn | LeaseGrant | LeaseRevoke | LeaseExpire | LeaseCheckpoint | Compact | AlarmActivate | AlarmDeactivate
 )
 
+# The members of each enum by number, which is faster than calling the enum.
 _TARGETS = tuple(Target)
 _RESULTS = tuple(Result)
 _SORT_ORDERS = tuple(SortOrder)
@@ -87,10 +99,11 @@ _SORT_TARGETS = tuple(SortTarget)
 _ALARMS = tuple(AlarmType)
 _RANGE_OPTIONS = tuple(field.name for field in pb.Range.DESCRIPTOR.fields if field.name != "key")
 _range_options = attrgetter(*_RANGE_OPTIONS)
-_ONE_KEY = _range_options(Range(b""))
-# A nested transaction up to this size is decoded once: all writes of a leader have the same guard.
+_DEFAULT_RANGE_OPTIONS = _range_options(Range(b""))
+# Decoded nested transactions up to this size are cached. All writes of one leader contain the same nested
+# transaction, which checks that its term is still current.
 _SHARED_BYTES_MAX = 256
-# By result and target: these two fields of a Compare, and the tag of its key.
+# By result and target: the start of an encoded Compare, which is these two fields and the tag of `key`.
 _COMPARE_HEADS = [
     [pb.Compare(result=result, target=target).SerializeToString() + b"\x1a" for target in Target]
     for result in Result
@@ -98,7 +111,7 @@ _COMPARE_HEADS = [
 
 
 def encode(command: Command) -> bytes:
-    """A command as the data of a log entry."""
+    """Encodes a command as the data of a log entry."""
     if isinstance(command, Txn):
         return _field(b"\x0a", _encoded_txn(command))
     message = pb.Command()
@@ -127,20 +140,23 @@ def encode(command: Command) -> bytes:
 
 
 def put_command(put: bytes) -> bytes:
-    """The data for one put that an etcd client has encoded: our fields have etcd's numbers."""
+    """Wraps an encoded etcd PutRequest into an encoded command, without decoding it.
+
+    This works because our `Put` message has the same field numbers.
+    """
     return _put_prefix(len(put)) + put
 
 
 @lru_cache(1024)
 def _put_prefix(size: int) -> bytes:
-    """The tags and sizes of Command.txn, Txn.success and Op.put."""
+    """Returns the tags and lengths of `Command.txn`, `Txn.success` and `Op.put` for a Put of this size."""
     op = b"\x12" + varint(size)
     txn = b"\x12" + varint(len(op) + size) + op
     return b"\x0a" + varint(len(txn) + size) + txn
 
 
 def check_known(data: bytes) -> None:
-    """Checks that `decode` would succeed, at less cost. Raises: ValueError."""
+    """Raises ValueError if this version cannot decode a command. Cheaper than calling `decode`."""
     try:
         message = pb.Command.FromString(data)
     except DecodeError as error:
@@ -165,7 +181,7 @@ def _check_txn(txn: pb.Txn) -> None:
 
 
 def decode(data: bytes) -> Command:
-    """The command in a log entry's data. Raises: ValueError for invalid data and unknown commands."""
+    """Decodes the data of a log entry. Raises: ValueError for invalid data and unknown commands."""
     try:
         message = pb.Command.FromString(data)
     except DecodeError as error:
@@ -194,18 +210,20 @@ def decode(data: bytes) -> Command:
 
 
 def decode_alarm(message: pb.Alarm) -> AlarmMember:
-    """An alarm in a command or a snapshot."""
+    """Decodes an alarm from a command or a snapshot."""
     return AlarmMember(message.member, _ALARMS[message.alarm])
 
 
-# Transactions are nearly all commands. Joining their fields costs half as much as filling in messages.
-
-
 def _field(tag: bytes, data: bytes) -> bytes:
+    """Encodes one length-delimited protobuf field."""
     return tag + varint(len(data)) + data
 
 
 def _encoded_txn(txn: Txn) -> bytes:
+    """Encodes a Txn's fields: compare (1), success (2), failure (3) and puts (4).
+
+    `puts` replaces `success` if that consists of several puts without flags. It decodes faster.
+    """
     parts = [_encoded_compare(compare) for compare in txn.compare]
     packed = b""
     if len(txn.success) > 1 and all(map(_is_plain_put, txn.success)):
@@ -220,9 +238,11 @@ def _encoded_txn(txn: Txn) -> bytes:
 
 
 def _encoded_compare(compare: Compare) -> bytes:
+    """Encodes a Compare, including its tag and length as an element of `Txn.compare`."""
     key = compare.key
     value = compare.value
     data = _COMPARE_HEADS[compare.result][compare.target] + varint(len(key)) + key
+    # The tags are those of `number` (4, a varint), `value` (7) and `range_end` (64).
     data += b"\x20" + varint(value) if isinstance(value, int) else _field(b"\x3a", value)
     if compare.range_end:
         data += _field(b"\x82\x04", compare.range_end)
@@ -242,6 +262,7 @@ def _encoded_puts(puts: Sequence[Put]) -> bytes:
 
 
 def _encoded_op(op: Op) -> bytes:
+    """Encodes an Op, which has one of the fields range (1), put (2), delete_range (3) and txn (4)."""
     if isinstance(op, Put):
         key = op.key
         value = op.value
@@ -254,8 +275,8 @@ def _encoded_op(op: Op) -> bytes:
     if isinstance(op, DeleteRange):
         delete = pb.DeleteRange(key=op.key, range_end=op.range_end, prev_kv=op.prev_kv)
         return _field(b"\x1a", delete.SerializeToString())
-    if _range_options(op) == _ONE_KEY:
-        # Every write of an object has such a read, for the case that it fails.
+    if _range_options(op) == _DEFAULT_RANGE_OPTIONS:
+        # A plain read of one key is common: every write of a Kubernetes object has one in its failure branch.
         return _field(b"\x0a", _field(b"\x0a", op.key))
     options = dict(zip(_RANGE_OPTIONS, _range_options(op), strict=True))
     return _field(b"\x0a", pb.Range(key=op.key, **options).SerializeToString())
@@ -290,11 +311,9 @@ def _compare(message: pb.Compare) -> Compare:
 
 
 def _range(message: pb.Range) -> Range:
-    if len(message.ListFields()) == 1 and (key := message.key):
-        return Range(key)
     key = message.key
-    # Nearly always it has only a short key, which takes two bytes more than its length.
-    if key and message.ByteSize() == len(key) + 2:
+    # The common case: only the key is set.
+    if key and len(message.ListFields()) == 1:
         return Range(key)
     return Range(
         key,

@@ -1,4 +1,8 @@
-"""Errors with which the machine refuses a command: the same on every member."""
+"""The errors with which the key-value store refuses a request.
+
+They depend only on the request and the replicated state, so every member of the Raft group raises the same
+one. Their messages begin with etcd's wording for the same error.
+"""
 
 from orchestra.base.errors import OrchestraError
 
@@ -8,7 +12,7 @@ class Refused(OrchestraError):
 
 
 class Compacted(Refused):
-    """The requested revision has been compacted. `compact_revision`: the oldest kept."""
+    """The requested revision has been compacted. `compact_revision` is the oldest one that remains."""
 
     def __init__(self, compact_revision: int) -> None:
         super().__init__(f"required revision has been compacted: the oldest kept is {compact_revision}")
@@ -86,7 +90,7 @@ class Corrupt(Refused):
 
 
 class InvalidCompare(Refused):
-    """A transaction compares a value with a number, or a number with a value."""
+    """A comparison has a number as the operand for a key's value, or bytes for a numeric property."""
 
 
 class DuplicateKey(Refused):

@@ -1,4 +1,4 @@
-"""Hashes a machine's keys and history, so that members can find out that their data differs.
+"""Hashes the key-value store's keys and history, so that Raft members can detect that their data differs.
 
 The hash depends only on the requested revision, the compact revision and the changes between them: not on
 restarts, nor on when and in how many steps the history was compacted. Source: etcd's HashKV.
@@ -15,15 +15,18 @@ from orchestra.store.mvcc.errors import Compacted, FutureRevision
 from orchestra.store.mvcc.machine import FIRST_REVISION, Machine
 from orchestra.store.mvcc.model import KeyValue
 
+# What is hashed before a key and its value: the key's length, create_revision, mod_revision, version, lease,
+# and the value's length.
 _HEAD = Struct("<QQQQqQ")
 _key = attrgetter("key")
 
 
 @dataclass(frozen=True, slots=True)
 class KeyspaceHash:
-    """A hash of 32 bits. Comparable with one of the same hash_revision and compact_revision."""
+    """A 32-bit hash. Two are comparable only if both their revisions are equal."""
 
     hash: int
+    # The newest revision that the hash covers.
     hash_revision: int
     compact_revision: int
 
@@ -34,7 +37,9 @@ def hash_kv(machine: Machine, revision: int = 0) -> KeyspaceHash:
 
 
 def hash_later(machine: Machine, revision: int = 0) -> Callable[[], KeyspaceHash]:
-    """Captures the state for `hash_kv`, and returns the work, which any thread may do once.
+    """Captures the current state, and returns a function that computes the result of `hash_kv` for it.
+
+    The function may be called once, in any thread, while the state machine goes on applying commands.
 
     Cost: about 1 µs for each key. Raises: FutureRevision; Compacted, also for the compact revision itself, as
     in etcd.
@@ -49,11 +54,14 @@ def hash_later(machine: Machine, revision: int = 0) -> Callable[[], KeyspaceHash
     keys = machine.keys()
     events = machine.history.after(since)
 
-    def work() -> KeyspaceHash:
+    def compute() -> KeyspaceHash:
         digest = blake2b(digest_size=4)
+        # First the state at `since`, in key order: the keys that have not changed since then, and the old
+        # versions of those that have.
         unchanged = (kv for leaf in keys.drain() for kv in leaf if kv.mod_revision <= since)
-        changed = [old for event in events if (old := event.prev_kv) and old.mod_revision <= since]
-        for kv in merge(unchanged, sorted(changed, key=_key), key=_key):
+        previous = (event.prev_kv for event in events)
+        overwritten = [kv for kv in previous if kv is not None and kv.mod_revision <= since]
+        for kv in merge(unchanged, sorted(overwritten, key=_key), key=_key):
             digest.update(_encoded(kv))
         for event in events:
             if event.kv.mod_revision > until:
@@ -61,7 +69,7 @@ def hash_later(machine: Machine, revision: int = 0) -> Callable[[], KeyspaceHash
             digest.update(_encoded(event.kv))
         return KeyspaceHash(int.from_bytes(digest.digest(), "little"), until, compacted)
 
-    return work
+    return compute
 
 
 def _encoded(kv: KeyValue) -> bytes:

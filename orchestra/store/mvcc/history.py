@@ -1,7 +1,7 @@
-"""The history of a machine: every event since the last compaction, in order.
+"""The key-value store's history: every change ("event") since the last compaction, in order.
 
-An event contains the key's previous state, so an old revision is read by undoing the events after it. Keys
-that do not change cost nothing.
+Watches read it. An event also contains the key's previous state, so an old revision can be read by undoing
+the events after it. Keys that do not change take no space here.
 
     revision 5: put a=1      events [5 put a=1 (previous: none)]
     revision 6: delete a     events [5 put a=1, 6 delete a (previous: a=1)]
@@ -16,18 +16,20 @@ from collections.abc import Iterator, Sequence
 
 from orchestra.store.mvcc.model import Event
 
-# A read for a watch looks at so many times its limit of events at most, however few of them match.
+# One call of `since` scans at most this many times `limit` events, however few of them match.
 _SCANS_MAX = 16
 
 
 class History:
-    """Events by revision. Bound: by compaction, which the caller decides on (see retention)."""
+    """Events in the order of their revisions. It grows until it is compacted (see `retention.py`)."""
 
     __slots__ = ("_events", "_revisions", "value_bytes")
 
     def __init__(self) -> None:
         self._events: list[Event] = []
+        # Parallel to `_events`, for binary search. Several events may have the same revision.
         self._revisions: list[int] = []
+        # The total size of the events' new values.
         self.value_bytes = 0
 
     def __len__(self) -> int:
@@ -53,9 +55,10 @@ class History:
     def since(
         self, revision: int, key: bytes, range_end: bytes, limit: int
     ) -> tuple[list[Event], int | None]:
-        """A range's events from `revision` on, and the revision to continue at (None: end).
+        """Returns a key range's events from `revision` on, and the revision to continue at.
 
-        Stops after `limit` events (0: no limit) or after a long search, but never within a revision.
+        That revision is None if the end of the history was reached. The search stops after about `limit`
+        matching events (0: no limit) or after a long scan, but never in the middle of a revision.
         """
         events = self._events
         revisions = self._revisions
@@ -66,7 +69,7 @@ class History:
             return self._matching(at, len(events), key, range_end), None
         found: list[Event] = []
         for _ in range(_SCANS_MAX):
-            # At least `limit` events, to the end of a revision: all of them may match, or none.
+            # Scan the next `limit` events, and the rest of the last one's revision.
             end = bisect_right(revisions, revisions[min(at + limit, len(events)) - 1], at)
             found += self._matching(at, end, key, range_end)
             at = end
@@ -78,6 +81,7 @@ class History:
         events = self._events[start:end]
         if not range_end:
             return [event for event in events if event.kv.key == key]
+        # etcd's notation for "all keys from `key` on".
         if range_end == b"\0":
             return [event for event in events if event.kv.key >= key]
         return [event for event in events if key <= event.kv.key < range_end]
@@ -88,25 +92,25 @@ class History:
         return self._events[bisect_right(self._revisions, revision) : end]
 
     def revision_of(self, position: int) -> int:
-        """The revision of the event at a position, or the newest one if there are not so many."""
+        """Returns the revision of the event at a list index, or the newest if the index is past the end."""
         return self._revisions[position] if position < len(self._revisions) else self.newest_revision
 
     def revision_within(self, value_bytes: int, dropped_max: int | None = None) -> int:
-        """The oldest revision from which on the events' values fit in so many bytes.
+        """Returns the oldest revision to compact to so that the remaining values fit into `value_bytes`.
 
-        It gives up after `dropped_max` events, and returns the revision that follows them.
+        If that would drop more than `dropped_max` events, it returns the revision after that many.
         """
         revision = self.revision_of(0)
-        left = self.value_bytes
+        remaining_bytes = self.value_bytes
         for event in self._events[:dropped_max]:
-            if left <= value_bytes:
+            if remaining_bytes <= value_bytes:
                 break
             revision = event.kv.mod_revision + 1
-            left = left - len(event.kv.value)
+            remaining_bytes -= len(event.kv.value)
         return revision
 
     def compact(self, revision: int) -> None:
-        """Drops the events before `revision`, and the previous states in those of `revision`."""
+        """Drops the events before `revision`, and the `prev_kv` of the events at `revision`."""
         cut = bisect_left(self._revisions, revision)
         self.value_bytes -= sum([len(event.kv.value) for event in self._events[:cut]])
         del self._events[:cut]

@@ -1,7 +1,11 @@
-"""A map with sorted keys, and etcd's convention for ranges: [key, range_end).
+"""A sorted map for the key-value store's keys, and helpers for etcd's key ranges.
 
-It is a list of short sorted leaves. No operation moves more than one leaf, whatever the number of keys, as
-the growth of one large dict would. A copy shares the leaves until they change, so a snapshot begins at once.
+The map is a list of short sorted lists ("leaves"), like a B-tree with two levels. An insertion moves the keys
+of only one leaf, whereas one large dict would stall the event loop whenever it grows. Copies share leaves
+until these change (copy-on-write), so taking a snapshot is fast.
+
+A range is [key, range_end). As in etcd, an empty `range_end` means the single key, and a `range_end` of one
+zero byte means all keys from `key` on.
 """
 
 from bisect import bisect_left, bisect_right
@@ -11,18 +15,18 @@ from typing import Generic, TypeVar
 
 V = TypeVar("V")
 
-# A leaf is split in halves when it has more than twice as many keys.
+# A leaf is split in two when it has more than twice this many keys.
 _LOAD = 256
 
 
 class KeyIndex(Generic[V]):
-    """Values by sorted keys. `count` and `scan` need a range_end."""
+    """A map from keys to values, sorted by key. `count` and `scan` need a non-empty `range_end`."""
 
     __slots__ = ("_bounds", "_is_shared", "_keys", "_size", "_values")
 
     def __init__(self) -> None:
-        # For each leaf: a lower bound of its keys, the keys, their values, and whether a copy shares them.
-        # Only the first leaf may be empty.
+        # Four parallel lists with one element for each leaf: a lower bound of its keys, the keys, their
+        # values, and whether a copy of the map shares the leaf. Only the first leaf may be empty.
         self._bounds = [b""]
         self._keys: list[list[bytes]] = [[]]
         self._values: list[list[V]] = [[]]
@@ -74,7 +78,8 @@ class KeyIndex(Generic[V]):
         return value
 
     def _unshare(self, leaf: int) -> None:
-        self._keys[leaf], self._values[leaf] = self._keys[leaf][:], self._values[leaf][:]
+        self._keys[leaf] = self._keys[leaf][:]
+        self._values[leaf] = self._values[leaf][:]
         self._is_shared[leaf] = False
 
     def _place(self, key: bytes) -> tuple[int, int]:
@@ -83,6 +88,7 @@ class KeyIndex(Generic[V]):
         return leaf, bisect_left(self._keys[leaf], key)
 
     def _span(self, key: bytes, range_end: bytes) -> tuple[tuple[int, int], tuple[int, int]]:
+        """Returns the positions, as in `_position`, of a range's start and its exclusive end."""
         start = self._place(key)
         if range_end == b"\0":
             return start, (len(self._keys) - 1, len(self._keys[-1]))
@@ -90,16 +96,17 @@ class KeyIndex(Generic[V]):
 
     def count(self, key: bytes, range_end: bytes) -> int:
         """Returns the number of keys in a range."""
-        (first, low), (last, high) = self._span(key, range_end)
-        return sum(map(len, self._keys[first:last])) - low + high
+        (first_leaf, start), (last_leaf, end) = self._span(key, range_end)
+        return sum(map(len, self._keys[first_leaf:last_leaf])) - start + end
 
     def scan(self, key: bytes, range_end: bytes) -> Iterator[V]:
         """Returns the values of a range, ascending by key. The map must not change while they are read."""
-        (first, low), (last, high) = self._span(key, range_end)
+        (first_leaf, start), (last_leaf, end) = self._span(key, range_end)
         values = self._values
-        if first == last:
-            return iter(values[first][low:high])
-        return chain.from_iterable((values[first][low:], *values[first + 1 : last], values[last][:high]))
+        if first_leaf == last_leaf:
+            return iter(values[first_leaf][start:end])
+        whole_leaves = values[first_leaf + 1 : last_leaf]
+        return chain.from_iterable((values[first_leaf][start:], *whole_leaves, values[last_leaf][:end]))
 
     def copy(self) -> "KeyIndex[V]":
         """Returns a map that later changes of this one do not affect. Any thread may read it."""
@@ -113,7 +120,7 @@ class KeyIndex(Generic[V]):
         return copy
 
     def drain(self) -> Iterator[list[V]]:
-        """Yields the values leaf by leaf, ascending, and frees each leaf. The map is of no use after that."""
+        """Yields the values leaf by leaf, in key order, and frees each leaf. This destroys the map."""
         self._keys.reverse()
         self._values.reverse()
         while self._values:

@@ -1,9 +1,10 @@
-"""Leases: the machine's records, and the deadlines that the lessor (the leader) keeps.
+"""etcd-style leases of the key-value store: their replicated records, and the leader's deadlines.
 
-The records are replicated: each lease with its keys and its remaining time at the last checkpoint. The
-deadlines are not: the lessor keeps them by its own monotonic clock and proposes expiries to the log. A
-renewal changes a deadline only, so keeping a lease alive writes nothing. A new lessor starts each lease with
-the remaining time in its record, which is never too short.
+A `Lease` is part of the replicated state: it has the lease's keys, and its remaining time at the last
+checkpoint. Deadlines are not replicated. Only the Raft leader's "lessor" (`store/kv/lessor.py`) keeps them,
+by its own monotonic clock, and proposes expiries to the log. A renewal changes only a deadline, so it
+normally writes nothing. A new leader starts each lease with the remaining time in its record, which is never
+too short.
 """
 
 from collections.abc import Iterable, Sequence
@@ -17,10 +18,12 @@ from orchestra.store.mvcc.errors import LeaseNotFound
 
 @dataclass(slots=True)
 class Lease:
-    """A lease in the machine's state. remaining_seconds: its time when a new lessor starts."""
+    """The replicated record of a lease."""
 
+    # The lease's id.
     lease: int
     ttl_seconds: int
+    # The time that the lease gets when a new leader takes over. At most `ttl_seconds`.
     remaining_seconds: int
     keys: set[bytes] = field(default_factory=set)
 
@@ -29,8 +32,11 @@ class LeaseDeadlines:
     """The lessor's deadlines. Times are readings of one monotonic clock, in nanoseconds."""
 
     def __init__(self) -> None:
+        # By lease id. This is authoritative.
         self._deadlines: dict[int, int] = {}
+        # A min-heap of (deadline, lease id). Entries may be stale: `next_deadline_ns` corrects or drops them.
         self._heap: list[tuple[int, int]] = []
+        # The leases whose expiry has been proposed. They are also in `_deadlines`.
         self._expiring: set[int] = set()
 
     def __len__(self) -> int:
@@ -42,15 +48,16 @@ class LeaseDeadlines:
         self._deadlines[lease] = deadline
         self._expiring.discard(lease)
         heappush(self._heap, (deadline, lease))
+        # Rebuild the heap when most of its entries are stale.
         if len(self._heap) > 64 + 4 * len(self._deadlines):
-            self._heap = [(until, each) for each, until in self._deadlines.items()]
+            self._heap = [(until_ns, lease_id) for lease_id, until_ns in self._deadlines.items()]
             heapify(self._heap)
 
     def renew(self, lease: int, seconds: int, now_ns: int) -> None:
         """Extends a lease's deadline. Raises: LeaseNotFound, also when its expiry has been proposed."""
         if lease not in self._deadlines or lease in self._expiring:
             raise LeaseNotFound(lease)
-        # Its place in the heap moves when it comes to the top: renewals are far more frequent.
+        # The heap entry is corrected only when it reaches the top, because renewals are very frequent.
         deadline = now_ns + seconds * NS_PER_SECOND
         if deadline > self._deadlines[lease]:
             self._deadlines[lease] = deadline
@@ -61,23 +68,26 @@ class LeaseDeadlines:
         self._expiring.discard(lease)
 
     def take_due(self, now_ns: int, limit: int) -> Sequence[int]:
-        """At most `limit` expired leases whose expiry has not been proposed; the caller proposes it."""
+        """Returns up to `limit` expired leases, and marks them as expiring. The caller proposes that."""
         due: list[int] = []
-        while len(due) < limit and (deadline := self.next_deadline_ns()) is not None and deadline <= now_ns:
-            lease = heappop(self._heap)[1]
+        while len(due) < limit:
+            deadline = self.next_deadline_ns()
+            if deadline is None or deadline > now_ns:
+                break
+            _, lease = heappop(self._heap)
             self._expiring.add(lease)
             due.append(lease)
         return due
 
     def give_back(self, leases: Iterable[int]) -> None:
-        """Makes leases due again: the proposal of their expiry has failed."""
+        """Undoes `take_due` for these leases, after the proposal of their expiry has failed."""
         for lease in leases:
             if lease in self._expiring:
                 self._expiring.discard(lease)
                 heappush(self._heap, (self._deadlines[lease], lease))
 
     def next_deadline_ns(self) -> int | None:
-        """The earliest deadline, None without leases."""
+        """Returns the earliest deadline of a lease that is not expiring already, or None."""
         while self._heap:
             deadline, lease = self._heap[0]
             current = self._deadlines.get(lease)

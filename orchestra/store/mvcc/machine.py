@@ -1,7 +1,9 @@
-"""Machine: applies the log's commands to keys, leases, alarms and history, and answers reads.
+"""The key-value state machine: applies the Raft log's commands, and answers reads, with etcd's semantics.
 
-Each command that changes a key makes one new revision. A refused command changes nothing but the applied
-index.
+Its state is the current keys, the leases, the alarms, and the history of changes since the last compaction.
+The "revision" is a global counter that each command increments once if it changes any key. A refused command
+changes nothing but the applied index. `store/replication` feeds it the committed log entries, and
+`store/kv/local.py` serves reads and watches from it.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -45,15 +47,18 @@ from orchestra.store.mvcc.revision_index import Past
 from orchestra.store.mvcc.selection import answer
 
 FIRST_REVISION = 1
-# etcd's rule: one and a half election timeouts, in whole seconds.
+# etcd's rule for the minimum is one and a half election timeouts, rounded up to whole seconds.
 MIN_LEASE_TTL_SECONDS = 1
 
+# About how many events one step of `dismantle` frees.
 _DISMANTLE_EVENTS = 500
+# Indexed by CompareResult and by CompareTarget.
 _RESULTS = (eq, gt, lt, ne)
 _TARGETS = tuple(map(attrgetter, ("version", "create_revision", "mod_revision", "value", "lease")))
 _PUT = EventType.PUT
 _DELETE = EventType.DELETE
 
+# A granted Lease for LeaseGrant, and the store's revision (an int) for commands without another result.
 CommandResult = TxnResult | Lease | AlarmResult | int
 
 
@@ -70,7 +75,9 @@ class Machine:
         self.alarms = Alarms()
         # Events of the current command that are not in the history yet.
         self._events: list[Event] = []
+        # The newest version of every existing key.
         self._current: KeyIndex[KeyValue] = KeyIndex()
+        # Indexes the events of `history` after `compact_revision`, for reads at older revisions.
         self._past = Past()
 
     def __len__(self) -> int:
@@ -80,10 +87,9 @@ class Machine:
     # Applying the log.
 
     def apply(self, index: int, command: bytes | Command) -> CommandResult:
-        """Applies the log's next command. Returns a TxnResult, the granted lease, an AlarmResult or the
-        revision.
+        """Applies the command of the log's next entry, and returns its result.
 
-        Raises: Refused; the entry counts as applied.
+        Raises: CommandRefused. The entry then still counts as applied.
         """
         if isinstance(command, bytes):
             command = decode(command)
@@ -115,7 +121,7 @@ class Machine:
         return self.revision
 
     def skip(self, index: int) -> None:
-        """Counts the log's next entry as applied, without a command for the machine."""
+        """Counts the log's next entry as applied. Used directly for entries that contain no command."""
         if index != self.applied_index + 1:
             raise ValueError(f"entry {index} does not follow {self.applied_index}, the last one applied")
         self.applied_index = index
@@ -134,9 +140,10 @@ class Machine:
     def events_since(
         self, revision: int, key: bytes, range_end: bytes = b"", limit: int = 0
     ) -> tuple[list[Event], int | None]:
-        """A range's events from `revision` on, and the revision to continue at (None: end).
+        """Returns a key range's events from `revision` on, and the revision to continue at.
 
-        Bound: stops after `limit` events (0: no limit), but never within a revision. Raises: Compacted.
+        That revision is None at the end of the history. It stops after about `limit` events (0: no limit),
+        but never in the middle of a revision. Raises: Compacted.
         """
         if revision < self.compact_revision:
             raise Compacted(self.compact_revision)
@@ -159,12 +166,14 @@ class Machine:
             raise Compacted(self.compact_revision)
 
     def _range(self, request: Range, now: int) -> RangeResult:
+        """Reads a range. `current_revision` includes the writes so far of a running transaction."""
         key = request.key
         range_end = request.range_end
         revision = request.revision
         kvs: Iterable[KeyValue]
         is_past = 0 < revision < now
         if is_past:
+            # The writes so far of a running transaction must be undone too.
             self._record()
         if not range_end:
             found = self._current.get(key)
@@ -180,14 +189,16 @@ class Machine:
         return answer(request, kvs, count, now)
 
     def keys(self) -> KeyIndex[KeyValue]:
-        """A copy of all keys that later commands do not affect. It costs a reference for each leaf."""
+        """Returns a copy-on-write copy of all keys, which later commands do not affect. It is cheap."""
         return self._current.copy()
 
     # Writing.
 
     def _write_txn(self, txn: Txn) -> TxnResult:
-        if len(txn.success) == 1 and not txn.compare and type(put := txn.success[0]) is Put:
-            return self._write_put(put)
+        if len(txn.success) == 1 and not txn.compare:
+            op = txn.success[0]
+            if type(op) is Put:
+                return self._write_put(op)
         path = self._plan(txn)
         main = self.revision + 1
         result = self._execute(txn, iter(path), main)
@@ -195,6 +206,7 @@ class Machine:
         if self.history.newest_revision == main:
             self.revision = main
             return result
+        # Nothing was written, so the revision stays the same.
         return TxnResult(self.revision, result.succeeded, result.responses)
 
     def _write_put(self, put: Put) -> TxnResult:
@@ -218,10 +230,11 @@ class Machine:
             events.clear()
 
     def _plan(self, txn: Txn) -> list[bool]:
-        """Decides which branch this transaction and each nested one takes, in order of execution.
+        """Returns, for this transaction and each nested one that runs, whether its comparisons hold.
 
-        All comparisons see the state before the transaction. It is refused before anything is written; errors
-        of puts come first. Source: etcd's compareToPath and checkRequests.
+        The list is in the order of execution. All comparisons see the state before the transaction. This also
+        validates the operations that will run, so that a transaction is refused before it writes anything.
+        Errors of puts take precedence over those of reads. Source: etcd's compareToPath and checkRequests.
         """
         path: list[bool] = []
         revisions: list[int] = []
@@ -231,6 +244,7 @@ class Machine:
         return path
 
     def _choose(self, txn: Txn, path: list[bool], revisions: list[int]) -> None:
+        """Appends to `path` the branch of each transaction, and to `revisions` that of each read."""
         holds = all(map(self._holds, txn.compare))
         path.append(holds)
         for op in txn.success if holds else txn.failure:
@@ -261,13 +275,15 @@ class Machine:
         return compare.target != Target.VALUE and bool(holds(0, compare.value))
 
     def _execute(self, txn: Txn, path: Iterator[bool], main: int) -> TxnResult:
+        """Runs the branch that `path` (from `_choose_branches`) selects. Writes get `new_revision`."""
         succeeded = next(path)
         responses: list[OpResult] = []
-        written = PutResult(main)
+        # Shared by all puts that return no previous value.
+        plain_result = PutResult(main)
         for op in txn.success if succeeded else txn.failure:
             if type(op) is Put:
                 previous = self._put(op, main)
-                responses.append(PutResult(main, previous) if op.prev_kv and previous else written)
+                responses.append(PutResult(main, previous) if op.prev_kv and previous else plain_result)
             else:
                 responses.append(self._do(op, path, main))
         return TxnResult(main, succeeded, responses)
@@ -326,6 +342,7 @@ class Machine:
         check_lease_ttl(command.ttl_seconds)
         lease = command.lease
         if not lease:
+            # The log index is the same on every member, and unlikely to be in use as an id.
             lease = index
             while lease in self.leases:
                 lease += 1
@@ -357,7 +374,10 @@ class Machine:
         self.history.compact(revision)
 
     def dismantle(self) -> Iterator[None]:
-        """Empties a machine that has been replaced, in short steps rather than in one long one."""
+        """Frees the memory of a state machine that a snapshot has replaced.
+
+        Each iteration frees a little, so that the caller can yield to the event loop in between.
+        """
         while len(self.history):
             revision = self.history.revision_of(_DISMANTLE_EVENTS)
             self._past.drop(self.history.after(self.compact_revision, revision), revision)
@@ -371,7 +391,11 @@ class Machine:
     # For orchestra.store.mvcc.snapshot.
 
     def load(self, base: Iterable[KeyValue], history: Iterable[KeyValue]) -> None:
-        """Adds a part of a snapshot: keys before the history, or its next changes. Raises: ValueError."""
+        """Adds one chunk of a snapshot. Raises: ValueError.
+
+        base: keys as they were before the oldest event of the history.
+        history: the next changes, in order. A `version` of 0 means a deletion.
+        """
         current = self._current
         for kv in base:
             current.put(kv.key, kv)
@@ -380,6 +404,7 @@ class Machine:
                 raise ValueError("the changes are not in the order of their revisions")
             previous = current.get(kv.key) if kv.version else current.pop(kv.key)
             if previous is not None and kv.key is not previous.key:
+                # Share one bytes object among all revisions of a key.
                 kv = KeyValue(
                     previous.key, kv.value, kv.create_revision, kv.mod_revision, kv.version, kv.lease
                 )
@@ -391,7 +416,7 @@ class Machine:
                 self._past.add(event)
 
     def attach_leases(self) -> None:
-        """Gives each lease its keys, once a snapshot is loaded. Raises: ValueError."""
+        """Rebuilds each lease's set of keys after a snapshot has been loaded. Raises: ValueError."""
         for kv in self._current.scan(b"", b"\0"):
             if kv.lease:
                 if kv.lease not in self.leases:

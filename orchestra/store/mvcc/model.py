@@ -1,4 +1,4 @@
-"""The store's requests, results and events, with etcd's names and meanings.
+"""The requests, results and events of the key-value store, with the names and meanings of etcd's v3 API.
 
 Ranges are [key, range_end), with etcd's conventions: an empty range_end means the single key, b"\\0" means
 all keys from `key` on.
@@ -12,16 +12,16 @@ from orchestra.base.records import record
 
 @record
 class KeyValue:
-    """A key at a revision.
-
-    version: the number of writes since the key was created; 0 in a tombstone.
-    """
+    """One version of a key."""
 
     key: bytes
     value: bytes
+    # The store's revisions at which the key was created, and last changed.
     create_revision: int
     mod_revision: int
+    # The number of writes since the key was created. 0 in the record of a deletion.
     version: int
+    # The id of the lease that the key is attached to, or 0.
     lease: int = 0
 
 
@@ -51,7 +51,9 @@ class Compare:
     key: bytes
     target: Target
     result: Result
+    # The operand: bytes for the target VALUE, otherwise a number.
     value: int | bytes
+    # If set, the condition must hold for every key in the range.
     range_end: bytes = b""
 
 
@@ -66,7 +68,10 @@ class SortTarget(IntEnum):
 
 
 class SortOrder(IntEnum):
-    """NONE: ascending by key. With another sort target it sorts the first limit + 1 keys only, ascending."""
+    """The direction in which a range is sorted.
+
+    NONE sorts ascending. As in etcd, if the sort target is not KEY, NONE sorts only the first limit + 1 keys.
+    """
 
     NONE = 0
     ASCEND = 1
@@ -75,21 +80,21 @@ class SortOrder(IntEnum):
 
 @record
 class Range:
-    """Reads keys, ascending by default. revision 0: the newest. limit 0: all.
-
-    serializable: read what this member has applied, without asking the leader; ignored within a transaction.
-    The revision filters (0: none) do not affect the result's count.
-    """
+    """Reads a key or a range of keys, by default in ascending order."""
 
     key: bytes
     range_end: bytes = b""
+    # 0 means no limit.
     limit: int = 0
+    # 0 means the newest revision.
     revision: int = 0
     keys_only: bool = False
     count_only: bool = False
+    # Read this member's possibly stale state, without asking the Raft leader. Ignored within a transaction.
     serializable: bool = False
     sort_order: SortOrder = SortOrder.NONE
     sort_target: SortTarget = SortTarget.KEY
+    # Filters, of which 0 means none. They do not affect the result's `count`.
     min_mod_revision: int = 0
     max_mod_revision: int = 0
     min_create_revision: int = 0
@@ -98,12 +103,14 @@ class Range:
 
 @record
 class Put:
-    """Writes a key. ignore_value, ignore_lease: keep the existing ones; refused if the key does not exist."""
+    """Writes a key."""
 
     key: bytes
     value: bytes
     lease: int = 0
+    # Return the key's previous version in the result.
     prev_kv: bool = False
+    # Keep the key's existing value, or its existing lease. Both are refused if the key does not exist.
     ignore_value: bool = False
     ignore_lease: bool = False
 
@@ -138,6 +145,7 @@ class RangeResult:
     kvs: Sequence[KeyValue]
     # The number of keys in the range, regardless of the limit.
     count: int
+    # Whether the limit has cut off further keys.
     more: bool = False
 
 
@@ -190,7 +198,7 @@ class Event:
 
 
 class AlarmType(IntEnum):
-    """The problem of a member. NONE: any, when listing alarms."""
+    """The problem that an alarm reports. When listing alarms, NONE matches every type."""
 
     NONE = 0
     NOSPACE = 1
@@ -199,7 +207,8 @@ class AlarmType(IntEnum):
 
 @record
 class AlarmMember:
-    """An alarm for a member."""
+    """An alarm, and the Raft member that it is about."""
 
+    # The member's id.
     member: int
     alarm: AlarmType

@@ -1,22 +1,26 @@
-"""Decides when a member compacts its history: by revisions and bytes written, never by time."""
+"""Decides when the key-value store compacts (discards) its oldest history, and how far.
+
+The decision depends on the number of revisions and the bytes in the history, never on time. The Raft leader
+calls `plan_compaction`, and proposes the resulting command to the log.
+"""
 
 from orchestra.base.records import dataclass
 from orchestra.store.mvcc.commands import Compact
 from orchestra.store.mvcc.machine import Machine
 from orchestra.store.mvcc.model import AlarmType
 
-# One compaction frees about so many events, which takes a few milliseconds.
+# One compaction frees at most about this many events, which takes a few milliseconds.
 _STEP_EVENTS = 2000
-# The steps are this many times as large when writes outrun them.
+# Compactions are this many times as large while the history grows faster than they shrink it.
 _HURRY = 8
 
 
 @dataclass(frozen=True, slots=True)
 class Retention:
-    """How much history to keep. revisions: at least so many, as long as their values fit in value_bytes.
+    """How much history to keep: at least `revisions`, unless their values exceed `value_bytes`.
 
-    A store with more than `small_keys` keys has more writers and longer lists. Both amounts then grow in
-    proportion to its keys, up to `revisions_growth` and `bytes_growth` times.
+    A store with more than `baseline_keys` keys has more writers, and its lists take longer. Both limits then
+    grow in proportion to the number of keys, by at most the factors `revisions_growth` and `bytes_growth`.
     """
 
     revisions: int = 10_000
@@ -27,12 +31,14 @@ class Retention:
 
 
 def plan_compaction(machine: Machine, retention: Retention) -> Compact | None:
-    """The compaction that is due, if any.
+    """Returns the compaction that is due, if any.
 
-    It frees a tenth of the revisions or half of the bytes, but no more than one step of events.
+    One is due when the history exceeds the limit on revisions by a tenth, and then shrinks it to the limit.
+    One is also due above the limit on bytes, and then shrinks the history to half of that limit. A single
+    compaction frees only a bounded number of events.
     """
     if machine.alarms and machine.alarms.raised(AlarmType.CORRUPT):
-        # The machine would refuse it.
+        # The state machine refuses compactions during this alarm.
         return None
     history = machine.history
     growth = max(len(machine) / retention.small_keys, 1)

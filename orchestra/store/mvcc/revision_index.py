@@ -1,7 +1,8 @@
-"""Reads a machine's keys at older revisions, by an index of the events since the last compaction.
+"""Lets the key-value state machine read keys at older revisions, by indexing its history of events.
 
-Each write and each compaction updates the index. So a page of a list costs only its own keys, however
-long the history is and however many lists are being read.
+The state machine stores only the newest version of each key. An older version is the `prev_kv` of the key's
+first event after the requested revision. Each write and each compaction updates the index. So reading one
+page of a paginated list costs time only for the keys of that page, however long the history is.
 """
 
 from bisect import bisect_left, bisect_right
@@ -12,6 +13,7 @@ from operator import attrgetter
 from orchestra.store.mvcc.keyindex import KeyIndex
 from orchestra.store.mvcc.model import Event, KeyValue
 
+# The number of keys in a block of `_KeyLog`.
 _BLOCK = 512
 
 _mod_revision = attrgetter("kv.mod_revision")
@@ -19,13 +21,15 @@ _key = attrgetter("key")
 
 
 class _KeyLog:
-    """Keys in the order of revisions, which it counts by range. Each whole block is also kept sorted."""
+    """A log of keys in revision order, which can count those in a key range that came after a revision."""
 
     __slots__ = ("_blocks", "_keys", "_revisions")
 
     def __init__(self) -> None:
+        # Parallel lists.
         self._keys: list[bytes] = []
         self._revisions: list[int] = []
+        # A sorted copy of each full block of `_keys`, in which a range is counted by binary search.
         self._blocks: list[list[bytes]] = []
 
     def add(self, kv: KeyValue) -> None:
@@ -36,31 +40,37 @@ class _KeyLog:
 
     def count(self, after: int, key: bytes, range_end: bytes) -> int:
         """Counts the keys of a range that were added after a revision."""
-        at = bisect_right(self._revisions, after)
-        first = -(-at // _BLOCK)
-        loose = self._keys[at : first * _BLOCK] + self._keys[max(first, len(self._blocks)) * _BLOCK :]
-        blocks = self._blocks[first:]
+        start = bisect_right(self._revisions, after)
+        # The first block that lies wholly after `start`: a division that rounds up.
+        first_block = -(-start // _BLOCK)
+        # The keys before that block, and those after the last full block, are checked one by one.
+        tail_start = max(first_block, len(self._blocks)) * _BLOCK
+        unsorted = self._keys[start : first_block * _BLOCK] + self._keys[tail_start:]
+        blocks = self._blocks[first_block:]
+        # etcd's notation for "all keys from `key` on".
         if range_end == b"\0":
-            found = sum([len(block) - bisect_left(block, key) for block in blocks])
-            return found + len([each for each in loose if each >= key])
-        found = sum([max(bisect_left(block, range_end) - bisect_left(block, key), 0) for block in blocks])
-        return found + len([each for each in loose if key <= each < range_end])
+            in_blocks = sum([len(block) - bisect_left(block, key) for block in blocks])
+            return in_blocks + len([other for other in unsorted if other >= key])
+        in_blocks = sum([max(bisect_left(block, range_end) - bisect_left(block, key), 0) for block in blocks])
+        return in_blocks + len([other for other in unsorted if key <= other < range_end])
 
     def drop(self, revision: int) -> None:
-        """Drops the whole blocks up to a revision."""
-        whole = bisect_right(self._revisions, revision) // _BLOCK
-        del self._keys[: whole * _BLOCK], self._revisions[: whole * _BLOCK], self._blocks[:whole]
+        """Drops the full blocks that contain no key after a revision."""
+        count = bisect_right(self._revisions, revision) // _BLOCK
+        del self._keys[: count * _BLOCK], self._revisions[: count * _BLOCK], self._blocks[:count]
 
 
 class Past:
-    """What it takes to undo the events after any revision from the last compaction on."""
+    """An index of the events since the last compaction, to reconstruct the keys at any revision since."""
 
     __slots__ = ("_by_key", "_created", "_deleted", "_tombstones")
 
     def __init__(self) -> None:
+        # Each key's events, oldest first. No list is empty.
         self._by_key: dict[bytes, list[Event]] = {}
-        # The keys whose newest event is a deletion.
+        # The keys whose newest event is a deletion. Such a record has the version 0.
         self._tombstones: KeyIndex[KeyValue] = KeyIndex()
+        # Every creation and every deletion of a key, to count the keys at an older revision.
         self._created = _KeyLog()
         self._deleted = _KeyLog()
 
@@ -81,7 +91,7 @@ class Past:
             self._tombstones.put(kv.key, kv)
 
     def drop(self, events: Iterable[Event], revision: int) -> None:
-        """Forgets the oldest events, which are all those up to a revision."""
+        """Removes compacted events. `events` must be all indexed events up to and including `revision`."""
         by_key = self._by_key
         for key in {event.kv.key for event in events}:
             changes = by_key[key]
@@ -96,10 +106,10 @@ class Past:
         self._deleted.drop(revision)
 
     def at(self, key: bytes, revision: int, current: KeyValue | None) -> KeyValue | None:
-        """Returns a key at a revision. `current` is its state now."""
+        """Returns a key's version at a revision, or None if it did not exist. `current` is its newest."""
         changes = self._by_key.get(key, ())
-        at = bisect_right(changes, revision, key=_mod_revision)
-        return changes[at].prev_kv if at < len(changes) else current
+        position = bisect_right(changes, revision, key=_mod_revision)
+        return changes[position].prev_kv if position < len(changes) else current
 
     def growth(self, revision: int, key: bytes, range_end: bytes) -> int:
         """Returns how many more keys a range has now than at a revision."""
@@ -108,7 +118,7 @@ class Past:
     def undone(
         self, revision: int, key: bytes, range_end: bytes, current: Iterable[KeyValue]
     ) -> Iterator[KeyValue]:
-        """Yields a range at a revision, ascending. `current` has the range's keys now."""
+        """Yields a range's keys as they were at a revision, ascending. `current` are its keys now."""
         if self._tombstones.count(key, range_end):
             current = merge(current, self._tombstones.scan(key, range_end), key=_key)
         for kv in current:

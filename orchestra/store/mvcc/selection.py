@@ -1,4 +1,4 @@
-"""Applies a range request's options to the keys in the range: filters, then sorting, then the limit.
+"""Builds the result of a read of the key-value store: applies the filters, then sorts, then limits.
 
 Source: etcd's Range of its v3 applier (server/etcdserver/txn/range.go).
 """
@@ -9,13 +9,14 @@ from operator import attrgetter
 
 from orchestra.store.mvcc.model import KeyValue, Range, RangeResult, SortOrder, SortTarget
 
+# Indexed by SortTarget.
 _SORT_KEYS = tuple(map(attrgetter, ("key", "version", "create_revision", "mod_revision", "value")))
 
 
 def answer(request: Range, kvs: Iterable[KeyValue], count: int, revision: int) -> RangeResult:
-    """The result of a request whose range contains `kvs`, `count` in number, ascending by key.
+    """Returns the result of a request. `kvs` are all keys in its range, ascending; `count` is their number.
 
-    Sorting is stable. Cost: without filters and sorting, only the returned keys are read.
+    Sorting is stable. Without filters and sorting, only the returned keys are read from `kvs`.
     """
     if request.count_only:
         return RangeResult(revision, (), count)

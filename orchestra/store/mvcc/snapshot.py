@@ -1,7 +1,16 @@
-"""Encodes a machine's state as a stream of bounded chunks, and restores it.
+"""Serializes the key-value state machine as a Raft snapshot, and restores it.
 
-A snapshot shares the machine's immutable records and the leaves of its index, so it begins at once, and the
-machine can apply commands while the chunks are encoded. What has been encoded is freed step by step.
+A snapshot is a sequence of small `SnapshotChunk` messages (protos/orchestra/pb/store_v1.proto), in this
+order:
+
+    head       the applied index, the revisions and the alarms
+    leases     sorted by id
+    base       every key as it was before the oldest event of the history
+    history    the changes since then, in revision order; version 0 means a deletion
+
+Taking a snapshot copies only references to immutable records, and a copy-on-write index of the keys. So it is
+fast, and the state machine can apply commands while the chunks are encoded. The references are released as
+the encoding proceeds.
 """
 
 from collections.abc import Iterable, Iterator
@@ -15,35 +24,39 @@ from orchestra.store.mvcc.leases import Lease
 from orchestra.store.mvcc.machine import Machine
 from orchestra.store.mvcc.model import Event, KeyValue
 
-# A leader encodes Raft's whole window of chunks in one turn of its loop.
+# Small, because a leader encodes all chunks that may be in flight to a follower in one event loop iteration.
 CHUNK_BYTES = 128 * 1024
 _LEASES_PER_CHUNK = 4096
+# The approximate encoded size of a record without its key and value.
+_RECORD_OVERHEAD_BYTES = 32
 
 
 def snapshot(machine: Machine) -> Iterator[bytes]:
-    """The chunks of the machine's state at the time of the call; encoded lazily.
+    """Returns the chunks of the state at the time of the call. They are encoded lazily.
 
-    Bound: a chunk has CHUNK_BYTES and one more value at most. It may be empty.
+    A chunk exceeds CHUNK_BYTES by at most one record. A chunk may be empty.
     """
     head = pb.SnapshotHead(
         applied_index=machine.applied_index,
         revision=machine.revision,
         compact_revision=machine.compact_revision,
-        alarms=[pb.Alarm(member=each.member, alarm=each.alarm) for each in machine.alarms.raised()],
+        alarms=[pb.Alarm(member=raised.member, alarm=raised.alarm) for raised in machine.alarms.raised()],
     )
     leases = [
-        (each.lease, each.ttl_seconds, each.remaining_seconds)
-        for each in sorted(machine.leases.values(), key=lambda lease: lease.lease)
+        (record.lease, record.ttl_seconds, record.remaining_seconds)
+        for record in sorted(machine.leases.values(), key=lambda record: record.lease)
     ]
     events = machine.history.copy()
-    last = events[0].kv.mod_revision - 1 if events else machine.revision
+    base_revision = events[0].kv.mod_revision - 1 if events else machine.revision
     keys = chain(chain.from_iterable(machine.keys().drain()), (event.prev_kv for event in events))
-    # Before the history there were the keys that it has not changed, and the first states of the others.
-    base = (kv if kv is not None and kv.mod_revision <= last else None for kv in keys)
+    # The base consists of the current keys that no event has changed, and the versions that the first event
+    # of each other key has replaced.
+    base = (kv if kv is not None and kv.mod_revision <= base_revision else None for kv in keys)
     return _chunks(head, leases, base, _drained(events))
 
 
 def _drained(events: list[Event]) -> Iterator[KeyValue]:
+    """Yields the events' records in order, and removes each event from the list to free it."""
     events.reverse()
     while events:
         yield events.pop().kv
@@ -74,11 +87,14 @@ def _chunks(
 
 
 def _bounded(kvs: Iterable[KeyValue | None]) -> Iterator[list[KeyValue]]:
-    """Groups the records of each chunk. None stands for a skipped one, which counts as work too."""
+    """Groups records into chunks.
+
+    None stands for a skipped record. It counts towards the size too, which bounds the time for one chunk.
+    """
     gathered: list[KeyValue] = []
     size = 0
     for kv in kvs:
-        size += 32
+        size += _RECORD_OVERHEAD_BYTES
         if kv is not None:
             gathered.append(kv)
             size += len(kv.key) + len(kv.value)
@@ -91,7 +107,7 @@ def _bounded(kvs: Iterable[KeyValue | None]) -> Iterator[list[KeyValue]]:
 
 
 def _fill(message: pb.KeyValue, kv: KeyValue) -> None:
-    # Field by field, in place: half the cost of a constructor with keywords and a copy.
+    # Setting the fields in place takes half as long as a constructor with keywords, followed by a copy.
     message.key = kv.key
     message.create_revision = kv.create_revision
     message.mod_revision = kv.mod_revision
@@ -102,21 +118,25 @@ def _fill(message: pb.KeyValue, kv: KeyValue) -> None:
 
 
 def restore(chunks: Iterable[bytes], known: KeyIndex[KeyValue] | None = None) -> Machine:
-    """The machine restored from a snapshot's chunks. Raises: ValueError if they make no valid state.
+    """Builds a state machine from a snapshot's chunks. Raises: ValueError if they are not a valid state.
 
-    known: the keys of an older machine, whose unchanged records the new one shares.
+    known: the keys of the state machine that is being replaced. Equal records are reused, to save memory.
     """
     machine = Machine()
     has_head = False
-    # One object for each lease's id.
-    ids: dict[int, int] = {}
+    # Interns the ids of leases, so that all keys of a lease share one int object.
+    lease_ids: dict[int, int] = {}
 
-    def decoded(message: pb.KeyValue) -> KeyValue:
+    def decode_record(message: pb.KeyValue) -> KeyValue:
         created = message.create_revision
         modified = message.mod_revision
         lease = message.lease
-        created = modified if created == modified else created
-        kv = KeyValue(message.key, message.value, created, modified, message.version, ids.get(lease, lease))
+        if created == modified:
+            # Share one int object, to save memory.
+            created = modified
+        kv = KeyValue(
+            message.key, message.value, created, modified, message.version, lease_ids.get(lease, lease)
+        )
         old = known.get(kv.key) if known else None
         return old if old is not None and old == kv else kv
 
@@ -130,10 +150,10 @@ def restore(chunks: Iterable[bytes], known: KeyIndex[KeyValue] | None = None) ->
             machine.compact_revision = head.compact_revision
             for alarm in head.alarms:
                 machine.alarms.activate(decode_alarm(alarm))
-        for each in chunk.leases:
-            lease = ids[each.lease] = each.lease
-            machine.leases[lease] = Lease(lease, each.ttl_seconds, each.remaining_seconds)
-        machine.load(map(decoded, chunk.base), map(decoded, chunk.history))
+        for record in chunk.leases:
+            lease = lease_ids[record.lease] = record.lease
+            machine.leases[lease] = Lease(lease, record.ttl_seconds, record.remaining_seconds)
+        machine.load(map(decode_record, chunk.base), map(decode_record, chunk.history))
     if not has_head:
         raise ValueError("the snapshot has no head")
     machine.attach_leases()
@@ -141,7 +161,7 @@ def restore(chunks: Iterable[bytes], known: KeyIndex[KeyValue] | None = None) ->
 
 
 def state_hash(machine: Machine) -> str:
-    """A digest of the whole state: equal for machines in the same state."""
+    """Returns a digest of the whole state, which is equal for state machines in the same state."""
     digest = blake2b(digest_size=16)
     for chunk in snapshot(machine):
         digest.update(chunk)
