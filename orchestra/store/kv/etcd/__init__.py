@@ -1,11 +1,11 @@
-"""The Store contract on a real etcd cluster (3.4 or newer), and leader election by an etcd lease.
+"""Lets masters keep their data in an external etcd cluster (3.4 or newer) instead of the built-in Raft store.
 
-It knows etcd's v3 API as a client: which requests may be retried, what its errors mean, and that a watch
-stream may break at any time.
+Start with `store.py`, which implements the `Store` protocol as a client of etcd's v3 API. `election.py`
+elects the leading master, `presence.py` tracks the running masters, and `compactor.py` trims etcd's history.
 
-All watches share one stream of all keys. There every revision has an event, so the newest event tells how far
-all watches are. (etcd's own progress notifications may overtake events before 3.4.25 and 3.5.8.) The price:
-the cluster should be Orchestra's alone, or see few other writes.
+All watches of a process share one etcd watch stream of all keys. On that stream every revision has an event,
+so the newest event shows how far every watch has progressed. (etcd's own progress notifications may overtake
+events before 3.4.25 and 3.5.8.) In return, the etcd cluster should serve only Orchestra, or few other writes.
 """
 
 from orchestra.store.kv.etcd.compactor import EtcdCompactor

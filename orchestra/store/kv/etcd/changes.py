@@ -1,4 +1,7 @@
-"""Reads all events of an etcd cluster from a revision on, and resumes when the watch stream breaks."""
+"""Reads the changes of all keys from an external etcd cluster, and resumes when the watch stream breaks.
+
+`watch.py` serves the store's watches from such streams.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
@@ -17,17 +20,18 @@ log = get_logger("store.etcd.watch")
 
 Answer = TypeVar("Answer")
 
-# For opening a stream, until etcd confirms the watch.
+# The timeout for opening a stream, until etcd confirms the watch.
 OPEN_SECONDS: Final = 3.0
 
 
 class ChangeStream:
     """The events of all keys from `next_revision` on, for one reader.
 
-    Resumes without gaps or repeats, at another member if there is one. Cancelling a read loses no event.
-    seen: called with the header of each response.
-    Bound: one response of etcd (about 1.5 MiB of values, and the values that they replaced), and one
-    revision.
+    A broken stream is resumed without gaps or duplicates, at another etcd member if there is one. Cancelling
+    a read loses no event. It buffers at most one response of etcd (about 1.5 MiB of values, plus the values
+    that they replaced) and one incomplete revision.
+
+    on_header: called with the header of each response.
     """
 
     def __init__(
@@ -36,13 +40,16 @@ class ChangeStream:
         self._connection = connection
         self._next = start_revision
         self._seen = seen
+        # The open gRPC call, if any, and the member of the latest call.
         self._call: Call | None = None
         self._endpoint: Endpoint | None = None
+        # The events received so far of a revision that etcd has split over several responses.
         self._part: list[Event] = []
         self._backoff = connection.backoff()
         self._closed = asyncio.Event()
+        # True from a failure until the next success, so that an outage is logged only once.
         self._broken = False
-        # close() or restart() has ended the call.
+        # Whether `close` or `restart` has cancelled the call. Its error is then not a failure of etcd.
         self._is_cut = False
 
     @property
@@ -51,28 +58,31 @@ class ChangeStream:
         return self._next
 
     async def open(self) -> None:
-        """Returns once etcd has confirmed the watch. Raises: as read()."""
+        """Returns once etcd has confirmed the watch. Raises the same errors as `read`."""
         await self._retried(self._opened)
 
     async def read(self) -> Sequence[Event]:
-        """The events of the next revisions, none split; empty once the stream is closed.
+        """Returns all events of the next one or more revisions, or nothing once the stream is closed.
 
-        Raises: Compacted when they are no longer kept; StoreUnavailable when the store is closed.
+        Raises: Compacted if etcd no longer has them; StoreUnavailable if the store is closed.
         """
         return await self._retried(self._receive) or ()
 
     async def _retried(self, step: Callable[[], Awaitable[Answer | None]]) -> Answer | None:
-        """Repeats a step on an open stream until it returns something; opens a new stream when one breaks."""
+        """Repeats a step until its result is truthy, and opens a new stream whenever one breaks.
+
+        Returns None if this stream is closed.
+        """
         while not self._closed.is_set():
             self._connection.check_open()
             try:
                 if self._call is None:
                     await self._open()
-                done = await step()
-                if done:
+                result = await step()
+                if result:
                     self._broken = False
                     self._backoff.reset()
-                    return done
+                    return result
             except (CallError, StoreUnavailable, TimeoutError) as error:
                 if self._is_cut or self._connection.closed:
                     self._drop()
@@ -84,13 +94,14 @@ class ChangeStream:
         return None
 
     async def _opened(self) -> bool:
-        """The step of open(): _retried() has opened the stream."""
+        """The step for `open`. It has nothing to do, because `_retry` opens the stream before each step."""
         return True
 
     async def _open(self) -> None:
         endpoint = self._endpoint = await self._connection.reachable_endpoint()
         self._part = []
         await endpoint.login.ready(endpoint.auth, OPEN_SECONDS)
+        # The generated stub's type describes grpcio's calls, not those of our own RPC layer.
         watch: Any = endpoint.watch.Watch
         call: Call = watch(metadata=endpoint.login.needs_leader)
         self._call = call
@@ -108,21 +119,27 @@ class ChangeStream:
         response = await self._call.read()
         self._check(response)
         assert isinstance(response, rpc.WatchResponse)
-        self._part += [messages.event(each) for each in response.events if each.kv.mod_revision >= self._next]
+        self._part += [
+            messages.event(event) for event in response.events if event.kv.mod_revision >= self._next
+        ]
         if not self._part:
             return ()
-        events, self._part = self._part, []
+        events = self._part
+        self._part = []
         if response.fragment:
-            # The next response may contain more of the last revision.
-            last = events[-1].kv.mod_revision
-            cut = next(at for at, event in enumerate(events) if event.kv.mod_revision == last)
-            events, self._part = events[:cut], events[cut:]
+            # The next response may contain more events of the last revision, so hold those back.
+            last_revision = events[-1].kv.mod_revision
+            split = next(
+                index for index, event in enumerate(events) if event.kv.mod_revision == last_revision
+            )
+            self._part = events[split:]
+            events = events[:split]
         if events:
             self._next = events[-1].kv.mod_revision + 1
         return events
 
     def _check(self, response: object) -> None:
-        """Checks that a response does not end the watch, and notes its header.
+        """Checks that a response does not end the watch, and passes its header to `on_header`.
 
         Raises: Compacted; StoreUnavailable when etcd has ended the watch for another reason.
         """
@@ -139,6 +156,7 @@ class ChangeStream:
         self._seen(response.header)
 
     async def _pause(self, error: Exception) -> None:
+        """After a failure: switches to the next member, and waits for the back-off or for `close`."""
         if self._endpoint is not None:
             self._connection.failed(self._endpoint)
         self._drop()

@@ -1,4 +1,7 @@
-"""Compacts etcd's history, as the leading master: it keeps as much as a member's own store does."""
+"""Compacts the history of an external etcd cluster, as kube-apiserver does.
+
+The leading master runs it. It keeps as much history as the base limits of the built-in store's `Retention`.
+"""
 
 import asyncio
 from collections import deque
@@ -17,32 +20,35 @@ RETRY_MS_MAX: Final = 30_000
 
 
 class CompactionPlanner:
-    """Decides when to compact, from the revisions and bytes that were written since it was made. Pure.
+    """Decides when to compact, from the revisions and bytes written since the planner's creation.
 
-    Bound: remembers a revision for each hundredth of the retained history.
+    It does no I/O, and remembers one revision for each hundredth of the retained history.
     """
 
     def __init__(self, retention: Retention, revision: int) -> None:
         self._retention = retention
+        # The newest revision to which etcd is known to be compacted.
         self._compacted = 0
+        # The newest written revision, and the total size of all values written up to it.
         self._revision = revision
         self._bytes = 0
-        # (revision, value bytes written up to it), ascending.
+        # Samples of (revision, total size of the values written up to it), ascending.
         self._marks: deque[tuple[int, int]] = deque([(revision, 0)])
 
     def wrote(self, revision: int, value_bytes: int) -> None:
-        """Counts value bytes written up to a revision."""
+        """Records that `value_bytes` more were written, and that the store has reached `revision`."""
         self._revision = revision
         self._bytes += value_bytes
-        marked, marked_bytes = self._marks[-1]
-        far = revision - marked >= max(self._retention.revisions // 100, 1)
-        if far or self._bytes - marked_bytes >= self._retention.value_bytes // 100:
+        marked_revision, marked_bytes = self._marks[-1]
+        has_many_revisions = revision - marked_revision >= max(self._retention.revisions // 100, 1)
+        if has_many_revisions or self._bytes - marked_bytes >= self._retention.value_bytes // 100:
             self._marks.append((revision, self._bytes))
 
     def plan(self) -> int | None:
-        """The revision to compact to, None if none is due.
+        """Returns the revision to compact to, or None if no compaction is due.
 
-        Frees a tenth of the revisions or half of the bytes.
+        One is due when the history exceeds the limit on revisions by a tenth, and then shrinks it to the
+        limit. One is also due above the limit on bytes, and then shrinks the history to half of that limit.
         """
         keep = self._retention.revisions
         if self._revision - self._compacted > keep + max(keep // 10, 1):
@@ -61,9 +67,9 @@ class CompactionPlanner:
 
 
 class EtcdCompactor:
-    """Runs on the leading master.
+    """Watches etcd's writes, and compacts when the planner says so.
 
-    A deposed leader that still runs it does no harm: all keep the same history.
+    A former leader that still runs it does no harm, because all masters keep the same amount of history.
     """
 
     def __init__(self, store: EtcdStore, retention: Retention | None = None) -> None:
@@ -77,7 +83,7 @@ class EtcdCompactor:
             try:
                 await self._follow(backoff)
             except Compacted:
-                # By another client, which keeps less history.
+                # Another client has compacted past our watch, so it keeps less history than we do.
                 log.info("another client has compacted etcd")
             except StoreUnavailable as error:
                 log.info("cannot watch etcd, retrying", why=error)

@@ -1,4 +1,7 @@
-"""Channels to the members of an etcd cluster: calls go to one member, and to the next when it fails."""
+"""The gRPC channels to the members of an external etcd cluster, with login, retries and failover.
+
+`EtcdStore` sends all its requests through it. They go to one member, and to the next when that member fails.
+"""
 
 import asyncio
 import random
@@ -28,13 +31,13 @@ if TYPE_CHECKING:
 log = get_logger("store.etcd")
 
 SCHEME: Final = "etcd://"
-# etcd ends connections that ping more often than every 5 s, or without a call.
+# etcd closes connections that ping more often than every 5 s, or that ping while they have no call.
 ETCD_KEEPALIVE: Final = Keepalive(interval_ms=6000, timeout_ms=3000, without_calls=False)
-# The deadline of one attempt at a request that may be repeated.
+# The timeout for one attempt at an idempotent request.
 ATTEMPT_SECONDS: Final = 2.0
 RETRY_MS: Final = 20
 RETRY_MS_MAX: Final = 1000
-# Logins in one call: a change of etcd's users may invalidate the first token at once.
+# The most logins during one request. A change of etcd's users may invalidate a new token immediately.
 LOGINS_MAX: Final = 3
 
 _UNREACHED: Final = (ConnectionRefusedError, TimeoutError)
@@ -43,7 +46,7 @@ Answer = TypeVar("Answer")
 
 
 def addresses_of(target: str) -> tuple[str, ...]:
-    """The members' addresses in etcd://HOST:PORT,HOST:PORT. Raises: UsageError."""
+    """Returns the members' addresses in a URL like etcd://HOST:PORT,HOST:PORT. Raises: UsageError."""
     if not target.startswith(SCHEME):
         raise UsageError(f'"{target}" is not an etcd cluster: give etcd://HOST:PORT,HOST:PORT')
     return tuple(check_address(address.strip()) for address in target.removeprefix(SCHEME).split(","))
@@ -70,7 +73,7 @@ class Endpoint:
 
 
 class Connection:
-    """All members. Calls go to one of them until it fails.
+    """The endpoints of all members of the cluster. Requests go to one of them until it fails.
 
     Needs a running event loop. Raises: UsageError for an invalid address.
     """
@@ -91,7 +94,7 @@ class Connection:
         self.login = Login(access)
         tls = _tls(access)
         self._endpoints = [Endpoint(address, self.login, tls) for address in addresses]
-        # Random, so that masters spread over the members.
+        # The index of the member in use. It starts at random, to spread the masters over the members.
         self._at = self.rng.randrange(len(addresses))
 
     @property
@@ -100,24 +103,24 @@ class Connection:
         return self._endpoints[self._at]
 
     async def reachable_endpoint(self) -> Endpoint:
-        """The member in use; if it is not connected, switches to the first one that answers.
+        """Returns the member in use. If that is not connected, it first switches to the fastest to connect.
 
-        If none answers, it returns the member in use: the next call there fails with the cause.
+        If none connects, it returns the member in use anyway, so that the next call fails with the cause.
         """
         if len(self._endpoints) > 1 and not self.endpoint.channel.is_connected:
-            order = [*self._endpoints[self._at :], *self._endpoints[: self._at]]
-            ways = [endpoint.channel.connected for endpoint in order]
+            candidates = [*self._endpoints[self._at :], *self._endpoints[: self._at]]
+            attempts = [endpoint.channel.connected for endpoint in candidates]
             try:
                 async with asyncio.timeout(ATTEMPT_SECONDS):
-                    first, _ = await first_to_succeed(ways, _UNREACHED)
-                self._at = self._endpoints.index(order[first])
+                    winner, _ = await first_to_succeed(attempts, _UNREACHED)
+                self._at = self._endpoints.index(candidates[winner])
             except _UNREACHED as error:
                 log.debug("no etcd member answers", why=error)
             self.check_open()
         return self.endpoint
 
     def failed(self, endpoint: Endpoint) -> None:
-        """Switches to the next member, unless another call has done so."""
+        """Reports that a member has failed. Switches to the next, unless another call has already done so."""
         if self.endpoint is endpoint:
             self._at = (self._at + 1) % len(self._endpoints)
 
@@ -139,14 +142,19 @@ class Connection:
     ) -> Answer:
         """Sends a request, and retries it at the next member until timeout_seconds have passed.
 
-        send: sends it to a member, with a deadline in seconds. repeatable: whether the request is idempotent;
-        if not, it is retried only if it certainly had no effect. request: for error messages.
-        Raises: Refused, NoSpace, StoreUnavailable; RequestTooLarge also for a response that gRPC refuses.
+        send: sends the request to a member, with a timeout in seconds.
+        repeatable: whether the request is idempotent. If not, it is retried only if it certainly had no
+            effect.
+        request: used only to name a key or lease in error messages.
+
+        Raises: CommandRefused, NoSpace, StoreUnavailable. RequestTooLarge is also raised for a response that
+        exceeds gRPC's limit.
         """
         loop = asyncio.get_running_loop()
         deadline = loop.time() + self.timeout_seconds
         backoff = self.backoff()
-        tried = logins = 0
+        tried = 0
+        logins = 0
         failure: Exception | None = None
         while True:
             self.check_open()
@@ -166,13 +174,15 @@ class Connection:
                     raise store_error(error, endpoint.address, request) from error
                 self.failed(endpoint)
                 tried += 1
-                # Every member once without a pause, then with back-off.
+                # Try every member once without a pause, and then back off.
                 wait = 0.0 if tried < len(self._endpoints) else backoff.next_ms() / 1000
                 too_late = loop.time() + wait >= deadline
-                # The last attempt may have too little time to connect; the one before knows the cause.
+                # The last attempt may time out before it connects. An earlier error then explains more.
                 if failure is None or error.sent or error.code is not Code.DEADLINE_EXCEEDED:
                     failure = store_error(error, endpoint.address, request)
-                if too_late or not (repeatable or not is_logged_in or not_done(error)):
+                # If the login failed, the request itself was never sent.
+                is_safe_to_retry = repeatable or not is_logged_in or not_done(error)
+                if too_late or not is_safe_to_retry:
                     raise failure from error
                 log.debug("retrying", etcd=endpoint.address, why=error.details, wait_seconds=wait)
             await asyncio.sleep(wait)

@@ -1,7 +1,8 @@
-"""Leader election among masters on an etcd cluster: a key with a lease, as in etcd's own elections.
+"""Elects the master that runs the controllers, when the masters use an external etcd cluster.
 
-The master that creates LEADER_KEY leads until the key is deleted, which happens when its lease expires. The
-leader's writes carry the revision that created the key, so that etcd refuses those of a deposed leader.
+As in etcd's own elections, the master that creates LEADER_KEY leads until the key is deleted, which happens
+when its lease expires. That period is its "term". Every write of the leader compares the key's create
+revision (the term's "guards"), so etcd refuses the writes of a former leader.
 """
 
 import asyncio
@@ -27,12 +28,12 @@ TTL_SECONDS: Final = 5
 RESIGN_SECONDS: Final = 1.0
 RETRY_MS: Final = 50
 RETRY_MS_MAX: Final = 1000
-# The leader stops after this part of the lease's time, as etcd's clock may run faster.
+# The leader steps down after this many tenths of the TTL without a renewal, as etcd's clock may run faster.
 _SAFE_TENTHS: Final = 9
 
 
 class EtcdTerm:
-    """A LeaderTerm. revision: the one that created its key."""
+    """One term as leader; implements `LeaderTerm`. `revision` is the create revision of LEADER_KEY."""
 
     __slots__ = ("_over", "guards", "revision")
 
@@ -43,7 +44,7 @@ class EtcdTerm:
 
     @property
     def is_over(self) -> bool:
-        """Whether it may have ended."""
+        """Whether the term may have ended."""
         return self._over.is_set()
 
     def end(self) -> None:
@@ -51,15 +52,17 @@ class EtcdTerm:
         self._over.set()
 
     async def over(self) -> None:
-        """Returns when the term may have ended. The leader has to stop then."""
+        """Waits until the term may have ended. The leader must then stop its controllers."""
         await self._over.wait()
 
 
 class EtcdElection:
-    """A LeaderElection. The master is a candidate while this is open: `async with`, inside that of the store.
+    """Implements `LeaderElection`. The master is a candidate inside `async with`; keep the store open longer.
 
-    name, address: of this master, for the others. ttl_seconds: how long a leader that died holds the key, at
-    least 2. Closing resigns, so that another master leads at once.
+    Closing it resigns, so that another master takes over immediately.
+
+    name, address: this master's name and API address, which the other masters see while it leads.
+    ttl_seconds: how long the key of a dead leader remains; at least 2.
     """
 
     def __init__(
@@ -78,12 +81,17 @@ class EtcdElection:
         self._supervisor = Supervisor("election", rng=store.rng)
         self._backoff = Backoff(RETRY_MS, RETRY_MS_MAX, rng=store.rng)
         self._leader: Leader | None = None
+        # The current term, while this master leads.
         self._term: EtcdTerm | None = None
+        # Set, and then replaced by a new event, at each change of the leader.
         self._changed = asyncio.Event()
         self._won = asyncio.Event()
         self._closed = False
+        # The id of this master's lease, or 0 if it has none.
         self._lease = 0
+        # The monotonic time just before the last successful grant or renewal was requested.
         self._renewed_ns = 0
+        # The revision of this master's latest term, or 0.
         self._led = 0
 
     async def __aenter__(self) -> Self:
@@ -96,7 +104,7 @@ class EtcdElection:
         await self.close()
 
     async def close(self) -> None:
-        """Leaves the election; a leader resigns. Bound: RESIGN_SECONDS."""
+        """Leaves the election. A leader resigns, for which it waits at most RESIGN_SECONDS."""
         self._closed = True
         self._end_term()
         self._won.set()
@@ -157,8 +165,9 @@ class EtcdElection:
                 await asyncio.sleep(wait_ms / 1000)
 
     async def _find_key(self) -> tuple[KeyValue | None, int]:
-        found = await self._store.range(Range(LEADER_KEY))
-        return (found.kvs[0] if found.kvs else None), found.revision
+        """Returns LEADER_KEY if it exists, and etcd's current revision."""
+        result = await self._store.range(Range(LEADER_KEY))
+        return (result.kvs[0] if result.kvs else None), result.revision
 
     async def _create_key(self, revision: int) -> None:
         """Tries to create the key, and leads if that works."""
@@ -172,29 +181,32 @@ class EtcdElection:
         value = {"name": self._me.name, "address": self._me.address, "term": revision}
         absent = Compare(LEADER_KEY, Target.CREATE, Result.EQUAL, 0)
         put = Put(LEADER_KEY, json.dumps(value).encode(), self._lease)
-        # If the answer is lost, the lease of the key tells later whether this master created it.
-        done = await self._store.txn(Txn((absent,), (put,), (Range(LEADER_KEY),)))
-        if done.succeeded:
-            await self._lead(done.revision)
+        # If the response is lost, the key's lease later shows whether this master has created the key.
+        result = await self._store.txn(Txn((absent,), (put,), (Range(LEADER_KEY),)))
+        if result.succeeded:
+            await self._lead(result.revision)
             return
-        seen = done.responses[0]
-        if isinstance(seen, RangeResult) and seen.kvs:
-            self._set_leader(_read(seen.kvs[0]))
+        existing = result.responses[0]
+        if isinstance(existing, RangeResult) and existing.kvs:
+            self._set_leader(_read(existing.kvs[0]))
 
     async def _resume(self, revision: int) -> None:
-        """The key is this master's: either the answer to its creation was lost, or this master ended the term
-        while the lease was still valid. The second is not resumed, as late writes of the ended term would be
-        accepted.
+        """Handles a leader key that has this master's lease, although this master does not lead.
+
+        Either the response to the key's creation was lost, and the term starts now. Or this master has ended
+        the term while the lease was still valid. Then it revokes the lease, because resuming that term would
+        make etcd accept its late writes.
         """
         if revision == self._led:
-            lease, self._lease = self._lease, 0
+            lease = self._lease
+            self._lease = 0
             await self._store.lease_revoke(lease)
         else:
             await self._renew()
             await self._lead(revision)
 
     async def _renew(self) -> None:
-        """Renews the lease. Counts its time from before the request, so that it ends here first.
+        """Renews the lease. Its time counts from before the request, so it ends here before it does in etcd.
 
         Raises: LeaseNotFound, StoreUnavailable.
         """
@@ -237,9 +249,12 @@ class EtcdElection:
             self._set_leader(None)
 
     async def _keep(self) -> None:
-        """Renews the lease; returns when it may have expired by this machine's clock."""
+        """Renews the lease after each third of its TTL. Returns when it may have expired."""
         ttl_ns = self._ttl_seconds * NS_PER_SECOND
-        while (left_ns := self._renewed_ns + ttl_ns * _SAFE_TENTHS // 10 - self._clock.monotonic_ns()) > 0:
+        while True:
+            left_ns = self._renewed_ns + ttl_ns * _SAFE_TENTHS // 10 - self._clock.monotonic_ns()
+            if left_ns <= 0:
+                return
             due_ns = self._renewed_ns + ttl_ns // 3 - self._clock.monotonic_ns()
             if due_ns > 0:
                 await asyncio.sleep(due_ns / NS_PER_SECOND)

@@ -1,6 +1,8 @@
-"""Maps etcd's and gRPC's errors to the Store's, and tells which requests certainly had no effect.
+"""Translates the gRPC errors of an external etcd cluster into the errors of the `Store` protocol.
 
-etcd's errors differ in their text only. Source: etcd 3.4, etcdserver/api/v3rpc/rpctypes/error.go.
+It also classifies them for `connection.py`: whether a retry may succeed, and whether the request certainly
+had no effect. etcd's errors can be told apart only by their text.
+Source: etcd 3.4, etcdserver/api/v3rpc/rpctypes/error.go.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -29,6 +31,7 @@ FUTURE_REVISION = "etcdserver: mvcc: required revision is a future revision"
 LEASE_NOT_FOUND = "etcdserver: requested lease not found"
 LEASE_EXISTS = "etcdserver: lease already exists"
 
+# etcd's message -> a function that builds our error from that message.
 _REFUSALS: Mapping[str, Callable[[str], Refused]] = {
     "etcdserver: key is not provided": lambda _: EmptyKey(),
     "etcdserver: duplicate key given in txn request": lambda _: DuplicateKey(b""),
@@ -37,17 +40,17 @@ _REFUSALS: Mapping[str, Callable[[str], Refused]] = {
     "etcdserver: too large lease TTL": LeaseTtlTooLarge,
     "etcdserver: key not found": lambda _: KeyNotFound(b""),
     "etcdserver: corrupt cluster": lambda _: Corrupt(),
-    # etcd's message has no revision or lease: store_error fills in what the request tells.
+    # etcd's messages lack the revision or lease. `store_error` and `EtcdStore` fill in what they know.
     COMPACTED: lambda _: Compacted(0),
     FUTURE_REVISION: lambda _: FutureRevision(0, 0),
     LEASE_NOT_FOUND: lambda _: LeaseNotFound(0),
     LEASE_EXISTS: lambda _: LeaseExists(0),
 }
 _NO_SPACE = "etcdserver: mvcc: database space exceeded"
-# etcd refuses these before it proposes the request.
+# etcd returns these before it appends the request to its Raft log.
 _NOT_PROPOSED = frozenset({"etcdserver: no leader", "etcdserver: too many requests"})
 _TOO_LARGE = "larger than max"
-# What an operator can do about a connection that cannot be made, by its cause.
+# The start of a connection error's message -> advice for the operator, which is appended to the message.
 _ADVICE: Mapping[str, str] = {
     causes.UNTRUSTED: ": name its authority with --etcd-cafile",
     causes.NO_CERTIFICATE: ": see --etcd-certfile",
@@ -63,7 +66,7 @@ _ACCESS_REFUSED: Mapping[str, str] = {
     "etcdserver: permission denied": "the user may not read and write all keys, which Orchestra needs: "
     "grant that to one of its roles (etcdctl role grant-permission ROLE readwrite --prefix '')",
 }
-# What etcd answers without a quorum, and gRPC when the connection breaks.
+# The status codes that etcd returns without a quorum, and that gRPC returns when the connection breaks.
 _AWAY = frozenset(
     {
         Code.UNAVAILABLE,
@@ -92,11 +95,11 @@ def is_unavailable(error: CallError) -> bool:
 
 
 def store_error(error: CallError, address: str, request: Txn | Range | None = None) -> Exception:
-    """The Store's error for etcd's. request: to name the refused lease or key."""
+    """Returns the Store's error for an error of etcd. `request` is used to name the refused lease or key."""
     details = error.details
-    made = _REFUSALS.get(details)
-    if made is not None:
-        return _named(made(details), request)
+    build_error = _REFUSALS.get(details)
+    if build_error is not None:
+        return _named(build_error(details), request)
     if details == _NO_SPACE:
         return NoSpace(
             f"etcd at {address} has used up its quota: compact and defragment it, then disarm its alarm"
@@ -122,13 +125,13 @@ def cause(error: CallError) -> str:
 
 
 def _misconfigured(error: CallError) -> str:
-    """Why the TLS settings prevent a connection, and what to do; "" for every other cause."""
-    found = next((known for known in _ADVICE if error.details.startswith(known)), None)
-    return "" if error.sent or found is None else error.details + _ADVICE[found]
+    """Returns why the TLS settings prevent a connection, with advice, or "" for any other error."""
+    prefix = next((prefix for prefix in _ADVICE if error.details.startswith(prefix)), None)
+    return "" if error.sent or prefix is None else error.details + _ADVICE[prefix]
 
 
 def _named(refusal: Refused, request: Txn | Range | None) -> Refused:
-    """The refusal with the first lease or key of the request that may have caused it."""
+    """Adds to an error the first lease or key of the request that may have caused it."""
     puts = [op for op in _flat([request] if request is not None else []) if isinstance(op, Put)]
     if isinstance(refusal, LeaseNotFound):
         return LeaseNotFound(next((put.lease for put in puts if put.lease), 0))
@@ -138,7 +141,7 @@ def _named(refusal: Refused, request: Txn | Range | None) -> Refused:
 
 
 def requested_revision(request: Txn | Range) -> int:
-    """The highest revision that a request reads at; 0: the newest."""
+    """The highest revision at which a request reads, or 0 if it reads only the newest."""
     return max((op.revision for op in _flat([request]) if isinstance(op, Range)), default=0)
 
 

@@ -1,6 +1,6 @@
-"""Authenticates an etcd user.
+"""Logs in to an external etcd cluster with a user name and password, and keeps the resulting token.
 
-The token is valid at all members, at each for some minutes after its last use.
+The token is valid at all members of the cluster. Each member expires it a few minutes after its last use.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ _STALE: Final = (
     "etcdserver: revision of auth store is old",
 )
 _NOT_ENABLED: Final = "etcdserver: authentication is not enabled"
-# With this metadata, a member without a leader ends the call instead of leaving it open.
+# With this gRPC metadata, an etcd member without a Raft leader fails the call instead of leaving it open.
 _NEEDS_LEADER: Final[Metadata] = (("hasleader", "true"),)
 
 
@@ -30,28 +30,29 @@ class Login:
     def __init__(self, access: EtcdAccess) -> None:
         self._access = access
         self._token: Metadata = ()
+        # Whether the next call must log in first.
         self._due = bool(access.user)
         self._lock = asyncio.Lock()
 
     @property
     def token(self) -> Metadata:
-        """The metadata that authenticates a call."""
+        """The gRPC metadata that authenticates a call."""
         return self._token
 
     @property
     def needs_leader(self) -> Metadata:
-        """`token`, and the demand that the member has a leader."""
+        """Like `metadata`, but it also makes the call fail if the etcd member has no Raft leader."""
         return _NEEDS_LEADER + self._token
 
     def rejected(self, details: str) -> bool:
-        """Whether this error means that the token is stale; if so, ready() gets a new one."""
+        """Returns whether an error message means that the token is stale, and if so, schedules a login."""
         if not self._access.user or not any(error in details for error in _STALE):
             return False
         self._due = True
         return True
 
-    async def ready(self, stub: "AuthAsyncStub", seconds: float) -> None:
-        """Logs in if a token is needed. Raises: CallError."""
+    async def ready(self, stub: "AuthAsyncStub", timeout_seconds: float) -> None:
+        """Logs in if a new token is needed. Raises: CallError."""
         if not self._due:
             return
         async with self._lock:
@@ -59,7 +60,7 @@ class Login:
                 return
             request = auth.AuthenticateRequest(name=self._access.user, password=self._access.password)
             try:
-                answer = await stub.Authenticate(request, timeout=seconds)
+                answer = await stub.Authenticate(request, timeout=timeout_seconds)
             except CallError as error:
                 if error.details != _NOT_ENABLED:
                     raise

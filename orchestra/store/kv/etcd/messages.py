@@ -1,4 +1,7 @@
-"""Converts the Store's requests to etcd's messages, and etcd's responses to the Store's results."""
+"""Converts between the `Store` protocol's requests and results and the protobuf messages of etcd's v3 API.
+
+`EtcdStore` uses it to talk to an external etcd cluster.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 
@@ -121,7 +124,7 @@ def range_result(message: rpc.RangeResponse) -> RangeResult:
 
 
 def txn_result(message: rpc.TxnResponse) -> TxnResult:
-    """A TxnResult from etcd's response. Nested transactions get its revision: etcd leaves theirs out."""
+    """A TxnResult from etcd's response. etcd omits the revision of nested results; they get the outer one."""
     return _txn_result(message, message.header.revision)
 
 
@@ -136,8 +139,8 @@ def _put_result(message: rpc.PutResponse) -> PutResult:
 
 
 def _delete_result(message: rpc.DeleteRangeResponse) -> DeleteResult:
-    gone: Sequence[KeyValue] = [key_value(before) for before in message.prev_kvs]
-    return DeleteResult(message.header.revision, message.deleted, gone)
+    deleted: Sequence[KeyValue] = [key_value(before) for before in message.prev_kvs]
+    return DeleteResult(message.header.revision, message.deleted, deleted)
 
 
 _RESULTS: Mapping[str, Callable[[rpc.ResponseOp, int], OpResult]] = {

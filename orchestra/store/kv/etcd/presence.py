@@ -1,8 +1,8 @@
-"""Tracks which masters run on an etcd cluster.
+"""Tracks which masters are running, when they share an external etcd cluster.
 
-Each master keeps a key with a lease, which expires when the master dies. Renewing a lease writes nothing.
-The key ends with the master's API address, and its value is the master's name. Masters of a version that
-keeps no images leave the value empty.
+Like kube-apiserver's master leases: each master keeps a key with a lease, which expires when the master dies.
+Renewing a lease creates no revision. The key ends with the master's API address, and its value is the
+master's name. Masters of older versions, which have no image registry, leave the value empty.
 """
 
 import asyncio
@@ -44,11 +44,11 @@ class Presence:
             except LeaseNotFound:
                 self._lease = 0
             except StoreUnavailable as error:
-                log.debug("cannot show that this master runs", why=error)
+                log.debug("cannot publish this master's address", why=error)
             await asyncio.sleep(TTL_SECONDS / 3)
 
     async def follow(self) -> None:
-        """Keeps `masters` current until it is cancelled. While etcd is away, the last list stays."""
+        """Keeps `masters` current until it is cancelled. While etcd is unavailable, the last list stays."""
         while True:
             try:
                 revision = await self.load()
@@ -63,25 +63,26 @@ class Presence:
             await asyncio.sleep(TTL_SECONDS / 3)
 
     async def load(self) -> int:
-        """Reads `masters` anew, and returns the revision of that reading. Raises: StoreUnavailable."""
-        found = await self._store.range(Range(PREFIX, prefix_end(PREFIX)))
+        """Reads `masters` from etcd, and returns the revision of that read. Raises: StoreUnavailable."""
+        result = await self._store.range(Range(PREFIX, prefix_end(PREFIX)))
         self.masters = {}
-        for kv in found.kvs:
+        for kv in result.kvs:
             self._add(kv)
-        return found.revision
+        return result.revision
 
     def _add(self, kv: KeyValue) -> None:
         name = kv.value.decode(errors="replace")
-        if name and (twin := next((at for at, other in self.masters.items() if other == name), "")):
+        other_address = next((address for address, other in self.masters.items() if other == name), "")
+        if name and other_address:
             log.warning(
                 "two masters have the same name: give each a --name of its own",
                 name=name,
-                addresses=f"{twin},{_address(kv)}",
+                addresses=f"{other_address},{_address(kv)}",
             )
         self.masters[_address(kv)] = name
 
     async def leave(self) -> None:
-        """Removes the key. Bound: RESIGN_SECONDS."""
+        """Removes this master's key, for which it waits at most RESIGN_SECONDS."""
         self._has_left = True
         try:
             async with asyncio.timeout(RESIGN_SECONDS):
@@ -91,8 +92,8 @@ class Presence:
 
     async def addresses(self) -> list[str]:
         """Returns the API addresses of all running masters. Raises: StoreUnavailable."""
-        found = await self._store.range(Range(PREFIX, prefix_end(PREFIX), keys_only=True))
-        return [_address(kv) for kv in found.kvs]
+        result = await self._store.range(Range(PREFIX, prefix_end(PREFIX), keys_only=True))
+        return [_address(kv) for kv in result.kvs]
 
 
 def _address(kv: KeyValue) -> str:

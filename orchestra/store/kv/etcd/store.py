@@ -1,4 +1,8 @@
-"""The Store contract on an etcd cluster."""
+"""Implements the key-value `Store` protocol as a client of an external etcd cluster.
+
+A master uses it instead of the built-in Raft store when it is given an etcd://HOST:PORT address.
+`connection.py` handles retries and failover between etcd's members, and `watch.py` serves the watches.
+"""
 
 import asyncio
 import random
@@ -31,23 +35,24 @@ from orchestra.store.mvcc.model import (
 )
 
 TIMEOUT_SECONDS: Final = 5.0
-# Keys of a page: about 1 MiB of average objects, well below gRPC's limit. Fewer where objects are larger.
+# The most keys in one page of a range: about 1 MiB of average objects, which is well below gRPC's limit.
 PAGE_KEYS: Final = 1000
 
 
 class EtcdStore:
-    """A Store on an etcd cluster; make it with `open`. Closing it ends its watches.
+    """A Store on an etcd cluster. Create it with `open`. Closing it ends its watches.
 
-    Every call has a deadline of timeout_seconds; idempotent ones are retried at other members until then.
-    Bound: a range is read in pages of about 1 MiB.
+    Every call has a deadline of `timeout_seconds`. Idempotent calls are retried at other members until then.
     """
 
-    def __init__(self, connection: Connection, revision: int, cluster: int) -> None:
-        """Use open()."""
+    def __init__(self, connection: Connection, revision: int, cluster_id: int) -> None:
+        """Use `open` instead."""
         self._connection = connection
         self._revision = revision
-        self.cluster_id = cluster
+        self.cluster_id = cluster_id
+        # The current page size. It shrinks when a page is too large for gRPC, and slowly grows back.
         self._page_keys = PAGE_KEYS
+        # The newest revision to which etcd is known to be compacted.
         self._compacted_at = 0
         self._watches = EtcdWatches(revision, lambda: self._revision, self._open_stream)
         self._supervisor = Supervisor("etcd", rng=connection.rng)
@@ -125,6 +130,7 @@ class EtcdStore:
         return self._connection.rng
 
     def _seen(self, header: rpc.ResponseHeader) -> None:
+        """Records a response's revision. Raises StoreUnavailable if another cluster has sent it."""
         if header.cluster_id != self.cluster_id:
             raise StoreUnavailable(
                 f"another etcd cluster answers: {header.cluster_id:x}, it was {self.cluster_id:x}. If that "
@@ -138,7 +144,7 @@ class EtcdStore:
         return ChangeStream(self._connection, start_revision, self._seen)
 
     async def range(self, request: Range) -> RangeResult:
-        """Reads a range, in pages of one revision.
+        """Reads a range. A large one is read in several pages, all at the same revision.
 
         Raises: Compacted, FutureRevision, EmptyKey, StoreUnavailable.
         """
@@ -153,8 +159,8 @@ class EtcdStore:
         key = request.key
         revision = request.revision
         while True:
-            left = request.limit - len(kvs) if request.limit else 0
-            page = await self._page(request, left, key, revision)
+            remaining_keys = request.limit - len(kvs) if request.limit else 0
+            page = await self._page(request, remaining_keys, key, revision)
             kvs += map(messages.key_value, page.kvs)
             if first is None:
                 first = page
@@ -162,17 +168,19 @@ class EtcdStore:
                 revision = revision or page.header.revision
             if not page.more or (request.limit and len(kvs) >= request.limit):
                 return RangeResult(first.header.revision, kvs, count, page.more)
+            # Appending a zero byte gives the smallest key after the page's last key.
             key = page.kvs[-1].key + b"\0" if page.kvs else request.range_end
 
-    async def _page(self, request: Range, left: int, key: bytes, revision: int) -> rpc.RangeResponse:
+    async def _page(self, request: Range, max_keys: int, key: bytes, revision: int) -> rpc.RangeResponse:
+        """Reads one page that starts at `key`. A `max_keys` of 0 means no limit but the page size."""
         while True:
-            keys = min(left or self._page_keys, self._page_keys)
+            limit = min(max_keys or self._page_keys, self._page_keys)
             try:
-                page = await self._range(request, keys, key, revision)
+                page = await self._range(request, limit, key, revision)
             except RequestTooLarge:
-                if keys == 1:
+                if limit == 1:
                     raise
-                self._page_keys = max(keys // 4, 1)
+                self._page_keys = max(limit // 4, 1)
                 continue
             if self._page_keys < PAGE_KEYS:
                 self._page_keys = min(self._page_keys + self._page_keys // 8 + 1, PAGE_KEYS)
@@ -300,8 +308,8 @@ class EtcdStore:
         self._watches.compacted(revision)
 
     async def _compacted(self) -> Compacted:
-        """A Compacted error with the compact revision, which etcd's error lacks."""
-        # Only a watch response has it.
+        """Returns a Compacted error with the compact revision, which etcd's own error lacks."""
+        # Only the response to a watch from a compacted revision contains it.
         stream = self._open_stream(1)
         try:
             async with asyncio.timeout(self._connection.timeout_seconds):
@@ -316,9 +324,9 @@ class EtcdStore:
 
 
 def _pageable(request: Range) -> bool:
-    """Whether the keys come in order, so that a page can start where the last one ended.
+    """Whether a request reads a range in key order, so that a page can start where the last one ended.
 
-    Not with filters: for those etcd scans the whole range, so one request is cheaper.
+    Requests with filters are not paged: etcd scans the whole range for each, so one request is cheaper.
     """
     filters = (
         request.min_mod_revision,

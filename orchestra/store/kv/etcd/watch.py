@@ -1,7 +1,8 @@
-"""Watches of an EtcdStore, served from one watch stream of all keys.
+"""The watches of a store on an external etcd cluster, served from one shared etcd stream of all keys.
 
-The newest events are kept in memory, and a WatchHub serves watches from them as on a member. A watch that
-needs older events reads them from etcd on a stream of its own until it has caught up.
+The newest events are kept in memory, and a `WatchHub` serves watches from them, just as it does for the
+built-in store. A watch that needs older events reads them from etcd on its own stream until it has caught up.
+A "bookmark" is a batch without events, which only reports up to which revision nothing has matched.
 """
 
 import asyncio
@@ -24,14 +25,16 @@ log = get_logger("store.etcd.watch")
 # The size of the history in memory; older events are read from etcd.
 RECENT_EVENTS: Final = 4096
 RECENT_VALUE_BYTES: Final = 16 * 1024 * 1024
-# How long the watch stream may be behind the revisions of other responses before it moves to another member.
+# The shared stream moves to another etcd member if it delivers nothing for this long, although the responses
+# to other requests have shown a newer revision.
 STALLED_SECONDS: Final = 2.0
 
+# Opens a stream of all keys that starts at a revision.
 OpenStream = Callable[[int], ChangeStream]
 
 
 class RecentHistory:
-    """The newest events, from `compact_revision` to `revision`, without gaps: a WatchSource for the hub."""
+    """The newest events, from `compact_revision` to `revision` without gaps. Implements `WatchSource`."""
 
     def __init__(self, revision: int) -> None:
         self.revision = revision
@@ -49,7 +52,7 @@ class RecentHistory:
             self._forget(self.history.revision_within(RECENT_VALUE_BYTES // 2))
 
     def _forget(self, revision: int) -> None:
-        # Events at the revision itself lose their prev_kv, so they are not served either.
+        # Compaction removes the prev_kv of the events at `revision` itself, so those are not served either.
         revision = min(revision, self.revision)
         self.history.compact(revision)
         self.compact_revision = max(self.compact_revision, revision + 1)
@@ -62,7 +65,7 @@ class RecentHistory:
             self.compact_revision = revision
 
     def jump(self, revision: int) -> None:
-        """Restarts the empty history at another revision."""
+        """Discards all events, and continues after another revision."""
         self.history = History()
         self.revision = revision
         self.compact_revision = revision + 1
@@ -70,24 +73,31 @@ class RecentHistory:
     def events_since(
         self, revision: int, key: bytes, range_end: bytes = b"", limit: int = 0
     ) -> tuple[list[Event], int | None]:
-        """A range's events from `revision` on, about `limit`, and the revision to continue at (None: end)."""
+        """Returns about `limit` events of a range from `revision` on, and the revision to continue at.
+
+        That revision is None at the end of the history.
+        """
         return self.history.since(revision, key, range_end, limit)
 
 
 class EtcdWatches:
-    """All watches of a store. newest: returns the newest revision in any response from etcd."""
+    """All watches of one EtcdStore, and their shared stream.
+
+    newest_revision: returns the newest revision that any response from etcd has shown.
+    """
 
     def __init__(self, revision: int, newest: Callable[[], int], open_stream: OpenStream) -> None:
         self.recent = RecentHistory(revision)
         self.hub = WatchHub(self.recent)
         self.open_stream = open_stream
         self._newest = newest
+        # Set when a response shows a newer revision, when the shared stream advances, and when it is open.
         self._ahead = asyncio.Event()
         self._moved = asyncio.Event()
         self._ready = asyncio.Event()
         self._stream: ChangeStream | None = None
+        # Ordered sets: the watches that wait for a bookmark, and all watches that are not closed.
         self._awaiting_progress: dict[EtcdWatch, None] = {}
-        self._failure = ""
         self._open: dict[EtcdWatch, None] = {}
 
     def watch(self, key: bytes, range_end: bytes, start_revision: int, prev_kv: bool) -> "EtcdWatch":
@@ -97,7 +107,7 @@ class EtcdWatches:
         return watch
 
     def removed(self, watch: "EtcdWatch") -> None:
-        """A watch was closed."""
+        """Forgets a watch that was closed."""
         self._open.pop(watch, None)
         self._awaiting_progress.pop(watch, None)
 
@@ -108,7 +118,7 @@ class EtcdWatches:
         self._send_progress()
 
     def saw_newer(self) -> None:
-        """Called when a response had a newer revision."""
+        """Tells the watchdog of the shared stream that a response from etcd has shown a newer revision."""
         self._ahead.set()
 
     async def ready(self) -> None:
@@ -126,7 +136,7 @@ class EtcdWatches:
                     self.recent.add(events)
                     self._advance()
             except Compacted as error:
-                # Each watch finds out from etcd whether it missed an event.
+                # Each watch then reads from etcd itself, which reports whether its events were compacted.
                 log.warning("the watch stream fell behind etcd's compaction", oldest=error.compact_revision)
                 self.recent.jump(max(self._newest(), error.compact_revision))
                 self._advance()
@@ -135,7 +145,7 @@ class EtcdWatches:
                 self._stream = None
 
     async def restart_when_stalled(self) -> None:
-        """Restarts the watch stream at another member when it has stalled; until cancelled."""
+        """A watchdog that moves the shared stream to another member when it stalls. Runs until cancelled."""
         while True:
             self._ahead.clear()
             if self._newest() <= self.recent.revision:
@@ -156,9 +166,8 @@ class EtcdWatches:
         self._send_progress()
 
     def _send_progress(self) -> None:
-        for watch in [
-            watch for watch in self._awaiting_progress if watch.wanted_revision <= self.hub.revision
-        ]:
+        due = [watch for watch in self._awaiting_progress if watch.wanted_revision <= self.hub.revision]
+        for watch in due:
             del self._awaiting_progress[watch]
             watch.progress()
 
@@ -174,16 +183,19 @@ class EtcdWatches:
 
 
 class EtcdWatch:
-    """One watch, for one reader. Bound: a position, and one response of etcd while it catches up."""
+    """One watch, for one reader; implements `Watch`. It buffers at most one response of etcd."""
 
     def __init__(self, watches: EtcdWatches, key: bytes, range_end: bytes, start: int, prev_kv: bool) -> None:
         self.key = key
         self.range_end = range_end
         self.prev_kv = prev_kv
+        # The revision that a requested bookmark must reach, or 0 if none is requested.
         self.wanted_revision = 0
         self._watches = watches
         self._hub_watch = watches.hub.watch(key, range_end, start, prev_kv)
+        # The watch's own stream while it catches up, or None while it reads from `_hub_watch`.
         self._stream: ChangeStream | None = None
+        # The revision of the last delivered batch.
         self._delivered = start - 1
         self._closed = False
 
@@ -197,7 +209,7 @@ class EtcdWatch:
             except Compacted:
                 if self._stream is not None:
                     raise
-                # No longer in memory: read it from etcd.
+                # The next events are no longer in memory, so read them from etcd.
                 self._stream = self._watches.open_stream(self._hub_watch.next_revision)
                 continue
             if batch is not None:
@@ -209,6 +221,10 @@ class EtcdWatch:
         return await anext(self._hub_watch)
 
     async def _catch_up(self, stream: ChangeStream) -> WatchBatch | None:
+        """Reads from the watch's own stream, or switches back to the hub once that has the next events.
+
+        Returns None if there is nothing to deliver yet.
+        """
         if stream.next_revision < self._watches.recent.compact_revision:
             changed = await stream.read()
             events = [event for event in changed if in_range(event.kv.key, self.key, self.range_end)]
@@ -234,7 +250,7 @@ class EtcdWatch:
         return self._hub_watch.read_revision if self._stream is None else self._delivered
 
     def request_progress(self) -> None:
-        """Requests a batch soon, a bookmark if there are no events."""
+        """Requests that a batch is delivered soon. It will be a bookmark if there are no events."""
         if not self._closed:
             self._watches.request_progress(self)
 
@@ -245,7 +261,7 @@ class EtcdWatch:
             self._hub_watch.request_progress()
 
     def wake(self) -> None:
-        """Wakes a reader that is catching up: the store may be closed."""
+        """Interrupts a reader that is catching up, so that it notices that the store is closed."""
         if self._stream is not None:
             self._stream.restart()
 
