@@ -149,8 +149,8 @@ class Connection:
 
     It dials all addresses in parallel and uses the first master that answers, until that master fails.
     A call is retried at the next address if it never left this process, or if the master reports that it had
-    no effect (`ApiError.not_done`). A read is also retried if the connection broke. A write that a master may
-    have executed is never sent twice.
+    no effect (`ApiError.had_no_effect`). A read is also retried if the connection broke. A write that a
+    master may have executed is never sent twice.
 
     Once all addresses were tried, retries back off with jitter. They end at the call's deadline or after
     `retry_seconds`. With several masters of which any answers, they go on for at least ELECTION_SECONDS.

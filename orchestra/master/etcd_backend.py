@@ -18,7 +18,7 @@ from orchestra.store.events import Recorder
 from orchestra.store.kv.contract import NotProposed, Store, StoreUnavailable
 from orchestra.store.kv.election import LeaderElection
 from orchestra.store.kv.etcd import EtcdCompactor, EtcdElection, EtcdStore
-from orchestra.store.kv.etcd.presence import Presence
+from orchestra.store.kv.etcd.presence import MasterPresence
 from orchestra.store.mvcc.model import Range
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.guarded_store import as_api_errors
@@ -40,7 +40,12 @@ class EtcdBackend:
     disk_bytes_written = 0
 
     def __init__(
-        self, store: EtcdStore, election: EtcdElection, stack: AsyncExitStack, gate: Gate, presence: Presence
+        self,
+        store: EtcdStore,
+        election: EtcdElection,
+        stack: AsyncExitStack,
+        gate: Gate,
+        presence: MasterPresence,
     ) -> None:
         self.gate = gate
         # The masters form no group that this one could lose touch with.
@@ -127,7 +132,7 @@ async def open_etcd(settings: MasterSettings) -> EtcdBackend:
         # A new cluster stores its keys before its first namespace.
         namespaces = await store.range(Range(NAMESPACE.key("", NAMESPACE_DEFAULT).encode(), count_only=True))
         gate = await open_gate(settings, is_new=not namespaces.count)
-        presence = Presence(store, settings.name)
+        presence = MasterPresence(store, settings.name)
         # The first push must not find the master alone when it is not.
         await presence.load()
         return EtcdBackend(store, election, stack.pop_all(), gate, presence)

@@ -27,7 +27,7 @@ from orchestra.linux.rtnetlink import Link
 from orchestra.master.parts import MasterParts
 from orchestra.master.settings import MasterSettings, host_of, is_wildcard
 from orchestra.store.kv.contract import Compacted, LeaseNotFound, Store, StoreUnavailable
-from orchestra.store.mvcc.model import Compare, Put, Range, RangeResult, Result, Target, Txn
+from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, Put, Range, RangeResult, Txn
 
 log = get_logger("master.virtual-ip")
 
@@ -98,7 +98,7 @@ class VirtualIp:
         granted_at = asyncio.get_running_loop().time()
         lease = await self._store.lease_grant(LEASE_SECONDS)
         unchanged = Compare(
-            self._key, Target.MOD, Result.EQUAL, found.kvs[0].mod_revision if found.kvs else 0
+            self._key, CompareTarget.MOD, CompareResult.EQUAL, found.kvs[0].mod_revision if found.kvs else 0
         )
         # The loser's lease has no key, and expires by itself.
         result = await self._store.txn(Txn([unchanged], [Put(self._key, self._candidate, lease)]))

@@ -6,6 +6,7 @@ from orchestra.pb import etcd_kv_pb2 as kv_pb
 from orchestra.pb import etcd_rpc_pb2 as pb
 from orchestra.store.mvcc.model import (
     Compare,
+    CompareTarget,
     DeleteRange,
     DeleteResult,
     Event,
@@ -17,7 +18,6 @@ from orchestra.store.mvcc.model import (
     PutResult,
     Range,
     RangeResult,
-    Target,
     Txn,
     TxnResult,
 )
@@ -57,7 +57,7 @@ def _compare(compare: Compare) -> pb.Compare:
         target=pb.Compare.CompareTarget.ValueType(compare.target),
         result=pb.Compare.CompareResult.ValueType(compare.result),
     )
-    setattr(made, _UNION[Target(compare.target)], compare.value)
+    setattr(made, _UNION[CompareTarget(compare.target)], compare.value)
     return made
 
 

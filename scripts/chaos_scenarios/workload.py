@@ -5,7 +5,7 @@ import random
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from orchestra.store.mvcc.model import Compare, DeleteRange, Op, Put, Range, Result, Target, Txn
+from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, DeleteRange, Op, Put, Range, Txn
 from scripts.chaos_scenarios.calls import CallLog, Endpoint, NoAnswer
 from scripts.chaos_scenarios.cluster import Cluster
 from scripts.chaos_scenarios.leasing import LeaseHolder
@@ -125,7 +125,7 @@ class Workload:
             success.append(Put(b"chaos/both", f"{client} {number} b".encode()))
         elif dice < 0.45:
             success = [DeleteRange(key, prev_kv=True)]
-        compare = Compare(key, Target.MOD, Result.EQUAL, revision)
+        compare = Compare(key, CompareTarget.MOD, CompareResult.EQUAL, revision)
         failure: list[Op] = [Range(key), Put(b"chaos/lost", f"{client} {number} c".encode())]
         await at.txn(Txn((compare,), tuple(success), tuple(failure if dice < 0.7 else failure[:1])))
 

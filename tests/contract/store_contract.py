@@ -23,6 +23,8 @@ from orchestra.store.mvcc.errors import (
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import (
     Compare,
+    CompareResult,
+    CompareTarget,
     DeleteRange,
     DeleteResult,
     EventType,
@@ -32,8 +34,6 @@ from orchestra.store.mvcc.model import (
     PutResult,
     Range,
     RangeResult,
-    Result,
-    Target,
     Txn,
     TxnResult,
 )
@@ -82,33 +82,36 @@ RANGES = (
 
 
 def absent(key: bytes) -> Compare:
-    return Compare(key, Target.CREATE, Result.EQUAL, 0)
+    return Compare(key, CompareTarget.CREATE, CompareResult.EQUAL, 0)
 
 
 # The key k has been put twice, first at revision base + 1; its value is b"2".
 
 
-COMPARES: tuple[tuple[Target, Result, int | bytes, bool], ...] = (
-    (Target.VERSION, Result.EQUAL, 2, True),
-    (Target.VERSION, Result.GREATER, 2, False),
-    (Target.VERSION, Result.LESS, 3, True),
-    (Target.VERSION, Result.NOT_EQUAL, 3, True),
-    (Target.CREATE, Result.EQUAL, 2, True),
-    (Target.MOD, Result.EQUAL, 3, True),
-    (Target.MOD, Result.GREATER, 3, False),
-    (Target.VALUE, Result.EQUAL, b"2", True),
-    (Target.VALUE, Result.GREATER, b"1", True),
-    (Target.VALUE, Result.NOT_EQUAL, b"2", False),
-    (Target.LEASE, Result.EQUAL, 0, True),
+COMPARES: tuple[tuple[CompareTarget, CompareResult, int | bytes, bool], ...] = (
+    (CompareTarget.VERSION, CompareResult.EQUAL, 2, True),
+    (CompareTarget.VERSION, CompareResult.GREATER, 2, False),
+    (CompareTarget.VERSION, CompareResult.LESS, 3, True),
+    (CompareTarget.VERSION, CompareResult.NOT_EQUAL, 3, True),
+    (CompareTarget.CREATE, CompareResult.EQUAL, 2, True),
+    (CompareTarget.MOD, CompareResult.EQUAL, 3, True),
+    (CompareTarget.MOD, CompareResult.GREATER, 3, False),
+    (CompareTarget.VALUE, CompareResult.EQUAL, b"2", True),
+    (CompareTarget.VALUE, CompareResult.GREATER, b"1", True),
+    (CompareTarget.VALUE, CompareResult.NOT_EQUAL, b"2", False),
+    (CompareTarget.LEASE, CompareResult.EQUAL, 0, True),
 )
 
 
 REFUSED: tuple[tuple[Txn, type[Exception]], ...] = (
     (Txn((), (Put(b"", b""),)), EmptyKey),
     (Txn((), (Range(b""),)), EmptyKey),
-    (Txn((Compare(b"", Target.MOD, Result.EQUAL, 0),)), EmptyKey),
-    (Txn((Compare(b"a", Target.VALUE, Result.GREATER, 1),)), InvalidCompare),
-    (Txn((Compare(b"before", Target.MOD, Result.LESS, b"1"),), (Put(b"a", b""),)), InvalidCompare),
+    (Txn((Compare(b"", CompareTarget.MOD, CompareResult.EQUAL, 0),)), EmptyKey),
+    (Txn((Compare(b"a", CompareTarget.VALUE, CompareResult.GREATER, 1),)), InvalidCompare),
+    (
+        Txn((Compare(b"before", CompareTarget.MOD, CompareResult.LESS, b"1"),), (Put(b"a", b""),)),
+        InvalidCompare,
+    ),
     (Txn((), (Put(b"a", b""), Put(b"a", b""))), DuplicateKey),
     (Txn((), (Put(b"b", b""), DeleteRange(b"a", b"c"))), DuplicateKey),
     (Txn((), (), (Put(b"a", b""), Put(b"a", b""))), DuplicateKey),
@@ -210,12 +213,12 @@ class StoreContract:
 
     @pytest.mark.parametrize(("target", "result", "value", "expected"), COMPARES)
     async def test_compares(
-        self, empty: Store, target: Target, result: Result, value: int | bytes, expected: bool
+        self, empty: Store, target: CompareTarget, result: CompareResult, value: int | bytes, expected: bool
     ) -> None:
         shift = empty.revision - 1
         await put(empty, b"k", b"1")
         await put(empty, b"k", b"2")
-        if target in (Target.CREATE, Target.MOD):
+        if target in (CompareTarget.CREATE, CompareTarget.MOD):
             assert isinstance(value, int)
             value += shift
         done = await do(
@@ -232,13 +235,13 @@ class StoreContract:
         ("compare", "expected"),
         [
             (absent(b"x"), True),
-            (Compare(b"x", Target.VERSION, Result.LESS, 1), True),
-            (Compare(b"x", Target.VALUE, Result.EQUAL, b""), False),
-            (Compare(b"x", Target.VALUE, Result.NOT_EQUAL, b"v"), False),
-            (Compare(b"a", Target.VALUE, Result.EQUAL, b"v", b"c"), True),
-            (Compare(b"a", Target.VALUE, Result.EQUAL, b"v", b"\0"), False),
-            (Compare(b"a", Target.VERSION, Result.EQUAL, 1, b"\0"), True),
-            (Compare(b"x", Target.CREATE, Result.EQUAL, 0, b"\0"), True),
+            (Compare(b"x", CompareTarget.VERSION, CompareResult.LESS, 1), True),
+            (Compare(b"x", CompareTarget.VALUE, CompareResult.EQUAL, b""), False),
+            (Compare(b"x", CompareTarget.VALUE, CompareResult.NOT_EQUAL, b"v"), False),
+            (Compare(b"a", CompareTarget.VALUE, CompareResult.EQUAL, b"v", b"c"), True),
+            (Compare(b"a", CompareTarget.VALUE, CompareResult.EQUAL, b"v", b"\0"), False),
+            (Compare(b"a", CompareTarget.VERSION, CompareResult.EQUAL, 1, b"\0"), True),
+            (Compare(b"x", CompareTarget.CREATE, CompareResult.EQUAL, 0, b"\0"), True),
         ],
     )
     async def test_compares_of_ranges_and_missing_keys(
@@ -455,7 +458,7 @@ class StoreContract:
             while times:
                 found = await get(empty, b"n")
                 assert found is not None
-                unchanged = Compare(b"n", Target.MOD, Result.EQUAL, found.mod_revision)
+                unchanged = Compare(b"n", CompareTarget.MOD, CompareResult.EQUAL, found.mod_revision)
                 more = Put(b"n", b"%d" % (int(found.value) + 1))
                 times -= (await do(empty, more, compare=(unchanged,))).succeeded
 

@@ -29,11 +29,13 @@ from orchestra.store.mvcc.commands import (
     encode,
 )
 from orchestra.store.mvcc.leases import Lease
-from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import (
     AlarmMember,
     AlarmType,
     Compare,
+    CompareResult,
+    CompareTarget,
     DeleteRange,
     DeleteResult,
     Op,
@@ -42,10 +44,8 @@ from orchestra.store.mvcc.model import (
     PutResult,
     Range,
     RangeResult,
-    Result,
     SortOrder,
     SortTarget,
-    Target,
     Txn,
     TxnResult,
 )
@@ -59,7 +59,7 @@ ENDS = (b"", b"", b"", b"\0", b"b", b"c", b"a0", b"a")
 LEASES = (5, 6)
 
 # etcd's errors for the machine's refusals.
-SAID: dict[type[errors.Refused], str] = {
+SAID: dict[type[errors.CommandRefused], str] = {
     errors.EmptyKey: "key is not provided",
     errors.DuplicateKey: "duplicate key given in txn request",
     errors.TooManyOperations: "too many operations in txn request",
@@ -88,7 +88,7 @@ class Pair:
         revision = self.kv.Put(rpc.PutRequest(key=b"a")).header.revision
         self.kv.DeleteRange(rpc.DeleteRangeRequest(key=b"a"))
         self.kv.Compact(rpc.CompactionRequest(revision=revision + 1))
-        self.machine = Machine()
+        self.machine = KvStateMachine()
         self.machine.revision = self.machine.compact_revision = revision + 1
 
     def apply(self, command: Command) -> object:
@@ -177,7 +177,7 @@ def our_answer(ask: Callable[[], object]) -> object:
     """The machine's result, or etcd's error for its refusal."""
     try:
         return ask()
-    except errors.Refused as refused:
+    except errors.CommandRefused as refused:
         return f"etcdserver: {SAID[type(refused)]}"
 
 
@@ -222,11 +222,11 @@ class Chance:
         return Put(self.rng.choice(KEYS), value, lease, self.rng.random() < 0.3, keep_value, keep_lease)
 
     def compare(self, now: int) -> Compare:
-        target = self.rng.choice(list(Target))
+        target = self.rng.choice(list(CompareTarget))
         number = self.rng.choice((0, 1, 2, *LEASES, now, max(now - 4, 0)))
-        value = self.rng.choice((b"", b"1", b"22")) if target == Target.VALUE else number
+        value = self.rng.choice((b"", b"1", b"22")) if target == CompareTarget.VALUE else number
         return Compare(
-            self.rng.choice(KEYS), target, self.rng.choice(list(Result)), value, self.rng.choice(ENDS)
+            self.rng.choice(KEYS), target, self.rng.choice(list(CompareResult)), value, self.rng.choice(ENDS)
         )
 
     def op(self, now: int, depth: int, ends: tuple[bytes, ...]) -> Op:

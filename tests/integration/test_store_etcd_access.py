@@ -164,7 +164,7 @@ async def test_a_write_waits_for_a_slow_login(guarded: EtcdServer) -> None:
     async with await EtcdStore.open(
         [guarded.address], access=ROOT_USER, timeout_seconds=DEADLINE_SECONDS
     ) as store:
-        assert store._connection.login.rejected("etcdserver: invalid auth token")
+        assert store._connection.login.invalidate_if_stale("etcdserver: invalid auth token")
         guarded.process.send_signal(signal.SIGSTOP)
         try:
             writing = asyncio.create_task(store.txn(Txn(success=(Put(b"slow", b"1"),))))
@@ -190,7 +190,7 @@ async def test_a_user_whose_tokens_expire(guarded: EtcdServer) -> None:
         stream = store._open_stream(1)
         assert await stream.read()
         stream.close()
-        assert "forgotten" not in login.token[0][1]
+        assert "forgotten" not in login.metadata[0][1]
         # After a restart the member knows no tokens.
         guarded.kill()
         await until(lambda: not store._connection.endpoint.channel.is_connected)

@@ -15,7 +15,7 @@ from orchestra.pb import core, meta
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.local import LocalStore
 from orchestra.store.mvcc.commands import Command
-from orchestra.store.mvcc.machine import CommandResult, Machine
+from orchestra.store.mvcc.machine import CommandResult, KvStateMachine
 from orchestra.store.objects import ObjectStore
 from tests.integration.clusters import patient_client
 from tests.waiting import DEADLINE_SECONDS
@@ -35,7 +35,7 @@ class Member:
 
     def __init__(self, name: str, log: Log) -> None:
         self.log = log
-        self.machine = Machine()
+        self.machine = KvStateMachine()
         self.store = LocalStore(self.machine, self)
         self.objects = ObjectStore(self.store, clock=SystemClock())
         self.server = ApiServer(self.objects, MasterInfo(name))

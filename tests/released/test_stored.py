@@ -8,7 +8,7 @@ from orchestra.security.access.backup_keys import restored_keys
 from orchestra.security.access.encryption.encrypted_store import SealedStore
 from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.store.kv.memory import MemoryStore
-from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import Range
 from orchestra.store.persistence.backup_archive import store_bytes
 from orchestra.store.persistence.disk import SystemDisk
@@ -19,7 +19,7 @@ from tests.integration.api_master import serving
 from tests.released.stored import KEYS, kinds, lost, objects, printed, released_objects
 
 
-def machine_of(backup: Path) -> Machine:
+def machine_of(backup: Path) -> KvStateMachine:
     """Reads the store of a backup. Since 0.5.0, the pushed images follow it in the same file."""
     disk = SystemDisk()
     return read_machine(read_chunks(disk, backup, None, "", store_bytes(disk, backup)), backup)[1]

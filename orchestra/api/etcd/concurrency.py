@@ -12,18 +12,18 @@ from typing import Final
 from orchestra.aio.rpc.contract import Code
 from orchestra.api.etcd.errors import EtcdError, RpcStatus, status_of
 from orchestra.api.etcd.lease import RandomBits, new_lease_id
-from orchestra.store.kv.contract import Refused, Store, StoreUnavailable
+from orchestra.store.kv.contract import CommandRefused, Store, StoreUnavailable
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import (
     Compare,
+    CompareResult,
+    CompareTarget,
     EventType,
     Op,
     Range,
     RangeResult,
-    Result,
     SortOrder,
     SortTarget,
-    Target,
     Txn,
     TxnResult,
 )
@@ -39,7 +39,7 @@ def as_unknown_errors() -> Iterator[None]:
     """Raises the store's refusals with code UNKNOWN, as etcd does: its services get them through a client."""
     try:
         yield
-    except Refused as error:
+    except CommandRefused as error:
         status = status_of(error)
         assert status is not None
         raise EtcdError(RpcStatus(Code.UNKNOWN, status.text)) from error
@@ -63,7 +63,7 @@ def first_created(prefix: bytes) -> Range:
 
 def created_at(key: bytes, revision: int) -> Compare:
     """Holds if the key was created at this revision (0: if it does not exist)."""
-    return Compare(key, Target.CREATE, Result.EQUAL, revision)
+    return Compare(key, CompareTarget.CREATE, CompareResult.EQUAL, revision)
 
 
 def range_in(result: TxnResult, index: int) -> RangeResult:

@@ -156,6 +156,6 @@ def status_of(error: Exception) -> RpcStatus | None:
         status = STATUSES.get(cls)
         if status is not None:
             return status
-    if isinstance(error, mvcc.Refused):
+    if isinstance(error, mvcc.CommandRefused):
         return RpcStatus(Code.INVALID_ARGUMENT, f"etcdserver: {error}")
     return None

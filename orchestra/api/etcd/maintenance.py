@@ -17,7 +17,7 @@ from orchestra.api.etcd.errors import (
 from orchestra.api.etcd.header import Headers
 from orchestra.pb import etcd_cluster_pb2 as pb
 from orchestra.store.mvcc.commands import AlarmActivate, AlarmDeactivate
-from orchestra.store.mvcc.hashing import KeyspaceHash, hash_later
+from orchestra.store.mvcc.hashing import KeyspaceHash, prepare_hash
 from orchestra.store.mvcc.model import AlarmMember, AlarmType
 
 # The etcd version that this API is compatible with.
@@ -100,7 +100,7 @@ class MaintenanceService:
     async def _hashed(self, revision: int) -> KeyspaceHash:
         machine = self._store.machine
         is_long = len(machine) + len(machine.history) > _HASH_AT_ONCE
-        return await compute_in_thread_if(is_long, hash_later(machine, revision), "hash")
+        return await compute_in_thread_if(is_long, prepare_hash(machine, revision), "hash")
 
     async def snapshot(self, request: pb.SnapshotRequest, context: Context) -> None:
         """Streams a backup, padded to whole pages, and then its SHA-256. Responses have no header, as in

@@ -9,7 +9,7 @@ from typing import Final
 
 from orchestra.aio.rpc.contract import Code
 from orchestra.api.etcd.errors import EtcdError, RpcStatus
-from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import DeleteResult, OpResult, Range, RangeResult, Txn, TxnResult
 
 # What the reads and comparisons of a transaction may cover beside its largest one.
@@ -25,7 +25,7 @@ _TOO_MUCH: Final = RpcStatus(
 )
 
 
-def check_reads(txn: Txn, machine: Machine) -> None:
+def check_reads(txn: Txn, machine: KvStateMachine) -> None:
     """Raises EtcdError if a transaction would read too much, judged by the keys that exist now."""
     reads = [read for read in _reads(txn) if not read.count_only]
     if len(reads) < 2:

@@ -26,14 +26,14 @@ from orchestra.pb import etcd_rpc_pb2 as pb
 from orchestra.store.mvcc.checks import MAX_COMMAND_BYTES, MAX_OPERATIONS
 from orchestra.store.mvcc.model import (
     Compare,
+    CompareResult,
+    CompareTarget,
     DeleteRange,
     Op,
     Put,
     Range,
-    Result,
     SortOrder,
     SortTarget,
-    Target,
     Txn,
 )
 
@@ -46,8 +46,8 @@ M = TypeVar("M", bound=Message)
 
 _ORDERS: Final = tuple(SortOrder)
 _SORT_TARGETS: Final = tuple(SortTarget)
-_TARGETS: Final = tuple(Target)
-_RESULTS: Final = tuple(Result)
+_TARGETS: Final = tuple(CompareTarget)
+_RESULTS: Final = tuple(CompareResult)
 
 
 def decoded(message: type[M], encoded: bytes) -> M:
@@ -167,13 +167,13 @@ def _compare_of(request: pb.Compare) -> Compare:
         raise EtcdError(RpcStatus(EMPTY_KEY.code, "etcdserver: invalid comparison"))
     target = _TARGETS[request.target]
     value: int | bytes
-    if target is Target.MOD:
+    if target is CompareTarget.MOD:
         value = request.mod_revision
-    elif target is Target.CREATE:
+    elif target is CompareTarget.CREATE:
         value = request.create_revision
-    elif target is Target.VERSION:
+    elif target is CompareTarget.VERSION:
         value = request.version
-    elif target is Target.VALUE:
+    elif target is CompareTarget.VALUE:
         value = request.value
     else:
         value = request.lease

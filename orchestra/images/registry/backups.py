@@ -7,17 +7,17 @@ from orchestra.base.errors import OrchestraError
 from orchestra.images.registry.disk import FOLDER, Disk
 from orchestra.store.image_records import BACKUP_ITEM_PREFIX, PREFIX, ImageRecord, record_of
 from orchestra.store.mvcc.keyindex import prefix_end
-from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import Range
 from orchestra.store.persistence.backup_archive import Annex
 
 
-def records_in(store: Machine) -> list[ImageRecord]:
+def records_in(store: KvStateMachine) -> list[ImageRecord]:
     """Returns the records of all tags, manifests and blobs in a backup's store."""
     return [record_of(kv) for kv in store.range(Range(PREFIX, prefix_end(PREFIX))).kvs]
 
 
-def piece_items(data_dir: Path, store: Machine) -> Iterator[tuple[str, bytes, str]]:
+def piece_items(data_dir: Path, store: KvStateMachine) -> Iterator[tuple[str, bytes, str]]:
     """Yields the writes to a backup's annex for each piece that the store has a record of."""
     disk = Disk(data_dir / FOLDER)
     for digest in dict.fromkeys(record.digest for record in records_in(store)):

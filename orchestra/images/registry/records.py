@@ -10,7 +10,16 @@ from orchestra.images.registry.errors import Refusal
 from orchestra.store.image_records import BLOBS, MANIFESTS, REMOVALS_KEY, TAGS, ImageRecord, key_of, record_of
 from orchestra.store.kv.contract import Store
 from orchestra.store.mvcc.keyindex import prefix_end
-from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Op, Put, Range, Result, Target
+from orchestra.store.mvcc.model import (
+    Compare,
+    CompareResult,
+    CompareTarget,
+    DeleteRange,
+    KeyValue,
+    Op,
+    Put,
+    Range,
+)
 from orchestra.store.objects.guarded_store import GuardedStore
 
 # The number of records that one transaction changes. It is below the store's limit on operations.
@@ -33,7 +42,7 @@ def parts_of(repository: str, manifest: Manifest | Index) -> list[tuple[bytes, D
 
 def unwritten_since(prefix: bytes, revision: int) -> Compare:
     """Returns a comparison that holds if no key with the prefix was written after `revision`."""
-    return Compare(prefix, Target.MOD, Result.LESS, revision + 1, prefix_end(prefix))
+    return Compare(prefix, CompareTarget.MOD, CompareResult.LESS, revision + 1, prefix_end(prefix))
 
 
 class Records:
@@ -73,7 +82,7 @@ class Records:
             record = record_of(kv)
             if not record.unused_since:
                 return record
-            unchanged = Compare(key, Target.MOD, Result.EQUAL, kv.mod_revision)
+            unchanged = Compare(key, CompareTarget.MOD, CompareResult.EQUAL, kv.mod_revision)
             await self.store.commit([unchanged], [record._replace(unused_since=0).put()])
         raise Unavailable(_BUSY)
 

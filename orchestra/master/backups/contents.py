@@ -10,7 +10,7 @@ from orchestra.objects.volumes.backups import VOLUMES, saved_as, saved_volume
 from orchestra.pb import storage
 from orchestra.store.image_records import BACKUP_ITEM_PREFIX, TAGS
 from orchestra.store.mvcc.keyindex import prefix_end
-from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import Range, RangeResult
 from orchestra.store.objects.encoding import encode_for_client
 from orchestra.store.persistence.backup_archive import Annex, Item
@@ -65,7 +65,7 @@ def contents_of(file: Path) -> Contents:
     )
 
 
-def _custom_objects(store: Machine) -> dict[str, int]:
+def _custom_objects(store: KvStateMachine) -> dict[str, int]:
     def found(prefix: str) -> RangeResult:
         return store.range(Range(prefix.encode(), prefix_end(prefix.encode()), keys_only=True))
 
@@ -77,7 +77,7 @@ def _custom_objects(store: Machine) -> dict[str, int]:
     return counts
 
 
-def _volume_items(store: Machine) -> set[str]:
+def _volume_items(store: KvStateMachine) -> set[str]:
     prefix = PERSISTENT_VOLUME.prefix.encode()
     stored = store.range(Range(prefix, prefix_end(prefix))).kvs
     found = (storage.PersistentVolume.FromString(encode_for_client(PERSISTENT_VOLUME, kv)) for kv in stored)

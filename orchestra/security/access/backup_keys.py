@@ -9,7 +9,7 @@ from orchestra.security.access.keyring import store_layout
 from orchestra.security.access.keyring.key_file import NAME, load_keys, save_keys
 from orchestra.security.access.keyring.trust import exported
 from orchestra.security.pki.keys import new_key
-from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import Range
 
 _ANOTHER = "name another --key-file"
@@ -48,12 +48,12 @@ def new_keys() -> pb.MasterKeys:
     return pb.MasterKeys(private_key=new_key(), trust=pb.Trust(stage=pb.SECURE))
 
 
-def trust_in(store: Machine) -> pb.Trust | None:
+def trust_in(store: KvStateMachine) -> pb.Trust | None:
     """None for an open cluster's store."""
     return next((pb.Trust.FromString(kv.value) for kv in store.range(Range(store_layout.TRUST)).kvs), None)
 
 
-def restored_keys(store: Machine, path: Path | None) -> pb.MasterKeys | None:
+def restored_keys(store: KvStateMachine, path: Path | None) -> pb.MasterKeys | None:
     """The keys of a master that is restored from a backup; None for an open cluster's.
 
     Raises: OrchestraError unless the file at `path` has the backup's keyring, or a later one.

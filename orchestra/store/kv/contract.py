@@ -11,16 +11,16 @@ from typing import Protocol, Self
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
-from orchestra.store.mvcc.errors import Compacted, FutureRevision, LeaseNotFound, Refused
+from orchestra.store.mvcc.errors import CommandRefused, Compacted, FutureRevision, LeaseNotFound
 from orchestra.store.mvcc.model import Event, Range, RangeResult, Txn, TxnResult
 
 __all__ = [
+    "CommandRefused",
     "Compacted",
     "FutureRevision",
     "LeaseNotFound",
     "NoSpace",
     "NotProposed",
-    "Refused",
     "Store",
     "StoreUnavailable",
     "Watch",
@@ -98,7 +98,7 @@ class Store(Protocol):
     async def txn(self, request: Txn) -> TxnResult:
         """Runs a transaction atomically: one branch of operations, chosen by its comparisons.
 
-        Raises: Refused (LeaseNotFound, DuplicateKey, TooManyOperations, RequestTooLarge, Compacted …),
+        Raises: CommandRefused (LeaseNotFound, DuplicateKey, TooManyOperations, RequestTooLarge, Compacted …),
         StoreUnavailable, NoSpace. After StoreUnavailable the write may still take effect.
         """
         ...

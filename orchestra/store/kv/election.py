@@ -12,12 +12,12 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from orchestra.base.records import dataclass
-from orchestra.store.mvcc.model import Compare, Result, Target
+from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget
 
 # Holds the leader's name and address as JSON. It is outside /registry/, where the API's objects are.
 LEADER_KEY = b"/orchestra/leader"
 # The guards of a master that is not the leader. They never hold, because no version is negative.
-NO_TERM = (Compare(LEADER_KEY, Target.VERSION, Result.LESS, 0),)
+NO_TERM = (Compare(LEADER_KEY, CompareTarget.VERSION, CompareResult.LESS, 0),)
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,10 +18,10 @@ from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.mvcc.commands import LeaseCheckpoint, LeaseExpire, encode
 from orchestra.store.mvcc.errors import LeaseNotFound
 from orchestra.store.mvcc.leases import Lease, LeaseDeadlines
-from orchestra.store.mvcc.machine import CommandResult, Machine
+from orchestra.store.mvcc.machine import CommandResult, KvStateMachine
 
 # The most leases that are expired, or checkpointed, at once.
-EXPIRE_LEASES = 512
+BATCH_LEASES = 512
 # A lease is checkpointed when its record overstates its remaining time by at least this much.
 CHECKPOINT_SECONDS = 60
 _RETRY_MS = 100
@@ -36,7 +36,7 @@ class Lessor:
 
     def __init__(
         self,
-        machine: Machine,
+        machine: KvStateMachine,
         clock: Clock,
         propose: Propose,
         rng: random.Random | None = None,
@@ -64,7 +64,7 @@ class Lessor:
         """Drops the deadline of a lease. Call it after a revocation has been applied."""
         self._deadlines.forget(lease)
 
-    def knows(self, lease: int) -> bool:
+    def has_lease(self, lease: int) -> bool:
         """Whether the lease exists in the state machine."""
         return lease in self._machine.leases
 
@@ -95,7 +95,7 @@ class Lessor:
         Raises: StoreUnavailable. The leases then stay due.
         """
         ended = 0
-        while taken := self._deadlines.take_due(self._clock.monotonic_ns(), EXPIRE_LEASES):
+        while taken := self._deadlines.take_due(self._clock.monotonic_ns(), BATCH_LEASES):
             due = [lease for lease in taken if lease in self._machine.leases]
             for lease in set(taken).difference(due):
                 self._deadlines.forget(lease)
@@ -115,7 +115,7 @@ class Lessor:
         try:
             await self._propose(encode(LeaseExpire(leases)))
         except BaseException:
-            self._deadlines.give_back(leases)
+            self._deadlines.mark_due_again(leases)
             raise
         for lease in leases:
             self._deadlines.forget(lease)
@@ -123,9 +123,9 @@ class Lessor:
     async def checkpoint(self) -> None:
         """Writes the remaining time of leases whose record is off by CHECKPOINT_SECONDS or more."""
         leases = self._deadlines.leases()
-        for at in range(0, len(leases), EXPIRE_LEASES):
+        for start in range(0, len(leases), BATCH_LEASES):
             # Computed for each batch, because leases may be renewed while the previous batch is written.
-            remaining = self._outdated(leases[at : at + EXPIRE_LEASES])
+            remaining = self._outdated(leases[start : start + BATCH_LEASES])
             if not remaining:
                 continue
             added = {lease for lease, _ in remaining} - self._checkpointing
@@ -137,15 +137,15 @@ class Lessor:
     def _outdated(self, leases: Sequence[int]) -> list[tuple[int, int]]:
         """Returns (lease, remaining seconds) for those of the leases that need a checkpoint."""
         now_ns = self._clock.monotonic_ns()
-        found = []
+        outdated = []
         for lease in leases:
             record = self._machine.leases.get(lease)
             if record is None:
                 continue
-            left = self._deadlines.remaining_seconds(lease, now_ns)
-            if record.remaining_seconds - left >= CHECKPOINT_SECONDS:
-                found.append((lease, left))
-        return found
+            seconds_left = self._deadlines.remaining_seconds(lease, now_ns)
+            if record.remaining_seconds - seconds_left >= CHECKPOINT_SECONDS:
+                outdated.append((lease, seconds_left))
+        return outdated
 
     async def run(self) -> None:
         """Expires leases as they run out, until cancelled."""
@@ -153,12 +153,12 @@ class Lessor:
         while True:
             self._changed.clear()
             deadline_ns = self._deadlines.next_deadline_ns()
-            wait = None
+            wait_seconds = None
             if deadline_ns is not None:
-                wait = max(deadline_ns - self._clock.monotonic_ns(), 0) / NS_PER_SECOND
-            if wait != 0:
+                wait_seconds = max(deadline_ns - self._clock.monotonic_ns(), 0) / NS_PER_SECOND
+            if wait_seconds != 0:
                 try:
-                    async with asyncio.timeout(wait):
+                    async with asyncio.timeout(wait_seconds):
                         await self._changed.wait()
                 except TimeoutError:
                     pass

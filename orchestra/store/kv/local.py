@@ -22,11 +22,11 @@ from orchestra.store.mvcc.commands import (
 )
 from orchestra.store.mvcc.errors import EmptyKey
 from orchestra.store.mvcc.leases import Lease
-from orchestra.store.mvcc.machine import CommandResult, Machine
+from orchestra.store.mvcc.machine import CommandResult, KvStateMachine
 from orchestra.store.mvcc.model import Put, Range, RangeResult, Txn, TxnResult
 
 
-class Proposer(Protocol):
+class CommandProposer(Protocol):
     """Appends commands to the Raft log. The one for tests applies them immediately instead."""
 
     def propose(self, command: bytes, decoded: Command | None = None) -> Awaitable[CommandResult]:
@@ -55,7 +55,7 @@ class LocalStore:
     The code that applies commands to the state machine must call `applied()` afterwards.
     """
 
-    def __init__(self, machine: Machine, proposer: Proposer) -> None:
+    def __init__(self, machine: KvStateMachine, proposer: CommandProposer) -> None:
         self._machine = machine
         self._proposer = proposer
         self._watches = WatchHub(machine)
@@ -66,7 +66,7 @@ class LocalStore:
         return self._machine.revision
 
     @property
-    def machine(self) -> Machine:
+    def machine(self) -> KvStateMachine:
         """The state machine, for reading what `Store` does not offer: leases, alarms and hashes."""
         return self._machine
 
@@ -178,7 +178,7 @@ class LocalStore:
         """Notifies the watches that the machine has applied commands."""
         self._watches.advance()
 
-    def replace(self, machine: Machine) -> None:
+    def replace(self, machine: KvStateMachine) -> None:
         """Replaces the machine by a newer one: a snapshot was installed."""
         self._machine = machine
         self._watches.replace(machine)

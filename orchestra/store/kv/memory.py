@@ -1,4 +1,4 @@
-"""An in-memory key-value `Store` without Raft or disk, for tests and for reading a backup.
+"""An in-memory key-value `Store` without Raft or disk, for tests.
 
 Writes are applied immediately, and are lost with the process. The state machine, the watches and the leases
 are the same code that a member of the Raft group runs.
@@ -10,7 +10,7 @@ from orchestra.store.kv.lessor import Lessor
 from orchestra.store.kv.local import LocalStore
 from orchestra.store.mvcc.commands import Command, LeaseGrant, LeaseRevoke, decode, encode
 from orchestra.store.mvcc.leases import Lease
-from orchestra.store.mvcc.machine import CommandResult, Machine
+from orchestra.store.mvcc.machine import CommandResult, KvStateMachine
 from orchestra.store.mvcc.retention import Retention, plan_compaction
 
 
@@ -26,9 +26,9 @@ class MemoryStore(LocalStore):
         *,
         clock: Clock | None = None,
         retention: Retention | None = None,
-        machine: Machine | None = None,
+        machine: KvStateMachine | None = None,
     ) -> None:
-        machine = machine or Machine()
+        machine = machine or KvStateMachine()
         self._log = _ImmediateLog(self, machine, clock or SystemClock(), retention or Retention())
         super().__init__(machine, self._log)
 
@@ -49,7 +49,9 @@ class MemoryStore(LocalStore):
 class _ImmediateLog:
     """A CommandProposer that applies commands immediately, and compacts as the Raft leader would."""
 
-    def __init__(self, store: LocalStore, machine: Machine, clock: Clock, retention: Retention) -> None:
+    def __init__(
+        self, store: LocalStore, machine: KvStateMachine, clock: Clock, retention: Retention
+    ) -> None:
         self.closed = False
         self.leases = Lessor(machine, clock, self.propose)
         self._store = store

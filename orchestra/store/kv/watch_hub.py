@@ -16,7 +16,7 @@ from typing import Protocol, Self
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.store.kv.contract import Compacted, StoreUnavailable, WatchBatch
-from orchestra.store.mvcc.history import History
+from orchestra.store.mvcc.history import EventHistory
 from orchestra.store.mvcc.keyindex import in_range, prefix_end
 from orchestra.store.mvcc.model import Event
 
@@ -41,7 +41,7 @@ class WatchSource(Protocol):
     def compact_revision(self) -> int: ...
 
     @property
-    def history(self) -> History: ...
+    def history(self) -> EventHistory: ...
 
     def events_since(
         self, revision: int, key: bytes, range_end: bytes = b"", limit: int = 0
@@ -136,18 +136,18 @@ class HistoryWatch:
         if self._failure is not None:
             raise StoreUnavailable(self._failure)
         if not self._pending:
-            return self._progress()
+            return self._future_bookmark()
         machine = self._hub.machine
         if self._next < machine.compact_revision:
             raise Compacted(machine.compact_revision)
-        batch, following = self._hub.batch(self._next, self.key, self.range_end, self.prev_kv)
-        self._pending = self._behind = following is not None
+        batch, next_revision = self._hub.batch(self._next, self.key, self.range_end, self.prev_kv)
+        self._pending = self._behind = next_revision is not None
         self._progress_requested = False
         self._delivered = batch.revision
         self._next = batch.revision + 1
         return batch
 
-    def _progress(self) -> WatchBatch | None:
+    def _future_bookmark(self) -> WatchBatch | None:
         """Returns the bookmark that was requested of a watch that starts at a future revision, if any.
 
         Its revision is never before the watch's position. A reader that resumes here may already have read
@@ -241,7 +241,7 @@ class WatchHub:
         self._failure: str | None = None
         # Results of `batch` by its arguments, shared by watches with the same range and position. They are
         # valid while the history's revision is `_batches_revision`.
-        self._batches_at = 0
+        self._batches_revision = 0
         self._batches: dict[tuple[int, bytes, bytes, bool], tuple[WatchBatch, int | None]] = {}
         # The watches of single keys, of prefixes, and of all other ranges. The dicts with None values are
         # ordered sets, so that watches wake in a deterministic order.
@@ -251,7 +251,7 @@ class WatchHub:
         # A prefix's length -> the number of watches of such prefixes.
         self._prefix_lengths: dict[int, int] = {}
         # The cached result of `_common_prefix`, or None after the set of watches has changed.
-        self._common: bytes | None = None
+        self._cached_prefix: bytes | None = None
 
     def __len__(self) -> int:
         return sum(map(len, self._keys.values())) + sum(map(len, self._prefixes.values())) + len(self._ranges)
@@ -268,7 +268,7 @@ class WatchHub:
         watch = HistoryWatch(self, key, range_end, prev_kv, start_revision or self.revision + 1, ready)
         if self._failure is not None:
             watch.fail(self._failure)
-        self._common = None
+        self._cached_prefix = None
         if not range_end:
             self._keys.setdefault(key, {})[watch] = None
         elif range_end == prefix_end(key):
@@ -284,24 +284,24 @@ class WatchHub:
         Until the next write, calls with the same arguments return the same batch from a cache.
         """
         machine = self.machine
-        if self._batches_at != machine.revision or len(self._batches) >= SHARED_BATCHES:
+        if self._batches_revision != machine.revision or len(self._batches) >= SHARED_BATCHES:
             self._batches.clear()
-            self._batches_at = machine.revision
+            self._batches_revision = machine.revision
         cache_key = (start, key, range_end, prev_kv)
         result = self._batches.get(cache_key)
         if result is None:
-            events, following = machine.events_since(start, key, range_end, BATCH_EVENTS)
+            events, next_revision = machine.events_since(start, key, range_end, BATCH_EVENTS)
             if not prev_kv:
                 events = [event if event.prev_kv is None else Event(event.type, event.kv) for event in events]
-            revision = machine.revision if following is None else following - 1
-            result = WatchBatch(revision, events), following
+            revision = machine.revision if next_revision is None else next_revision - 1
+            result = WatchBatch(revision, events), next_revision
             if len(events) <= SHARED_EVENTS:
                 self._batches[cache_key] = result
         return result
 
     def remove(self, watch: HistoryWatch) -> None:
         """Forgets a watch."""
-        self._common = None
+        self._cached_prefix = None
         if not watch.range_end:
             self._drop(self._keys, watch)
         elif watch.range_end == prefix_end(watch.key):
@@ -327,19 +327,19 @@ class WatchHub:
         self.revision = machine.revision
         if machine.compact_revision > since + 1 or self.revision - since > _NOTIFY_REVISIONS_MAX:
             # The events are many, or some are compacted. Each watch reads the history, or raises Compacted.
-            for watch in self._all():
+            for watch in self._all_watches():
                 start = max(since + 1, watch.next_revision)
                 if start <= self.revision:
                     watch.changed(start)
         elif self._keys or self._prefixes or self._ranges:
-            if self._common is None:
-                self._common = self._common_prefix()
-            common = self._common
+            if self._cached_prefix is None:
+                self._cached_prefix = self._common_prefix()
+            common = self._cached_prefix
             for event in machine.history.after(since):
                 if event.kv.key.startswith(common):
                     self._notify(event)
             if self.revision - self._bookmarked >= BOOKMARK_REVISIONS:
-                self._bookmark()
+                self._send_bookmarks()
 
     def _common_prefix(self) -> bytes:
         """The common prefix of all watched keys: one comparison rules out most unwatched events."""
@@ -365,14 +365,14 @@ class WatchHub:
             if in_range(key, watch.key, watch.range_end):
                 watch.changed(revision)
 
-    def _bookmark(self) -> None:
+    def _send_bookmarks(self) -> None:
         """Sends bookmarks to idle watches, so that their readers can resume even after a compaction."""
         self._bookmarked = self.revision
-        for watch in self._all():
+        for watch in self._all_watches():
             if watch.delivered_revision <= self.revision - BOOKMARK_REVISIONS:
                 watch.catch_up(self.revision)
 
-    def _all(self) -> Iterable[HistoryWatch]:
+    def _all_watches(self) -> Iterable[HistoryWatch]:
         for watches in (*self._keys.values(), *self._prefixes.values()):
             yield from watches
         yield from self._ranges
@@ -386,5 +386,5 @@ class WatchHub:
     def fail(self, reason: str) -> None:
         """Ends every watch, also those opened later, with StoreUnavailable."""
         self._failure = reason
-        for watch in self._all():
+        for watch in self._all_watches():
             watch.fail(reason)

@@ -58,15 +58,15 @@ class Alarms:
         if AlarmType.CORRUPT in types and isinstance(command, Txn | Compact | LeaseGrant | LeaseRevoke):
             raise Corrupt
         if AlarmType.NOSPACE in types and (
-            isinstance(command, LeaseGrant) or (isinstance(command, Txn) and _puts(command))
+            isinstance(command, LeaseGrant) or (isinstance(command, Txn) and _has_put(command))
         ):
             raise SpaceExceeded
 
 
-def _puts(txn: Txn) -> bool:
+def _has_put(txn: Txn) -> bool:
     """Whether there is a put in either branch, nested transactions included."""
     return any(
-        isinstance(op, Put) or (isinstance(op, Txn) and _puts(op))
+        isinstance(op, Put) or (isinstance(op, Txn) and _has_put(op))
         for branch in (txn.success, txn.failure)
         for op in branch
     )

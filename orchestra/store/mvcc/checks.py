@@ -17,7 +17,7 @@ from orchestra.store.mvcc.errors import (
     ValueProvided,
 )
 from orchestra.store.mvcc.keyindex import in_range
-from orchestra.store.mvcc.model import Compare, DeleteRange, Op, Put, Range, Target, Txn
+from orchestra.store.mvcc.model import Compare, CompareTarget, DeleteRange, Op, Put, Range, Txn
 
 # The most comparisons in a transaction, and the most operations in each of its branches. A nested transaction
 # may use only what is left after the longest of these three lists in each enclosing transaction.
@@ -97,7 +97,7 @@ def _check_operations(txn: Txn, allowed: int, depth: int) -> None:
 def _check_compare(compare: Compare) -> None:
     if not compare.key:
         raise EmptyKey
-    if isinstance(compare.value, bytes) != (compare.target == Target.VALUE):
+    if isinstance(compare.value, bytes) != (compare.target == CompareTarget.VALUE):
         raise InvalidCompare(
             f"{compare.target.name.lower()} of {compare.key!r} cannot be compared with {compare.value!r}"
         )

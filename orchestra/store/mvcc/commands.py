@@ -24,14 +24,14 @@ from orchestra.store.mvcc.model import (
     AlarmMember,
     AlarmType,
     Compare,
+    CompareResult,
+    CompareTarget,
     DeleteRange,
     Op,
     Put,
     Range,
-    Result,
     SortOrder,
     SortTarget,
-    Target,
     Txn,
 )
 
@@ -92,8 +92,8 @@ Command = (
 )
 
 # The members of each enum by number, which is faster than calling the enum.
-_TARGETS = tuple(Target)
-_RESULTS = tuple(Result)
+_TARGETS = tuple(CompareTarget)
+_RESULTS = tuple(CompareResult)
 _SORT_ORDERS = tuple(SortOrder)
 _SORT_TARGETS = tuple(SortTarget)
 _ALARMS = tuple(AlarmType)
@@ -102,11 +102,11 @@ _range_options = attrgetter(*_RANGE_OPTIONS)
 _DEFAULT_RANGE_OPTIONS = _range_options(Range(b""))
 # Decoded nested transactions up to this size are cached. All writes of one leader contain the same nested
 # transaction, which checks that its term is still current.
-_SHARED_BYTES_MAX = 256
+_CACHED_TXN_BYTES_MAX = 256
 # By result and target: the start of an encoded Compare, which is these two fields and the tag of `key`.
 _COMPARE_HEADS = [
-    [pb.Compare(result=result, target=target).SerializeToString() + b"\x1a" for target in Target]
-    for result in Result
+    [pb.Compare(result=result, target=target).SerializeToString() + b"\x1a" for target in CompareTarget]
+    for result in CompareResult
 ]
 
 
@@ -155,7 +155,7 @@ def _put_prefix(size: int) -> bytes:
     return b"\x0a" + varint(len(txn) + size) + txn
 
 
-def check_known(data: bytes) -> None:
+def check_decodable(data: bytes) -> None:
     """Raises ValueError if this version cannot decode a command. Cheaper than calling `decode`."""
     try:
         message = pb.Command.FromString(data)
@@ -170,7 +170,7 @@ def check_known(data: bytes) -> None:
 
 def _check_txn(txn: pb.Txn) -> None:
     if txn.HasField("puts"):
-        _puts(txn.puts)
+        _decode_puts(txn.puts)
     for ops in (txn.success, txn.failure):
         for op in ops:
             which = op.WhichOneof("op")
@@ -189,7 +189,7 @@ def decode(data: bytes) -> Command:
     which = message.WhichOneof("command")
     match which:
         case "txn":
-            return _txn(message.txn)
+            return _decode_txn(message.txn)
         case "lease_grant":
             return LeaseGrant(message.lease_grant.lease, message.lease_grant.ttl_seconds)
         case "lease_revoke":
@@ -288,15 +288,17 @@ def _put_options(lease: int, prev_kv: bool, ignore_value: bool, ignore_lease: bo
     return put.SerializeToString()
 
 
-def _txn(message: pb.Txn) -> Txn:
+def _decode_txn(message: pb.Txn) -> Txn:
     return Txn(
-        tuple(map(_compare, message.compare[:])),
-        _puts(message.puts) if message.HasField("puts") else tuple(map(_op, message.success[:])),
-        tuple(map(_op, message.failure[:])),
+        tuple(map(_decode_compare, message.compare[:])),
+        _decode_puts(message.puts)
+        if message.HasField("puts")
+        else tuple(map(_decode_op, message.success[:])),
+        tuple(map(_decode_op, message.failure[:])),
     )
 
 
-def _puts(message: pb.Puts) -> Sequence[Put]:
+def _decode_puts(message: pb.Puts) -> Sequence[Put]:
     keys = message.keys
     values = message.values
     leases = message.leases
@@ -305,12 +307,12 @@ def _puts(message: pb.Puts) -> Sequence[Put]:
     return tuple(map(Put, keys, values, leases)) if leases else tuple(map(Put, keys, values))
 
 
-def _compare(message: pb.Compare) -> Compare:
+def _decode_compare(message: pb.Compare) -> Compare:
     value = message.value if message.HasField("value") else message.number
     return Compare(message.key, _TARGETS[message.target], _RESULTS[message.result], value, message.range_end)
 
 
-def _range(message: pb.Range) -> Range:
+def _decode_range(message: pb.Range) -> Range:
     key = message.key
     # The common case: only the key is set.
     if key and len(message.ListFields()) == 1:
@@ -331,23 +333,23 @@ def _range(message: pb.Range) -> Range:
     )
 
 
-def _op(message: pb.Op) -> Op:
+def _decode_op(message: pb.Op) -> Op:
     which = message.WhichOneof("op")
     if which == "put":
         put = message.put
         return Put(put.key, put.value, put.lease, put.prev_kv, put.ignore_value, put.ignore_lease)
     if which == "range":
-        return _range(message.range)
+        return _decode_range(message.range)
     if which == "delete_range":
         delete = message.delete_range
         return DeleteRange(delete.key, delete.range_end, delete.prev_kv)
     if which == "txn":
         nested = message.txn
         data = nested.SerializeToString()
-        return _shared_txn(data) if len(data) <= _SHARED_BYTES_MAX else _txn(nested)
+        return _decode_txn_cached(data) if len(data) <= _CACHED_TXN_BYTES_MAX else _decode_txn(nested)
     raise ValueError("this version does not know the type of an operation")
 
 
 @lru_cache(16)
-def _shared_txn(data: bytes) -> Txn:
-    return _txn(pb.Txn.FromString(data))
+def _decode_txn_cached(data: bytes) -> Txn:
+    return _decode_txn(pb.Txn.FromString(data))

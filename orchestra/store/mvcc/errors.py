@@ -7,11 +7,11 @@ one. Their messages begin with etcd's wording for the same error.
 from orchestra.base.errors import OrchestraError
 
 
-class Refused(OrchestraError):
+class CommandRefused(OrchestraError):
     """The command is refused and has changed nothing."""
 
 
-class Compacted(Refused):
+class Compacted(CommandRefused):
     """The requested revision has been compacted. `compact_revision` is the oldest one that remains."""
 
     def __init__(self, compact_revision: int) -> None:
@@ -19,14 +19,14 @@ class Compacted(Refused):
         self.compact_revision = compact_revision
 
 
-class FutureRevision(Refused):
+class FutureRevision(CommandRefused):
     """The requested revision is newer than the store's."""
 
     def __init__(self, requested: int, revision: int) -> None:
         super().__init__(f"required revision {requested} is a future revision: the newest is {revision}")
 
 
-class LeaseNotFound(Refused):
+class LeaseNotFound(CommandRefused):
     """The lease does not exist, or has expired."""
 
     def __init__(self, lease: int) -> None:
@@ -36,73 +36,73 @@ class LeaseNotFound(Refused):
         self.lease = lease
 
 
-class LeaseExists(Refused):
+class LeaseExists(CommandRefused):
     """The lease id is taken."""
 
     def __init__(self, lease: int) -> None:
         super().__init__(f"lease {lease} already exists")
 
 
-class LeaseTtlTooLarge(Refused):
+class LeaseTtlTooLarge(CommandRefused):
     """The requested time to live exceeds the maximum."""
 
 
-class EmptyKey(Refused):
+class EmptyKey(CommandRefused):
     """The request has an empty key."""
 
     def __init__(self) -> None:
         super().__init__("key is not provided")
 
 
-class KeyNotFound(Refused):
+class KeyNotFound(CommandRefused):
     """A put with ignore_value or ignore_lease needs an existing key."""
 
     def __init__(self, key: bytes) -> None:
         super().__init__(f"key not found: {key!r} has no value or lease to keep")
 
 
-class ValueProvided(Refused):
+class ValueProvided(CommandRefused):
     """A put with ignore_value also has a value."""
 
     def __init__(self, key: bytes) -> None:
         super().__init__(f"value is provided: the put of {key!r} keeps the existing value")
 
 
-class LeaseProvided(Refused):
+class LeaseProvided(CommandRefused):
     """A put with ignore_lease also has a lease."""
 
     def __init__(self, key: bytes) -> None:
         super().__init__(f"lease is provided: the put of {key!r} keeps the existing lease")
 
 
-class SpaceExceeded(Refused):
+class SpaceExceeded(CommandRefused):
     """The NOSPACE alarm is raised: puts and new leases are refused, deletes and compaction are not."""
 
     def __init__(self) -> None:
         super().__init__("database space exceeded: delete or compact, then end the NOSPACE alarm")
 
 
-class Corrupt(Refused):
+class Corrupt(CommandRefused):
     """The CORRUPT alarm is raised: the members' data differs, and all writes are refused."""
 
     def __init__(self) -> None:
         super().__init__("corrupt cluster: replace the members that differ, then end the CORRUPT alarm")
 
 
-class InvalidCompare(Refused):
+class InvalidCompare(CommandRefused):
     """A comparison has a number as the operand for a key's value, or bytes for a numeric property."""
 
 
-class DuplicateKey(Refused):
+class DuplicateKey(CommandRefused):
     """A transaction writes one key twice."""
 
     def __init__(self, key: bytes) -> None:
         super().__init__(f"duplicate key given in txn request: {key!r} would be written twice")
 
 
-class TooManyOperations(Refused):
+class TooManyOperations(CommandRefused):
     """A transaction has too many operations."""
 
 
-class RequestTooLarge(Refused):
+class RequestTooLarge(CommandRefused):
     """A value or a whole command is too large."""

@@ -12,7 +12,7 @@ from struct import Struct
 
 from orchestra.base.records import dataclass
 from orchestra.store.mvcc.errors import Compacted, FutureRevision
-from orchestra.store.mvcc.machine import FIRST_REVISION, Machine
+from orchestra.store.mvcc.machine import FIRST_REVISION, KvStateMachine
 from orchestra.store.mvcc.model import KeyValue
 
 # What is hashed before a key and its value: the key's length, create_revision, mod_revision, version, lease,
@@ -31,12 +31,12 @@ class KeyspaceHash:
     compact_revision: int
 
 
-def hash_kv(machine: Machine, revision: int = 0) -> KeyspaceHash:
+def hash_kv(machine: KvStateMachine, revision: int = 0) -> KeyspaceHash:
     """Hashes the keys at the compact revision and every later change up to `revision` (0: the newest)."""
-    return hash_later(machine, revision)()
+    return prepare_hash(machine, revision)()
 
 
-def hash_later(machine: Machine, revision: int = 0) -> Callable[[], KeyspaceHash]:
+def prepare_hash(machine: KvStateMachine, revision: int = 0) -> Callable[[], KeyspaceHash]:
     """Captures the current state, and returns a function that computes the result of `hash_kv` for it.
 
     The function may be called once, in any thread, while the state machine goes on applying commands.

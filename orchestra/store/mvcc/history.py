@@ -5,7 +5,7 @@ the events after it. Keys that do not change take no space here.
 
     revision 5: put a=1      events [5 put a=1 (previous: none)]
     revision 6: delete a     events [5 put a=1, 6 delete a (previous: a=1)]
-    read a at 5              the first event of a after 5 is that of 6; its previous state is a=1
+    read a index 5              the first event of a after 5 is that of 6; its previous state is a=1
     compact 6                events [6 delete a] without the previous state: 5 can no longer be read
 
 `revision_index.py` indexes the events for such reads.
@@ -20,7 +20,7 @@ from orchestra.store.mvcc.model import Event
 _SCANS_MAX = 16
 
 
-class History:
+class EventHistory:
     """Events in the order of their revisions. It grows until it is compacted (see `retention.py`)."""
 
     __slots__ = ("_events", "_revisions", "value_bytes")
@@ -62,20 +62,20 @@ class History:
         """
         events = self._events
         revisions = self._revisions
-        at = bisect_left(revisions, revision)
-        if at == len(events):
+        index = bisect_left(revisions, revision)
+        if index == len(events):
             return [], None
         if not limit:
-            return self._matching(at, len(events), key, range_end), None
-        found: list[Event] = []
+            return self._matching(index, len(events), key, range_end), None
+        matches: list[Event] = []
         for _ in range(_SCANS_MAX):
             # Scan the next `limit` events, and the rest of the last one's revision.
-            end = bisect_right(revisions, revisions[min(at + limit, len(events)) - 1], at)
-            found += self._matching(at, end, key, range_end)
-            at = end
-            if len(found) >= limit or at == len(events):
+            end = bisect_right(revisions, revisions[min(index + limit, len(events)) - 1], index)
+            matches += self._matching(index, end, key, range_end)
+            index = end
+            if len(matches) >= limit or index == len(events):
                 break
-        return found, revisions[at] if at < len(events) else None
+        return matches, revisions[index] if index < len(events) else None
 
     def _matching(self, start: int, end: int, key: bytes, range_end: bytes) -> list[Event]:
         events = self._events[start:end]
@@ -115,9 +115,9 @@ class History:
         self.value_bytes -= sum([len(event.kv.value) for event in self._events[:cut]])
         del self._events[:cut]
         del self._revisions[:cut]
-        for at in range(bisect_right(self._revisions, revision)):
-            event = self._events[at]
-            self._events[at] = Event(event.type, event.kv)
+        for index in range(bisect_right(self._revisions, revision)):
+            event = self._events[index]
+            self._events[index] = Event(event.type, event.kv)
 
     def copy(self) -> list[Event]:
         """A copy of the events, to read while the history changes."""

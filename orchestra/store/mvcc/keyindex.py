@@ -16,7 +16,7 @@ from typing import Generic, TypeVar
 V = TypeVar("V")
 
 # A leaf is split in two when it has more than twice this many keys.
-_LOAD = 256
+_LEAF_KEYS = 256
 
 
 class KeyIndex(Generic[V]):
@@ -40,8 +40,8 @@ class KeyIndex(Generic[V]):
         """Returns the value of a key, or None."""
         leaf = bisect_right(self._bounds, key) - 1
         keys = self._keys[leaf]
-        at = bisect_right(keys, key) - 1
-        return self._values[leaf][at] if at >= 0 and keys[at] == key else None
+        offset = bisect_right(keys, key) - 1
+        return self._values[leaf][offset] if offset >= 0 and keys[offset] == key else None
 
     def put(self, key: bytes, value: V) -> None:
         """Adds a key, or replaces its value."""
@@ -50,28 +50,28 @@ class KeyIndex(Generic[V]):
             self._unshare(leaf)
         keys = self._keys[leaf]
         values = self._values[leaf]
-        at = bisect_right(keys, key)
-        if at and keys[at - 1] == key:
-            values[at - 1] = value
+        offset = bisect_right(keys, key)
+        if offset and keys[offset - 1] == key:
+            values[offset - 1] = value
             return
-        keys.insert(at, key)
-        values.insert(at, value)
+        keys.insert(offset, key)
+        values.insert(offset, value)
         self._size += 1
-        if len(keys) > 2 * _LOAD:
-            self._bounds.insert(leaf + 1, keys[_LOAD])
-            self._keys[leaf : leaf + 1] = keys[:_LOAD], keys[_LOAD:]
-            self._values[leaf : leaf + 1] = values[:_LOAD], values[_LOAD:]
+        if len(keys) > 2 * _LEAF_KEYS:
+            self._bounds.insert(leaf + 1, keys[_LEAF_KEYS])
+            self._keys[leaf : leaf + 1] = keys[:_LEAF_KEYS], keys[_LEAF_KEYS:]
+            self._values[leaf : leaf + 1] = values[:_LEAF_KEYS], values[_LEAF_KEYS:]
             self._is_shared.insert(leaf, False)
 
     def pop(self, key: bytes) -> V | None:
         """Removes a key and returns its value, or None if there is no such key."""
-        leaf, at = self._place(key)
-        if at == len(self._keys[leaf]) or self._keys[leaf][at] != key:
+        leaf, offset = self._position(key)
+        if offset == len(self._keys[leaf]) or self._keys[leaf][offset] != key:
             return None
         if self._is_shared[leaf]:
             self._unshare(leaf)
-        del self._keys[leaf][at]
-        value = self._values[leaf].pop(at)
+        del self._keys[leaf][offset]
+        value = self._values[leaf].pop(offset)
         self._size -= 1
         if leaf and not self._keys[leaf]:
             del self._bounds[leaf], self._keys[leaf], self._values[leaf], self._is_shared[leaf]
@@ -82,17 +82,17 @@ class KeyIndex(Generic[V]):
         self._values[leaf] = self._values[leaf][:]
         self._is_shared[leaf] = False
 
-    def _place(self, key: bytes) -> tuple[int, int]:
+    def _position(self, key: bytes) -> tuple[int, int]:
         """Returns the position of the first key >= `key`: a leaf, and an offset that may be its length."""
         leaf = bisect_right(self._bounds, key) - 1
         return leaf, bisect_left(self._keys[leaf], key)
 
     def _span(self, key: bytes, range_end: bytes) -> tuple[tuple[int, int], tuple[int, int]]:
         """Returns the positions, as in `_position`, of a range's start and its exclusive end."""
-        start = self._place(key)
+        start = self._position(key)
         if range_end == b"\0":
             return start, (len(self._keys) - 1, len(self._keys[-1]))
-        return start, max(start, self._place(range_end))
+        return start, max(start, self._position(range_end))
 
     def count(self, key: bytes, range_end: bytes) -> int:
         """Returns the number of keys in a range."""

@@ -79,7 +79,7 @@ class LeaseDeadlines:
             due.append(lease)
         return due
 
-    def give_back(self, leases: Iterable[int]) -> None:
+    def mark_due_again(self, leases: Iterable[int]) -> None:
         """Undoes `take_due` for these leases, after the proposal of their expiry has failed."""
         for lease in leases:
             if lease in self._expiring:

@@ -23,11 +23,12 @@ from orchestra.store.mvcc.commands import (
     decode,
 )
 from orchestra.store.mvcc.errors import Compacted, FutureRevision, KeyNotFound, LeaseExists, LeaseNotFound
-from orchestra.store.mvcc.history import History
+from orchestra.store.mvcc.history import EventHistory
 from orchestra.store.mvcc.keyindex import KeyIndex
 from orchestra.store.mvcc.leases import Lease
 from orchestra.store.mvcc.model import (
     Compare,
+    CompareTarget,
     DeleteRange,
     DeleteResult,
     Event,
@@ -39,12 +40,11 @@ from orchestra.store.mvcc.model import (
     PutResult,
     Range,
     RangeResult,
-    Target,
     Txn,
     TxnResult,
 )
-from orchestra.store.mvcc.revision_index import Past
-from orchestra.store.mvcc.selection import answer
+from orchestra.store.mvcc.revision_index import RevisionIndex
+from orchestra.store.mvcc.selection import build_range_result
 
 FIRST_REVISION = 1
 # etcd's rule for the minimum is one and a half election timeouts, rounded up to whole seconds.
@@ -62,7 +62,7 @@ _DELETE = EventType.DELETE
 CommandResult = TxnResult | Lease | AlarmResult | int
 
 
-class Machine:
+class KvStateMachine:
     """The state at `revision`, after the log's entries up to `applied_index`."""
 
     def __init__(self) -> None:
@@ -70,15 +70,15 @@ class Machine:
         self.revision = FIRST_REVISION
         # The oldest revision that can be read or watched from; 0 before any compaction.
         self.compact_revision = 0
-        self.history = History()
+        self.history = EventHistory()
         self.leases: dict[int, Lease] = {}
         self.alarms = Alarms()
         # Events of the current command that are not in the history yet.
-        self._events: list[Event] = []
+        self._pending_events: list[Event] = []
         # The newest version of every existing key.
         self._current: KeyIndex[KeyValue] = KeyIndex()
         # Indexes the events of `history` after `compact_revision`, for reads at older revisions.
-        self._past = Past()
+        self._revision_index = RevisionIndex()
 
     def __len__(self) -> int:
         """The number of keys."""
@@ -135,7 +135,7 @@ class Machine:
 
     def read_txn(self, txn: Txn) -> TxnResult:
         """Executes a transaction without writes. Raises: Compacted, FutureRevision."""
-        return self._execute(txn, iter(self._plan(txn)), self.revision)
+        return self._execute(txn, iter(self._choose_branches(txn)), self.revision)
 
     def events_since(
         self, revision: int, key: bytes, range_end: bytes = b"", limit: int = 0
@@ -165,28 +165,28 @@ class Machine:
         if 0 < revision < self.compact_revision:
             raise Compacted(self.compact_revision)
 
-    def _range(self, request: Range, now: int) -> RangeResult:
+    def _range(self, request: Range, current_revision: int) -> RangeResult:
         """Reads a range. `current_revision` includes the writes so far of a running transaction."""
         key = request.key
         range_end = request.range_end
         revision = request.revision
         kvs: Iterable[KeyValue]
-        is_past = 0 < revision < now
+        is_past = 0 < revision < current_revision
         if is_past:
             # The writes so far of a running transaction must be undone too.
-            self._record()
+            self._flush_events()
         if not range_end:
             found = self._current.get(key)
             if is_past:
-                found = self._past.at(key, revision, found)
+                found = self._revision_index.version_at(key, revision, found)
             kvs, count = ((found,), 1) if found else ((), 0)
         else:
             kvs = self._current.scan(key, range_end)
             count = self._current.count(key, range_end)
             if is_past:
-                kvs = self._past.undone(revision, key, range_end, kvs)
-                count -= self._past.growth(revision, key, range_end)
-        return answer(request, kvs, count, now)
+                kvs = self._revision_index.range_at(revision, key, range_end, kvs)
+                count -= self._revision_index.count_added_since(revision, key, range_end)
+        return build_range_result(request, kvs, count, current_revision)
 
     def keys(self) -> KeyIndex[KeyValue]:
         """Returns a copy-on-write copy of all keys, which later commands do not affect. It is cheap."""
@@ -199,12 +199,12 @@ class Machine:
             op = txn.success[0]
             if type(op) is Put:
                 return self._write_put(op)
-        path = self._plan(txn)
-        main = self.revision + 1
-        result = self._execute(txn, iter(path), main)
-        self._record()
-        if self.history.newest_revision == main:
-            self.revision = main
+        path = self._choose_branches(txn)
+        new_revision = self.revision + 1
+        result = self._execute(txn, iter(path), new_revision)
+        self._flush_events()
+        if self.history.newest_revision == new_revision:
+            self.revision = new_revision
             return result
         # Nothing was written, so the revision stays the same.
         return TxnResult(self.revision, result.succeeded, result.responses)
@@ -212,24 +212,24 @@ class Machine:
     def _write_put(self, put: Put) -> TxnResult:
         """The fast path for a transaction of one put."""
         self._check_put(put)
-        main = self.revision + 1
-        previous = self._put(put, main)
-        self._record()
-        self.revision = main
-        return TxnResult(main, True, [PutResult(main, previous if put.prev_kv else None)])
+        new_revision = self.revision + 1
+        previous = self._put(put, new_revision)
+        self._flush_events()
+        self.revision = new_revision
+        return TxnResult(new_revision, True, [PutResult(new_revision, previous if put.prev_kv else None)])
 
-    def _record(self) -> None:
+    def _flush_events(self) -> None:
         """Moves the current command's events to the history."""
-        events = self._events
+        events = self._pending_events
         for event in events:
-            self._past.add(event)
+            self._revision_index.add(event)
         if len(events) == 1:
             self.history.append(self.revision + 1, events.pop())
         elif events:
             self.history.extend(self.revision + 1, events)
             events.clear()
 
-    def _plan(self, txn: Txn) -> list[bool]:
+    def _choose_branches(self, txn: Txn) -> list[bool]:
         """Returns, for this transaction and each nested one that runs, whether its comparisons hold.
 
         The list is in the order of execution. All comparisons see the state before the transaction. This also
@@ -238,12 +238,12 @@ class Machine:
         """
         path: list[bool] = []
         revisions: list[int] = []
-        self._choose(txn, path, revisions)
+        self._choose_branch(txn, path, revisions)
         for revision in revisions:
             self._check_revision(revision)
         return path
 
-    def _choose(self, txn: Txn, path: list[bool], revisions: list[int]) -> None:
+    def _choose_branch(self, txn: Txn, path: list[bool], revisions: list[int]) -> None:
         """Appends to `path` the branch of each transaction, and to `revisions` that of each read."""
         holds = all(map(self._holds, txn.compare))
         path.append(holds)
@@ -254,7 +254,7 @@ class Machine:
             elif type(op) is Range:
                 revisions.append(op.revision)
             elif type(op) is Txn:
-                self._choose(op, path, revisions)
+                self._choose_branch(op, path, revisions)
 
     def _check_put(self, put: Put) -> None:
         if (put.ignore_value or put.ignore_lease) and self._current.get(put.key) is None:
@@ -272,43 +272,51 @@ class Machine:
             kvs = self._current.scan(compare.key, compare.range_end)
             return all(holds(target(kv), compare.value) for kv in kvs)
         # A missing key has no value to compare, not even with NOT_EQUAL; its revisions and version are 0.
-        return compare.target != Target.VALUE and bool(holds(0, compare.value))
+        return compare.target != CompareTarget.VALUE and bool(holds(0, compare.value))
 
-    def _execute(self, txn: Txn, path: Iterator[bool], main: int) -> TxnResult:
+    def _execute(self, txn: Txn, path: Iterator[bool], new_revision: int) -> TxnResult:
         """Runs the branch that `path` (from `_choose_branches`) selects. Writes get `new_revision`."""
         succeeded = next(path)
         responses: list[OpResult] = []
         # Shared by all puts that return no previous value.
-        plain_result = PutResult(main)
+        plain_result = PutResult(new_revision)
         for op in txn.success if succeeded else txn.failure:
             if type(op) is Put:
-                previous = self._put(op, main)
-                responses.append(PutResult(main, previous) if op.prev_kv and previous else plain_result)
+                previous = self._put(op, new_revision)
+                responses.append(
+                    PutResult(new_revision, previous) if op.prev_kv and previous else plain_result
+                )
             else:
-                responses.append(self._do(op, path, main))
-        return TxnResult(main, succeeded, responses)
+                responses.append(self._execute_op(op, path, new_revision))
+        return TxnResult(new_revision, succeeded, responses)
 
-    def _do(self, op: Op, path: Iterator[bool], main: int) -> OpResult:
+    def _execute_op(self, op: Op, path: Iterator[bool], new_revision: int) -> OpResult:
         if isinstance(op, Range):
-            return self._range(op, self._revision_within(main))
+            return self._range(op, self._visible_revision(new_revision))
         if isinstance(op, DeleteRange):
-            gone = self._delete_range(op.key, op.range_end, main)
-            return DeleteResult(self._revision_within(main), len(gone), gone if op.prev_kv else ())
+            deleted = self._delete_range(op.key, op.range_end, new_revision)
+            return DeleteResult(
+                self._visible_revision(new_revision), len(deleted), deleted if op.prev_kv else ()
+            )
         assert isinstance(op, Txn)
-        result = self._execute(op, path, main)
-        return TxnResult(self._revision_within(main), result.succeeded, result.responses)
+        result = self._execute(op, path, new_revision)
+        return TxnResult(self._visible_revision(new_revision), result.succeeded, result.responses)
 
-    def _revision_within(self, main: int) -> int:
+    def _visible_revision(self, new_revision: int) -> int:
         """The revision of reads within a transaction: the new one once the transaction has written."""
-        return main if self._events or self.history.newest_revision == main else self.revision
+        return (
+            new_revision
+            if self._pending_events or self.history.newest_revision == new_revision
+            else self.revision
+        )
 
-    def _put(self, put: Put, main: int) -> KeyValue | None:
+    def _put(self, put: Put, new_revision: int) -> KeyValue | None:
         key = put.key
         value = put.value
         lease = put.lease
         previous = self._current.get(key)
         if previous is None:
-            kv = KeyValue(key, value, main, main, 1, lease)
+            kv = KeyValue(key, value, new_revision, new_revision, 1, lease)
         else:
             # Share one bytes object among all revisions of a key.
             key = previous.key
@@ -316,27 +324,27 @@ class Machine:
                 value = previous.value
             if put.ignore_lease:
                 lease = previous.lease
-            kv = KeyValue(key, value, previous.create_revision, main, previous.version + 1, lease)
+            kv = KeyValue(key, value, previous.create_revision, new_revision, previous.version + 1, lease)
             if previous.lease and previous.lease != lease:
                 self.leases[previous.lease].keys.discard(key)
         if lease:
             self.leases[lease].keys.add(key)
         self._current.put(key, kv)
-        self._events.append(Event(_PUT, kv, previous))
+        self._pending_events.append(Event(_PUT, kv, previous))
         return previous
 
-    def _delete_range(self, key: bytes, range_end: bytes, main: int) -> list[KeyValue]:
+    def _delete_range(self, key: bytes, range_end: bytes, new_revision: int) -> list[KeyValue]:
         if not range_end:
-            return [self._delete(key, main)] if self._current.get(key) else []
-        return [self._delete(kv.key, main) for kv in tuple(self._current.scan(key, range_end))]
+            return [self._delete(key, new_revision)] if self._current.get(key) else []
+        return [self._delete(kv.key, new_revision) for kv in tuple(self._current.scan(key, range_end))]
 
-    def _delete(self, key: bytes, main: int) -> KeyValue:
-        gone = self._current.pop(key)
-        assert gone is not None
-        if gone.lease:
-            self.leases[gone.lease].keys.discard(key)
-        self._events.append(Event(_DELETE, KeyValue(gone.key, b"", 0, main, 0), gone))
-        return gone
+    def _delete(self, key: bytes, new_revision: int) -> KeyValue:
+        deleted = self._current.pop(key)
+        assert deleted is not None
+        if deleted.lease:
+            self.leases[deleted.lease].keys.discard(key)
+        self._pending_events.append(Event(_DELETE, KeyValue(deleted.key, b"", 0, new_revision, 0), deleted))
+        return deleted
 
     def _grant(self, index: int, command: LeaseGrant) -> Lease:
         check_lease_ttl(command.ttl_seconds)
@@ -361,7 +369,7 @@ class Machine:
         for lease in leases:
             del self.leases[lease]
         if keys:
-            self._record()
+            self._flush_events()
             self.revision += 1
 
     def _compact(self, revision: int) -> None:
@@ -369,7 +377,7 @@ class Machine:
             raise Compacted(self.compact_revision)
         if revision > self.revision:
             raise FutureRevision(revision, self.revision)
-        self._past.drop(self.history.after(self.compact_revision, revision), revision)
+        self._revision_index.drop(self.history.after(self.compact_revision, revision), revision)
         self.compact_revision = revision
         self.history.compact(revision)
 
@@ -380,7 +388,7 @@ class Machine:
         """
         while len(self.history):
             revision = self.history.revision_of(_DISMANTLE_EVENTS)
-            self._past.drop(self.history.after(self.compact_revision, revision), revision)
+            self._revision_index.drop(self.history.after(self.compact_revision, revision), revision)
             self.compact_revision = revision
             self.history.compact(revision + 1)
             yield
@@ -413,7 +421,7 @@ class Machine:
             event = Event(_PUT if kv.version else _DELETE, kv, previous)
             self.history.append(kv.mod_revision, event)
             if kv.mod_revision > self.compact_revision:
-                self._past.add(event)
+                self._revision_index.add(event)
 
     def attach_leases(self) -> None:
         """Rebuilds each lease's set of keys after a snapshot has been loaded. Raises: ValueError."""

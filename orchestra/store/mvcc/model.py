@@ -25,7 +25,7 @@ class KeyValue:
     lease: int = 0
 
 
-class Target(IntEnum):
+class CompareTarget(IntEnum):
     """The property of a key that a comparison checks."""
 
     VERSION = 0
@@ -35,7 +35,7 @@ class Target(IntEnum):
     LEASE = 4
 
 
-class Result(IntEnum):
+class CompareResult(IntEnum):
     """The relation that a comparison demands between the property and its operand."""
 
     EQUAL = 0
@@ -49,8 +49,8 @@ class Compare:
     """A condition of a transaction. A missing key has version, create and mod revision 0."""
 
     key: bytes
-    target: Target
-    result: Result
+    target: CompareTarget
+    result: CompareResult
     # The operand: bytes for the target VALUE, otherwise a number.
     value: int | bytes
     # If set, the condition must hold for every key in the range.

@@ -6,13 +6,13 @@ calls `plan_compaction`, and proposes the resulting command to the log.
 
 from orchestra.base.records import dataclass
 from orchestra.store.mvcc.commands import Compact
-from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import AlarmType
 
 # One compaction frees at most about this many events, which takes a few milliseconds.
 _STEP_EVENTS = 2000
 # Compactions are this many times as large while the history grows faster than they shrink it.
-_HURRY = 8
+_CATCH_UP_FACTOR = 8
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,12 +25,12 @@ class Retention:
 
     revisions: int = 10_000
     value_bytes: int = 64 * 1024 * 1024
-    small_keys: int = 20_000
+    baseline_keys: int = 20_000
     revisions_growth: int = 15
     bytes_growth: int = 3
 
 
-def plan_compaction(machine: Machine, retention: Retention) -> Compact | None:
+def plan_compaction(machine: KvStateMachine, retention: Retention) -> Compact | None:
     """Returns the compaction that is due, if any.
 
     One is due when the history exceeds the limit on revisions by a tenth, and then shrinks it to the limit.
@@ -41,13 +41,13 @@ def plan_compaction(machine: Machine, retention: Retention) -> Compact | None:
         # The state machine refuses compactions during this alarm.
         return None
     history = machine.history
-    growth = max(len(machine) / retention.small_keys, 1)
+    growth = max(len(machine) / retention.baseline_keys, 1)
     revisions = int(retention.revisions * min(growth, retention.revisions_growth))
     value_bytes = int(retention.value_bytes * min(growth, retention.bytes_growth))
-    kept = machine.revision - machine.compact_revision
-    is_outrun = kept > 1.5 * revisions or history.value_bytes > 1.25 * value_bytes
-    step = _STEP_EVENTS * _HURRY if is_outrun else _STEP_EVENTS
-    if kept > revisions + min(max(revisions // 10, 1), _STEP_EVENTS):
+    kept_revisions = machine.revision - machine.compact_revision
+    is_falling_behind = kept_revisions > 1.5 * revisions or history.value_bytes > 1.25 * value_bytes
+    step = _STEP_EVENTS * _CATCH_UP_FACTOR if is_falling_behind else _STEP_EVENTS
+    if kept_revisions > revisions + min(max(revisions // 10, 1), _STEP_EVENTS):
         step_end = max(history.revision_of(step), machine.compact_revision + 1)
         return Compact(min(machine.revision - revisions, step_end))
     if history.value_bytes > value_bytes:

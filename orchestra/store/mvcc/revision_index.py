@@ -14,7 +14,7 @@ from orchestra.store.mvcc.keyindex import KeyIndex
 from orchestra.store.mvcc.model import Event, KeyValue
 
 # The number of keys in a block of `_KeyLog`.
-_BLOCK = 512
+_BLOCK_KEYS = 512
 
 _mod_revision = attrgetter("kv.mod_revision")
 _key = attrgetter("key")
@@ -35,17 +35,17 @@ class _KeyLog:
     def add(self, kv: KeyValue) -> None:
         self._keys.append(kv.key)
         self._revisions.append(kv.mod_revision)
-        if not len(self._keys) % _BLOCK:
-            self._blocks.append(sorted(self._keys[-_BLOCK:]))
+        if not len(self._keys) % _BLOCK_KEYS:
+            self._blocks.append(sorted(self._keys[-_BLOCK_KEYS:]))
 
     def count(self, after: int, key: bytes, range_end: bytes) -> int:
         """Counts the keys of a range that were added after a revision."""
         start = bisect_right(self._revisions, after)
         # The first block that lies wholly after `start`: a division that rounds up.
-        first_block = -(-start // _BLOCK)
+        first_block = -(-start // _BLOCK_KEYS)
         # The keys before that block, and those after the last full block, are checked one by one.
-        tail_start = max(first_block, len(self._blocks)) * _BLOCK
-        unsorted = self._keys[start : first_block * _BLOCK] + self._keys[tail_start:]
+        tail_start = max(first_block, len(self._blocks)) * _BLOCK_KEYS
+        unsorted = self._keys[start : first_block * _BLOCK_KEYS] + self._keys[tail_start:]
         blocks = self._blocks[first_block:]
         # etcd's notation for "all keys from `key` on".
         if range_end == b"\0":
@@ -56,11 +56,11 @@ class _KeyLog:
 
     def drop(self, revision: int) -> None:
         """Drops the full blocks that contain no key after a revision."""
-        count = bisect_right(self._revisions, revision) // _BLOCK
-        del self._keys[: count * _BLOCK], self._revisions[: count * _BLOCK], self._blocks[:count]
+        count = bisect_right(self._revisions, revision) // _BLOCK_KEYS
+        del self._keys[: count * _BLOCK_KEYS], self._revisions[: count * _BLOCK_KEYS], self._blocks[:count]
 
 
-class Past:
+class RevisionIndex:
     """An index of the events since the last compaction, to reconstruct the keys at any revision since."""
 
     __slots__ = ("_by_key", "_created", "_deleted", "_tombstones")
@@ -105,17 +105,17 @@ class Past:
         self._created.drop(revision)
         self._deleted.drop(revision)
 
-    def at(self, key: bytes, revision: int, current: KeyValue | None) -> KeyValue | None:
+    def version_at(self, key: bytes, revision: int, current: KeyValue | None) -> KeyValue | None:
         """Returns a key's version at a revision, or None if it did not exist. `current` is its newest."""
         changes = self._by_key.get(key, ())
         position = bisect_right(changes, revision, key=_mod_revision)
         return changes[position].prev_kv if position < len(changes) else current
 
-    def growth(self, revision: int, key: bytes, range_end: bytes) -> int:
+    def count_added_since(self, revision: int, key: bytes, range_end: bytes) -> int:
         """Returns how many more keys a range has now than at a revision."""
         return self._created.count(revision, key, range_end) - self._deleted.count(revision, key, range_end)
 
-    def undone(
+    def range_at(
         self, revision: int, key: bytes, range_end: bytes, current: Iterable[KeyValue]
     ) -> Iterator[KeyValue]:
         """Yields a range's keys as they were at a revision, ascending. `current` are its keys now."""
@@ -123,7 +123,7 @@ class Past:
             current = merge(current, self._tombstones.scan(key, range_end), key=_key)
         for kv in current:
             if kv.mod_revision > revision:
-                if (old := self.at(kv.key, revision, None)) is not None:
+                if (old := self.version_at(kv.key, revision, None)) is not None:
                     yield old
             elif kv.version:
                 yield kv

@@ -13,7 +13,7 @@ from orchestra.store.mvcc.model import KeyValue, Range, RangeResult, SortOrder, 
 _SORT_KEYS = tuple(map(attrgetter, ("key", "version", "create_revision", "mod_revision", "value")))
 
 
-def answer(request: Range, kvs: Iterable[KeyValue], count: int, revision: int) -> RangeResult:
+def build_range_result(request: Range, kvs: Iterable[KeyValue], count: int, revision: int) -> RangeResult:
     """Returns the result of a request. `kvs` are all keys in its range, ascending; `count` is their number.
 
     Sorting is stable. Without filters and sorting, only the returned keys are read from `kvs`.
@@ -24,19 +24,19 @@ def answer(request: Range, kvs: Iterable[KeyValue], count: int, revision: int) -
     if _has_filters(request):
         kvs = _filtered(request, kvs)
     elif not _needs_sorting(request):
-        taken = list(kvs if limit >= count else islice(kvs, limit))
-        return RangeResult(revision, _apply_keys_only(request, taken), count, limit < count)
+        selected = list(kvs if limit >= count else islice(kvs, limit))
+        return RangeResult(revision, _apply_keys_only(request, selected), count, limit < count)
     elif request.sort_order == SortOrder.NONE:
         # Without a sort order, etcd sorts the first limit + 1 keys only.
         kvs = islice(kvs, limit + 1)
-    taken = list(kvs)
+    selected = list(kvs)
     if _needs_sorting(request):
         descending = request.sort_order == SortOrder.DESCEND
-        taken.sort(key=_SORT_KEYS[request.sort_target], reverse=descending)
-    more = limit < len(taken)
+        selected.sort(key=_SORT_KEYS[request.sort_target], reverse=descending)
+    more = limit < len(selected)
     if more:
-        del taken[limit:]
-    return RangeResult(revision, _apply_keys_only(request, taken), count, more)
+        del selected[limit:]
+    return RangeResult(revision, _apply_keys_only(request, selected), count, more)
 
 
 def _has_filters(request: Range) -> bool:

@@ -21,7 +21,7 @@ from orchestra.pb import store_v1_pb2 as pb
 from orchestra.store.mvcc.commands import decode_alarm
 from orchestra.store.mvcc.keyindex import KeyIndex
 from orchestra.store.mvcc.leases import Lease
-from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import Event, KeyValue
 
 # Small, because a leader encodes all chunks that may be in flight to a follower in one event loop iteration.
@@ -31,7 +31,7 @@ _LEASES_PER_CHUNK = 4096
 _RECORD_OVERHEAD_BYTES = 32
 
 
-def snapshot(machine: Machine) -> Iterator[bytes]:
+def snapshot(machine: KvStateMachine) -> Iterator[bytes]:
     """Returns the chunks of the state at the time of the call. They are encoded lazily.
 
     A chunk exceeds CHUNK_BYTES by at most one record. A chunk may be empty.
@@ -74,36 +74,36 @@ def _chunks(
         for lease, ttl_seconds, remaining_seconds in leases[at : at + _LEASES_PER_CHUNK]:
             chunk.leases.add(lease=lease, ttl_seconds=ttl_seconds, remaining_seconds=remaining_seconds)
         yield chunk.SerializeToString(deterministic=True)
-    for kvs in _bounded(base):
+    for kvs in _group_into_chunks(base):
         chunk = pb.SnapshotChunk()
         for kv in kvs:
             _fill(chunk.base.add(), kv)
         yield chunk.SerializeToString(deterministic=True)
-    for kvs in _bounded(history):
+    for kvs in _group_into_chunks(history):
         chunk = pb.SnapshotChunk()
         for kv in kvs:
             _fill(chunk.history.add(), kv)
         yield chunk.SerializeToString(deterministic=True)
 
 
-def _bounded(kvs: Iterable[KeyValue | None]) -> Iterator[list[KeyValue]]:
+def _group_into_chunks(kvs: Iterable[KeyValue | None]) -> Iterator[list[KeyValue]]:
     """Groups records into chunks.
 
     None stands for a skipped record. It counts towards the size too, which bounds the time for one chunk.
     """
-    gathered: list[KeyValue] = []
+    records: list[KeyValue] = []
     size = 0
     for kv in kvs:
         size += _RECORD_OVERHEAD_BYTES
         if kv is not None:
-            gathered.append(kv)
+            records.append(kv)
             size += len(kv.key) + len(kv.value)
         if size >= CHUNK_BYTES:
-            yield gathered
-            gathered = []
+            yield records
+            records = []
             size = 0
-    if gathered:
-        yield gathered
+    if records:
+        yield records
 
 
 def _fill(message: pb.KeyValue, kv: KeyValue) -> None:
@@ -117,12 +117,12 @@ def _fill(message: pb.KeyValue, kv: KeyValue) -> None:
         message.lease = kv.lease
 
 
-def restore(chunks: Iterable[bytes], known: KeyIndex[KeyValue] | None = None) -> Machine:
+def restore(chunks: Iterable[bytes], known: KeyIndex[KeyValue] | None = None) -> KvStateMachine:
     """Builds a state machine from a snapshot's chunks. Raises: ValueError if they are not a valid state.
 
     known: the keys of the state machine that is being replaced. Equal records are reused, to save memory.
     """
-    machine = Machine()
+    machine = KvStateMachine()
     has_head = False
     # Interns the ids of leases, so that all keys of a lease share one int object.
     lease_ids: dict[int, int] = {}
@@ -160,7 +160,7 @@ def restore(chunks: Iterable[bytes], known: KeyIndex[KeyValue] | None = None) ->
     return machine
 
 
-def state_hash(machine: Machine) -> str:
+def state_hash(machine: KvStateMachine) -> str:
     """Returns a digest of the whole state, which is equal for state machines in the same state."""
     digest = blake2b(digest_size=16)
     for chunk in snapshot(machine):

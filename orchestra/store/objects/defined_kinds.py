@@ -27,7 +27,7 @@ from orchestra.base.log import get_logger
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, Kind
 from orchestra.objects.kinds.registry import Registry
 from orchestra.store.mvcc.keyindex import prefix_end
-from orchestra.store.mvcc.model import Compare, EventType, KeyValue, Range, Result, Target
+from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, EventType, KeyValue, Range
 from orchestra.store.objects.admission.contract import CREATE, DELETE, Request
 from orchestra.store.objects.admission.reviewing import PreconditionsOutdated
 from orchestra.store.objects.encoding import ObjectDecoder, UnreadableObject
@@ -107,7 +107,9 @@ class DefinedKinds:
             raise PreconditionsOutdated
         key = definition_key(request.kind)
         if (state := self._states.get(key)) is not None:
-            request.preconditions[key] = (Compare(key, Target.MOD, Result.EQUAL, state.revision),)
+            request.preconditions[key] = (
+                Compare(key, CompareTarget.MOD, CompareResult.EQUAL, state.revision),
+            )
             if state.is_deleted and request.operation is CREATE:
                 raise request.forbidden("create not allowed while custom resource definition is terminating")
 

@@ -21,11 +21,11 @@ from orchestra.base.errors import (
 )
 from orchestra.base.records import record
 from orchestra.store.kv.contract import (
+    CommandRefused,
     Compacted,
     FutureRevision,
     LeaseNotFound,
     NotProposed,
-    Refused,
     Store,
     StoreUnavailable,
 )
@@ -48,7 +48,7 @@ def _expired(error: Compacted) -> ApiError:
 
 
 # How each error of the key-value store becomes an API error. The first matching class applies. An error with
-# `not_done` guarantees that nothing was written, so that the request is safe to retry.
+# `had_no_effect` guarantees that nothing was written, so that the request is safe to retry.
 _CONVERSIONS: Mapping[type[Exception], Callable[[Any], ApiError]] = {
     Compacted: _expired,
     FutureRevision: lambda error: BadRequest(f"resource version is in the future: {error}"),
@@ -58,7 +58,7 @@ _CONVERSIONS: Mapping[type[Exception], Callable[[Any], ApiError]] = {
     RequestTooLarge: lambda error: TooLarge(f"the object is too large to be stored: {error}"),
     SpaceExceeded: lambda error: Unavailable(f"the store is full: {error}", retry_after_ms=RETRY_AFTER_MS),
     Corrupt: lambda error: Unavailable(f"the store refuses writes: {error}", retry_after_ms=RETRY_AFTER_MS),
-    Refused: lambda error: InternalError(f"the store refused the request: {error}"),
+    CommandRefused: lambda error: InternalError(f"the store refused the request: {error}"),
     StoreUnavailable: lambda error: Unavailable(
         f"the store is unavailable: {error}",
         retry_after_ms=RETRY_AFTER_MS,

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from orchestra.base.errors import Invalid
 from orchestra.base.records import record
 from orchestra.objects.kinds import ApiObject, kind_of
-from orchestra.store.mvcc.model import Compare, KeyValue, Op, Put, Result, Target
+from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, KeyValue, Op, Put
 from orchestra.store.objects.encoding import encode_for_storage
 
 
@@ -57,7 +57,7 @@ class ReservationSet:
     def compare(self) -> list[Compare]:
         """The comparisons that must hold for the write."""
         free = (
-            Compare(reservation.key, Target.MOD, Result.EQUAL, reservation.revision)
+            Compare(reservation.key, CompareTarget.MOD, CompareResult.EQUAL, reservation.revision)
             for reservation in self.acquired
         )
         return [*free, *self.preconditions]
@@ -92,7 +92,7 @@ def rewrite_reservation(obj: ApiObject) -> Reservation:
 
 def unchanged_since_read(obj: ApiObject) -> Compare:
     """Returns a comparison that holds as long as the object has not changed since it was read."""
-    return Compare(_key(obj), Target.MOD, Result.EQUAL, int(obj.metadata.resourceVersion))
+    return Compare(_key(obj), CompareTarget.MOD, CompareResult.EQUAL, int(obj.metadata.resourceVersion))
 
 
 def _key(obj: ApiObject) -> bytes:

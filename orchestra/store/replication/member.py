@@ -20,7 +20,7 @@ from orchestra.base.log import get_logger
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.local import LocalStore
-from orchestra.store.mvcc.machine import CommandResult, Machine
+from orchestra.store.mvcc.machine import CommandResult, KvStateMachine
 from orchestra.store.mvcc.snapshot import snapshot
 from orchestra.store.persistence.disk import Disk, SystemDisk
 from orchestra.store.persistence.errors import StorageError
@@ -233,7 +233,7 @@ class Member:
     # This member and its group.
 
     @property
-    def machine(self) -> Machine:
+    def machine(self) -> KvStateMachine:
         """The store's state machine. Callers must not change it."""
         return self._applier.machine
 

@@ -23,8 +23,8 @@ from orchestra.objects.kinds import (
 from orchestra.store.kv.election import LEADER_KEY
 from orchestra.store.mvcc.commands import Command
 from orchestra.store.mvcc.keyindex import prefix_end
-from orchestra.store.mvcc.machine import Machine
-from orchestra.store.mvcc.model import Event, Range, Target, Txn
+from orchestra.store.mvcc.machine import KvStateMachine
+from orchestra.store.mvcc.model import CompareTarget, Event, Range, Txn
 from tests.simulation.cluster.state import State, Violation, controller_uid, is_deleting, is_evicted, title
 from tests.simulation.group.record import Record
 
@@ -59,7 +59,7 @@ class Committed(Record):
         self.failed: Callable[[Exception], None] = lambda error: None
         self._command: Command | None = None
 
-    def applied(self, machine: Machine, index: int, command: Command | None, outcome: object) -> None:
+    def applied(self, machine: KvStateMachine, index: int, command: Command | None, outcome: object) -> None:
         command = _plain(command)
         self._command = command
         try:
@@ -67,7 +67,7 @@ class Committed(Record):
         except AssertionError as violation:
             self.failed(violation)
 
-    def _happened(self, machine: Machine) -> None:
+    def _happened(self, machine: KvStateMachine) -> None:
         super()._happened(machine)
         guard = _guard(self._command)
         if guard is not None:
@@ -109,7 +109,7 @@ class Committed(Record):
             return False
         return bool(kind.message.FromString(found.value).metadata.uid == obj.metadata.uid)
 
-    def check(self, machine: Machine) -> None:
+    def check(self, machine: KvStateMachine) -> None:
         """Compares a machine with the committed state. Raises: Violation."""
         held = machine.range(Range(REGISTRY, prefix_end(REGISTRY))).kvs
         wanted = self.range(REGISTRY, prefix_end(REGISTRY), self.newest_revision)
@@ -132,7 +132,7 @@ def _guard(command: Command | None) -> int | None:
     if not isinstance(command, Txn):
         return None
     for compare in command.compare:
-        if compare.key == LEADER_KEY and compare.target is Target.MOD:
+        if compare.key == LEADER_KEY and compare.target is CompareTarget.MOD:
             if any(getattr(op, "key", None) == LEADER_KEY for op in command.success):
                 return None
             return int(compare.value)  # type: ignore[arg-type]

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from orchestra.base.errors import ApiError
 from orchestra.store.kv.contract import StoreUnavailable
-from orchestra.store.mvcc.errors import Refused
+from orchestra.store.mvcc.errors import CommandRefused
 from tests.simulation.cluster.masters import SKEW_NS_MAX, Master
 from tests.simulation.cluster.node import Node
 from tests.simulation.cluster.telling import INJECTED
@@ -226,7 +226,7 @@ class Faults:
             return ""
         try:
             await self._world.user.compact(revision)
-        except (Refused, StoreUnavailable, ApiError) as error:
+        except (CommandRefused, StoreUnavailable, ApiError) as error:
             return f"no compaction: {error}"
         return f"compacted to {revision}"
 

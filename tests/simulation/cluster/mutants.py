@@ -23,7 +23,7 @@ from orchestra.control.controllers.node.health import NodeHealth
 from orchestra.control.controllers.node.plans.lifecycle import Disruption
 from orchestra.master.control_plane import ControlPlane
 from orchestra.store.kv.election import LEADER_KEY
-from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import Txn
 from orchestra.store.objects.defined_kinds import DefinedKinds
 from orchestra.store.replication.requests.replicated_log import ReplicatedLog
@@ -37,7 +37,7 @@ def _unguarded(real: Any) -> Any:
 def _guards_ignored(real: Any) -> Any:
     """The store accepts a leader's writes after its term."""
 
-    def write(self: Machine, txn: Txn, *more: Any, **named: Any) -> Any:
+    def write(self: KvStateMachine, txn: Txn, *more: Any, **named: Any) -> Any:
         claims = any(getattr(op, "key", None) == LEADER_KEY for op in txn.success)
         if not claims and any(each.key == LEADER_KEY for each in txn.compare):
             others = tuple(each for each in txn.compare if each.key != LEADER_KEY)
@@ -87,7 +87,7 @@ def _unknown_is_absent(real: Any) -> Any:
 _Patch = tuple[Any, str, Callable[[Any], Any]]
 _MUTANTS: dict[str, tuple[_Patch, ...]] = {
     "controllers write without a guard": ((ControlPlane, "catch_up", _unguarded),),
-    "guards are not looked at": ((Machine, "_write_txn", _guards_ignored),),
+    "guards are not looked at": ((KvStateMachine, "_write_txn", _guards_ignored),),
     "a new leader gives no fresh grace": (
         (NodeHealth, "_awaited_until_ns", lambda real: _no_fresh_grace),
         (health, "disruption_of", lambda real: lambda total, lost: Disruption.NONE),

@@ -6,8 +6,8 @@ from collections.abc import Awaitable
 from typing import TYPE_CHECKING, TypeVar
 
 from orchestra.store.kv.contract import Compacted, LeaseNotFound, Store, StoreUnavailable
-from orchestra.store.mvcc.errors import Refused
-from orchestra.store.mvcc.model import Compare, DeleteRange, Op, Put, Range, Result, Target, Txn
+from orchestra.store.mvcc.errors import CommandRefused
+from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, DeleteRange, Op, Put, Range, Txn
 from tests.simulation.group.watches import Watched
 
 if TYPE_CHECKING:
@@ -72,9 +72,15 @@ class Client:
 
     def _compare_and_swap(self) -> Txn:
         key, newest = self._rng.choice(KEYS), self._store.revision
-        target = self._rng.choice((Target.MOD, Target.VERSION))
-        value = self._rng.randint(0, 3) if target is Target.VERSION else self._rng.randint(newest - 5, newest)
-        compare = Compare(key, target, Result.EQUAL if value < newest - 2 else Result.LESS, max(value, 0))
+        target = self._rng.choice((CompareTarget.MOD, CompareTarget.VERSION))
+        value = (
+            self._rng.randint(0, 3)
+            if target is CompareTarget.VERSION
+            else self._rng.randint(newest - 5, newest)
+        )
+        compare = Compare(
+            key, target, CompareResult.EQUAL if value < newest - 2 else CompareResult.LESS, max(value, 0)
+        )
         kept: tuple[Op, ...] = (Range(key),) if self._rng.random() < 0.5 else ()
         return Txn((compare,), (Put(key, self._value()),), kept)
 
@@ -105,7 +111,7 @@ class Client:
                 call.result = await self._bounded(self._store.range(request))
             call.returned = world.timeline.now
             world.answered += 1
-        except Refused as refusal:
+        except CommandRefused as refusal:
             call.returned, call.refused = world.timeline.now, str(refusal)
             call.void = True
         except (StoreUnavailable, TimeoutError) as error:
@@ -115,7 +121,7 @@ class Client:
         newest = self._store.revision
         try:
             await self._bounded(self._store.compact(max(newest - self._rng.randint(5, 60), 1)))
-        except (Refused, StoreUnavailable, TimeoutError):
+        except (CommandRefused, StoreUnavailable, TimeoutError):
             return
 
     async def _lease(self) -> None:

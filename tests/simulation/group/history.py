@@ -12,6 +12,7 @@ from operator import eq, gt, lt, ne
 
 from orchestra.store.mvcc.model import (
     Compare,
+    CompareTarget,
     DeleteRange,
     DeleteResult,
     KeyValue,
@@ -21,7 +22,6 @@ from orchestra.store.mvcc.model import (
     PutResult,
     Range,
     RangeResult,
-    Target,
     Txn,
     TxnResult,
 )
@@ -178,7 +178,7 @@ def _check_op(call: Call, op: Op, response: OpResult, record: Record, revision: 
 def _holds(compare: Compare, record: Record, revision: int) -> bool:
     found = record.at(compare.key, revision)
     if found is None:
-        return compare.target != Target.VALUE and bool(_HOLDS[compare.result](0, compare.value))
+        return compare.target != CompareTarget.VALUE and bool(_HOLDS[compare.result](0, compare.value))
     value = (found.version, found.create_revision, found.mod_revision, found.value, found.lease)[
         compare.target
     ]

@@ -10,10 +10,10 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 
 from orchestra.store.mvcc.commands import Command, Compact, LeaseExpire, LeaseGrant, LeaseRevoke, decode
-from orchestra.store.mvcc.errors import Refused
+from orchestra.store.mvcc.errors import CommandRefused
 from orchestra.store.mvcc.keyindex import in_range
 from orchestra.store.mvcc.leases import Lease
-from orchestra.store.mvcc.machine import CommandResult, Machine
+from orchestra.store.mvcc.machine import CommandResult, KvStateMachine
 from orchestra.store.mvcc.model import Event, KeyValue
 from orchestra.store.raft.log import RaftLog
 
@@ -47,7 +47,7 @@ class Record:
         self._by_key: dict[bytes, list[KeyValue]] = {}
         self._now = now
 
-    def applied(self, machine: Machine, index: int, command: Command | None, outcome: object) -> None:
+    def applied(self, machine: KvStateMachine, index: int, command: Command | None, outcome: object) -> None:
         """Called after a machine has applied an entry. Raises: Violation when another did otherwise."""
         known = self.entries.get(index)
         said = Applied(index, command, outcome, machine.revision, self._now())
@@ -61,7 +61,7 @@ class Record:
             raise Violation(f"entry {index} was applied after {self.newest_index}: what is between is lost")
         self.entries[index] = said
         self.newest_index = index
-        if isinstance(outcome, Refused):
+        if isinstance(outcome, CommandRefused):
             return
         if isinstance(command, Compact):
             self.compacted = max(self.compacted, command.revision)
@@ -72,7 +72,7 @@ class Record:
         if machine.revision > self.newest_revision:
             self._happened(machine)
 
-    def _happened(self, machine: Machine) -> None:
+    def _happened(self, machine: KvStateMachine) -> None:
         revision = machine.revision
         if revision != self.newest_revision + 1:
             raise Violation(f"revision {revision} follows {self.newest_revision}")
@@ -113,17 +113,17 @@ class Record:
 @contextmanager
 def recording(record: Record) -> Iterator[None]:
     """While it lasts, every machine of the process tells the record what it applies."""
-    apply, skip = Machine.apply, Machine.skip
+    apply, skip = KvStateMachine.apply, KvStateMachine.skip
     # apply counts its entry by skip.
     applying = 0
 
-    def recorded(self: Machine, index: int, command: bytes | Command) -> CommandResult:
+    def recorded(self: KvStateMachine, index: int, command: bytes | Command) -> CommandResult:
         nonlocal applying
         decoded = decode(command) if isinstance(command, bytes) else command
         applying += 1
         try:
             result = apply(self, index, decoded)
-        except Refused as refusal:
+        except CommandRefused as refusal:
             record.applied(self, index, decoded, _Refusal(type(refusal).__name__, str(refusal)))
             raise
         finally:
@@ -132,16 +132,16 @@ def recording(record: Record) -> Iterator[None]:
         record.applied(self, index, decoded, granted)
         return result
 
-    def skipped(self: Machine, index: int) -> None:
+    def skipped(self: KvStateMachine, index: int) -> None:
         skip(self, index)
         if not applying:
             record.applied(self, index, None, None)
 
-    Machine.apply, Machine.skip = recorded, skipped  # type: ignore[method-assign]
+    KvStateMachine.apply, KvStateMachine.skip = recorded, skipped  # type: ignore[method-assign]
     try:
         yield
     finally:
-        Machine.apply, Machine.skip = apply, skip  # type: ignore[method-assign]
+        KvStateMachine.apply, KvStateMachine.skip = apply, skip  # type: ignore[method-assign]
 
 
 @contextmanager
@@ -161,7 +161,7 @@ def watching_commits(committing: Callable[[RaftLog, int], None]) -> Iterator[Non
         RaftLog.commit_to = commit_to  # type: ignore[method-assign]
 
 
-class _Refusal(Refused):
+class _Refusal(CommandRefused):
     """A refusal that equals another of the same words."""
 
     def __init__(self, kind: str, words: str) -> None:

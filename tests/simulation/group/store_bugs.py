@@ -6,8 +6,8 @@ from typing import Any
 
 from orchestra.store.kv.lessor import Lessor
 from orchestra.store.kv.watch_hub import HistoryWatch, WatchHub
-from orchestra.store.mvcc.history import History
-from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.history import EventHistory
+from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.persistence.wal import Wal
 from orchestra.store.replication.leader.housekeeping import Housekeeping, RoleTracker
 from orchestra.store.replication.leader.service import LeaderService
@@ -160,7 +160,7 @@ def a_followers_clock_ends_leases(patches: Patches) -> None:
 def a_new_leader_ends_leases_at_once(patches: Patches) -> None:
     begin = Lessor.__init__
 
-    def strict(self: Lessor, machine: Machine, *more: Any) -> None:
+    def strict(self: Lessor, machine: KvStateMachine, *more: Any) -> None:
         begin(self, machine, *more)
         for lease in machine.leases:
             self._deadlines.start(lease, 0, self._clock.monotonic_ns())
@@ -236,11 +236,11 @@ def a_watch_tells_half_a_transaction(patches: Patches) -> None:
 
 @mutant("etcd #17780: compaction takes what is still to be read", ("kill",), theme="compactions")
 def compaction_takes_too_much(patches: Patches) -> None:
-    patches.attribute(History, "compact", _compacting_one_more(History.compact))
+    patches.attribute(EventHistory, "compact", _compacting_one_more(EventHistory.compact))
 
 
-def _compacting_one_more(compact: Callable[[History, int], None]) -> Callable[[History, int], None]:
-    def greedy(self: History, revision: int) -> None:
+def _compacting_one_more(compact: Callable[[EventHistory, int], None]) -> Callable[[EventHistory, int], None]:
+    def greedy(self: EventHistory, revision: int) -> None:
         compact(self, revision + 1)
 
     return greedy
@@ -248,11 +248,11 @@ def _compacting_one_more(compact: Callable[[History, int], None]) -> Callable[[H
 
 @mutant("two transactions that compare are one after the other")
 def compares_with_what_is_newer(patches: Patches) -> None:
-    holds = Machine._holds
+    holds = KvStateMachine._holds
 
-    def blurred(self: Machine, compare: Any) -> bool:
+    def blurred(self: KvStateMachine, compare: Any) -> bool:
         if isinstance(compare.value, int) and compare.value:
             compare = replace(compare, value=compare.value + 1)
         return holds(self, compare)
 
-    patches.attribute(Machine, "_holds", blurred)
+    patches.attribute(KvStateMachine, "_holds", blurred)

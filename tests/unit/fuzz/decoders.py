@@ -37,8 +37,8 @@ from orchestra.security.pki.keys import derived_key, load_public, public_key_of,
 from orchestra.security.pki.service_account_tokens import Claims, sign, verify
 from orchestra.store.mvcc.checks import check_txn
 from orchestra.store.mvcc.commands import encode
-from orchestra.store.mvcc.errors import Refused
-from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.errors import CommandRefused
+from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import Put, Range, Txn
 from orchestra.store.mvcc.snapshot import snapshot
 from orchestra.store.objects.verbs.patching import parse_patch, patched
@@ -146,7 +146,7 @@ def _apply(machine, txn):
 
 
 def _machine():
-    machine = Machine()
+    machine = KvStateMachine()
     _apply(machine, Txn((), [*(Put(key, b"reserved") for key in RESERVED), Put(b"app/a", b"1")]))
     return machine
 
@@ -155,7 +155,7 @@ def etcd_requests(data):
     """A caller with rights only to plain keys neither reads nor changes the cluster's own."""
     rights = {path: rule(data) for path, rule in RULES.items() if not path.endswith("Observe")}
     machine = _machine()
-    with suppress(EtcdError, Refused):
+    with suppress(EtcdError, CommandRefused):
         result = _apply(machine, txn_of(decoded(etcd.TxnRequest, data), NEVER_COMPACTED))
         if all(asked.resource == KEYS for asked in rights["/etcdserverpb.KV/Txn"]):
             assert not any(f"key={key!r}" in repr(result) for key in RESERVED)

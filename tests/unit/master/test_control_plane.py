@@ -14,7 +14,7 @@ from orchestra.objects.kinds import NAMESPACE
 from orchestra.pb import core
 from orchestra.store.kv.election import LEADER_KEY, Leader
 from orchestra.store.kv.memory import MemoryStore
-from orchestra.store.mvcc.model import Compare, Put, Result, Target, Txn
+from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, Put, Txn
 from orchestra.store.objects import ObjectStore
 
 
@@ -22,7 +22,9 @@ class Term:
     """A LeaderTerm, ended by hand."""
 
     def __init__(self, revision: int) -> None:
-        self.guards: Sequence[Compare] = (Compare(LEADER_KEY, Target.MOD, Result.EQUAL, revision),)
+        self.guards: Sequence[Compare] = (
+            Compare(LEADER_KEY, CompareTarget.MOD, CompareResult.EQUAL, revision),
+        )
         self.ended = asyncio.Event()
 
     async def over(self) -> None:

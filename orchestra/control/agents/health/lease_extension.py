@@ -13,7 +13,7 @@ from orchestra.base.units import NS_PER_MS
 from orchestra.control.agents.heartbeat_intervals import LEASE_EXTENSION_MS_MAX
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.objects.pods.fencing import safe_after_ns
-from orchestra.store.mvcc.model import Compare, KeyValue, Put, Result, Target
+from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, KeyValue, Put
 from orchestra.store.objects import ObjectStore
 
 log = get_logger("agents")
@@ -69,7 +69,7 @@ class LeaseExtension:
     async def _write(self, extension_ms: int) -> None:
         # A write that fails may be applied all the same, but not after a later one.
         self._stored_ms = min(self._stored_ms, extension_ms)
-        unchanged = Compare(KEY, Target.MOD, Result.EQUAL, self._revision)
+        unchanged = Compare(KEY, CompareTarget.MOD, CompareResult.EQUAL, self._revision)
         try:
             commit = await self._store.commit([unchanged], [Put(KEY, b"%d" % extension_ms)], [KEY])
         except ApiError as error:

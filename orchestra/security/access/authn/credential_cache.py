@@ -20,7 +20,16 @@ from orchestra.security.access.keyring import trust as trusts
 from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.store.kv.contract import Compacted, Store, StoreUnavailable
 from orchestra.store.mvcc.keyindex import prefix_end
-from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Op, Put, Range, Result, Target
+from orchestra.store.mvcc.model import (
+    Compare,
+    CompareResult,
+    CompareTarget,
+    DeleteRange,
+    KeyValue,
+    Op,
+    Put,
+    Range,
+)
 from orchestra.store.objects.guarded_store import GuardedStore
 
 log = get_logger("access")
@@ -181,7 +190,9 @@ class Records:
 
     async def _write_wanted(self) -> None:
         """Tries once to write the oldest plans that wait."""
-        unchanged = Compare(store_layout.CHANGES, Target.MOD, Result.EQUAL, await self.catch_up())
+        unchanged = Compare(
+            store_layout.CHANGES, CompareTarget.MOD, CompareResult.EQUAL, await self.catch_up()
+        )
         planned, changed = self._plan_together()
         ops: list[Op] = [
             Put(_key(id_), new.SerializeToString()) if new is not None else DeleteRange(_key(id_))
@@ -248,7 +259,9 @@ class Records:
             if trust == stored:
                 return
             trust.version += 1
-            unchanged = Compare(store_layout.TRUST, Target.MOD, Result.EQUAL, kv.mod_revision if kv else 0)
+            unchanged = Compare(
+                store_layout.TRUST, CompareTarget.MOD, CompareResult.EQUAL, kv.mod_revision if kv else 0
+            )
             if await self._commit(unchanged, [Put(store_layout.TRUST, trust.SerializeToString())]):
                 return
         raise Conflict("other masters keep changing the cluster's keys: try again")

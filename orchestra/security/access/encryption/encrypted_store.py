@@ -20,13 +20,13 @@ from orchestra.store.kv.contract import NotProposed, Store, StoreUnavailable, Wa
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import (
     Compare,
+    CompareResult,
+    CompareTarget,
     Event,
     KeyValue,
     Put,
     Range,
     RangeResult,
-    Result,
-    Target,
     Txn,
     TxnResult,
 )
@@ -185,7 +185,7 @@ class SealedStore:
             await asyncio.gather(*map(self._rewrite, page))
 
     async def _rewrite(self, kv: KeyValue) -> None:
-        unchanged = Compare(kv.key, Target.MOD, Result.EQUAL, kv.mod_revision)
+        unchanged = Compare(kv.key, CompareTarget.MOD, CompareResult.EQUAL, kv.mod_revision)
         if is_plain(value := (await self.opened(kv)).value):
             await self.txn(Txn([unchanged], [Put(kv.key, value, kv.lease)]))
 

@@ -12,7 +12,7 @@ from orchestra.base.log import get_logger
 from orchestra.pb import etcd_rpc_pb2 as rpc
 from orchestra.store.kv.contract import Compacted, StoreUnavailable
 from orchestra.store.kv.etcd import messages
-from orchestra.store.kv.etcd.connection import Connection, Endpoint
+from orchestra.store.kv.etcd.connection import EtcdConnection, EtcdEndpoint
 from orchestra.store.kv.etcd.errors import cause
 from orchestra.store.mvcc.model import Event
 
@@ -35,22 +35,22 @@ class ChangeStream:
     """
 
     def __init__(
-        self, connection: Connection, start_revision: int, seen: Callable[[rpc.ResponseHeader], None]
+        self, connection: EtcdConnection, start_revision: int, on_header: Callable[[rpc.ResponseHeader], None]
     ) -> None:
         self._connection = connection
         self._next = start_revision
-        self._seen = seen
+        self._on_header = on_header
         # The open gRPC call, if any, and the member of the latest call.
         self._call: Call | None = None
-        self._endpoint: Endpoint | None = None
+        self._endpoint: EtcdEndpoint | None = None
         # The events received so far of a revision that etcd has split over several responses.
-        self._part: list[Event] = []
+        self._incomplete: list[Event] = []
         self._backoff = connection.backoff()
         self._closed = asyncio.Event()
         # True from a failure until the next success, so that an outage is logged only once.
         self._broken = False
         # Whether `close` or `restart` has cancelled the call. Its error is then not a failure of etcd.
-        self._is_cut = False
+        self._is_cancelled = False
 
     @property
     def next_revision(self) -> int:
@@ -59,16 +59,16 @@ class ChangeStream:
 
     async def open(self) -> None:
         """Returns once etcd has confirmed the watch. Raises the same errors as `read`."""
-        await self._retried(self._opened)
+        await self._retry(self._confirm_open)
 
     async def read(self) -> Sequence[Event]:
         """Returns all events of the next one or more revisions, or nothing once the stream is closed.
 
         Raises: Compacted if etcd no longer has them; StoreUnavailable if the store is closed.
         """
-        return await self._retried(self._receive) or ()
+        return await self._retry(self._receive) or ()
 
-    async def _retried(self, step: Callable[[], Awaitable[Answer | None]]) -> Answer | None:
+    async def _retry(self, step: Callable[[], Awaitable[Answer | None]]) -> Answer | None:
         """Repeats a step until its result is truthy, and opens a new stream whenever one breaks.
 
         Returns None if this stream is closed.
@@ -84,28 +84,28 @@ class ChangeStream:
                     self._backoff.reset()
                     return result
             except (CallError, StoreUnavailable, TimeoutError) as error:
-                if self._is_cut or self._connection.closed:
-                    self._drop()
+                if self._is_cancelled or self._connection.closed:
+                    self._discard_call()
                 else:
-                    await self._pause(error)
+                    await self._back_off(error)
             except asyncio.CancelledError:
-                self._drop()
+                self._discard_call()
                 raise
         return None
 
-    async def _opened(self) -> bool:
+    async def _confirm_open(self) -> bool:
         """The step for `open`. It has nothing to do, because `_retry` opens the stream before each step."""
         return True
 
     async def _open(self) -> None:
         endpoint = self._endpoint = await self._connection.reachable_endpoint()
-        self._part = []
-        await endpoint.login.ready(endpoint.auth, OPEN_SECONDS)
+        self._incomplete = []
+        await endpoint.login.ensure_logged_in(endpoint.auth, OPEN_SECONDS)
         # The generated stub's type describes grpcio's calls, not those of our own RPC layer.
         watch: Any = endpoint.watch.Watch
-        call: Call = watch(metadata=endpoint.login.needs_leader)
+        call: Call = watch(metadata=endpoint.login.metadata_requiring_leader)
         self._call = call
-        self._is_cut = False
+        self._is_cancelled = False
         create = rpc.WatchCreateRequest(
             key=b"\0", range_end=b"\0", start_revision=self._next, prev_kv=True, fragment=True
         )
@@ -119,20 +119,20 @@ class ChangeStream:
         response = await self._call.read()
         self._check(response)
         assert isinstance(response, rpc.WatchResponse)
-        self._part += [
+        self._incomplete += [
             messages.event(event) for event in response.events if event.kv.mod_revision >= self._next
         ]
-        if not self._part:
+        if not self._incomplete:
             return ()
-        events = self._part
-        self._part = []
+        events = self._incomplete
+        self._incomplete = []
         if response.fragment:
             # The next response may contain more events of the last revision, so hold those back.
             last_revision = events[-1].kv.mod_revision
             split = next(
                 index for index, event in enumerate(events) if event.kv.mod_revision == last_revision
             )
-            self._part = events[split:]
+            self._incomplete = events[split:]
             events = events[:split]
         if events:
             self._next = events[-1].kv.mod_revision + 1
@@ -146,20 +146,20 @@ class ChangeStream:
         if not isinstance(response, rpc.WatchResponse):
             raise StoreUnavailable("etcd has ended the stream")
         if response.compact_revision:
-            self._drop()
+            self._discard_call()
             raise Compacted(response.compact_revision)
         if response.canceled:
-            self._connection.login.rejected(response.cancel_reason)
+            self._connection.login.invalidate_if_stale(response.cancel_reason)
             raise StoreUnavailable(
                 f"etcd has canceled the watch: {response.cancel_reason or 'no reason given'}"
             )
-        self._seen(response.header)
+        self._on_header(response.header)
 
-    async def _pause(self, error: Exception) -> None:
+    async def _back_off(self, error: Exception) -> None:
         """After a failure: switches to the next member, and waits for the back-off or for `close`."""
         if self._endpoint is not None:
             self._connection.failed(self._endpoint)
-        self._drop()
+        self._discard_call()
         wait_ms = self._backoff.next_ms()
         if not self._broken:
             why = cause(error) if isinstance(error, CallError) else str(error)
@@ -172,24 +172,24 @@ class ChangeStream:
         except TimeoutError:
             pass
 
-    def _drop(self) -> None:
+    def _discard_call(self) -> None:
         if self._call is not None:
             self._call.cancel()
         self._call = None
-        self._part = []
+        self._incomplete = []
 
     def restart(self) -> None:
         """Resumes the stream at another member, if there is one."""
         if self._endpoint is not None:
             self._connection.failed(self._endpoint)
-        self._cut()
+        self._cancel_call()
 
     def close(self) -> None:
         """Ends the stream and a waiting read."""
         self._closed.set()
-        self._cut()
+        self._cancel_call()
 
-    def _cut(self) -> None:
+    def _cancel_call(self) -> None:
         if self._call is not None:
-            self._is_cut = True
+            self._is_cancelled = True
             self._call.cancel()

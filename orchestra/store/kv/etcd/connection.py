@@ -19,8 +19,8 @@ from orchestra.base.log import get_logger
 from orchestra.pb import etcd_auth_pb2 as auth
 from orchestra.pb import etcd_rpc_pb2 as rpc
 from orchestra.store.kv.contract import StoreUnavailable
-from orchestra.store.kv.etcd.errors import is_unavailable, not_done, store_error
-from orchestra.store.kv.etcd.login import Login
+from orchestra.store.kv.etcd.errors import had_no_effect, is_unavailable, store_error
+from orchestra.store.kv.etcd.login import EtcdLogin
 from orchestra.store.kv.etcd_access import OPEN_ACCESS, EtcdAccess
 from orchestra.store.mvcc.model import Range, Txn
 
@@ -40,7 +40,7 @@ RETRY_MS_MAX: Final = 1000
 # The most logins during one request. A change of etcd's users may invalidate a new token immediately.
 LOGINS_MAX: Final = 3
 
-_UNREACHED: Final = (ConnectionRefusedError, TimeoutError)
+_CONNECT_ERRORS: Final = (ConnectionRefusedError, TimeoutError)
 
 Answer = TypeVar("Answer")
 
@@ -56,12 +56,12 @@ def _tls(access: EtcdAccess) -> Tls | None:
     return Tls(access.authorities, access.certificate, access.key) if access.tls else None
 
 
-class Endpoint:
+class EtcdEndpoint:
     """The channel and stubs of one member."""
 
     __slots__ = ("address", "auth", "channel", "kv", "lease", "login", "watch")
 
-    def __init__(self, address: str, login: Login, tls: Tls | None) -> None:
+    def __init__(self, address: str, login: EtcdLogin, tls: Tls | None) -> None:
         self.address = address
         self.login = login
         self.channel = open_channel(address, keepalive=ETCD_KEEPALIVE, tls=tls)
@@ -72,7 +72,7 @@ class Endpoint:
         self.watch: WatchAsyncStub = stub(self.channel, services["Watch"])
 
 
-class Connection:
+class EtcdConnection:
     """The endpoints of all members of the cluster. Requests go to one of them until it fails.
 
     Needs a running event loop. Raises: UsageError for an invalid address.
@@ -91,38 +91,38 @@ class Connection:
         self.timeout_seconds = timeout_seconds
         self.rng = rng or random.Random()
         self.closed = False
-        self.login = Login(access)
+        self.login = EtcdLogin(access)
         tls = _tls(access)
-        self._endpoints = [Endpoint(address, self.login, tls) for address in addresses]
+        self._endpoints = [EtcdEndpoint(address, self.login, tls) for address in addresses]
         # The index of the member in use. It starts at random, to spread the masters over the members.
-        self._at = self.rng.randrange(len(addresses))
+        self._current = self.rng.randrange(len(addresses))
 
     @property
-    def endpoint(self) -> Endpoint:
+    def endpoint(self) -> EtcdEndpoint:
         """The member in use."""
-        return self._endpoints[self._at]
+        return self._endpoints[self._current]
 
-    async def reachable_endpoint(self) -> Endpoint:
+    async def reachable_endpoint(self) -> EtcdEndpoint:
         """Returns the member in use. If that is not connected, it first switches to the fastest to connect.
 
         If none connects, it returns the member in use anyway, so that the next call fails with the cause.
         """
         if len(self._endpoints) > 1 and not self.endpoint.channel.is_connected:
-            candidates = [*self._endpoints[self._at :], *self._endpoints[: self._at]]
+            candidates = [*self._endpoints[self._current :], *self._endpoints[: self._current]]
             attempts = [endpoint.channel.connected for endpoint in candidates]
             try:
                 async with asyncio.timeout(ATTEMPT_SECONDS):
-                    winner, _ = await first_to_succeed(attempts, _UNREACHED)
-                self._at = self._endpoints.index(candidates[winner])
-            except _UNREACHED as error:
+                    winner, _ = await first_to_succeed(attempts, _CONNECT_ERRORS)
+                self._current = self._endpoints.index(candidates[winner])
+            except _CONNECT_ERRORS as error:
                 log.debug("no etcd member answers", why=error)
             self.check_open()
         return self.endpoint
 
-    def failed(self, endpoint: Endpoint) -> None:
+    def failed(self, endpoint: EtcdEndpoint) -> None:
         """Reports that a member has failed. Switches to the next, unless another call has already done so."""
         if self.endpoint is endpoint:
-            self._at = (self._at + 1) % len(self._endpoints)
+            self._current = (self._current + 1) % len(self._endpoints)
 
     def check_open(self) -> None:
         """Raises StoreUnavailable if the connection has been closed."""
@@ -135,7 +135,7 @@ class Connection:
 
     async def call(
         self,
-        send: Callable[[Endpoint, float], Awaitable[Answer]],
+        send: Callable[[EtcdEndpoint, float], Awaitable[Answer]],
         *,
         repeatable: bool,
         request: Txn | Range | None = None,
@@ -159,15 +159,17 @@ class Connection:
         while True:
             self.check_open()
             endpoint = await self.reachable_endpoint()
-            left = deadline - loop.time()
+            seconds_left = deadline - loop.time()
             is_logged_in = False
             try:
-                await self.login.ready(endpoint.auth, min(left, ATTEMPT_SECONDS))
+                await self.login.ensure_logged_in(endpoint.auth, min(seconds_left, ATTEMPT_SECONDS))
                 is_logged_in = True
-                return await send(endpoint, min(left, ATTEMPT_SECONDS) if repeatable else left)
+                return await send(
+                    endpoint, min(seconds_left, ATTEMPT_SECONDS) if repeatable else seconds_left
+                )
             except CallError as error:
                 self.check_open()
-                if logins < LOGINS_MAX and self.login.rejected(error.details):
+                if logins < LOGINS_MAX and self.login.invalidate_if_stale(error.details):
                     logins += 1
                     continue
                 if not is_unavailable(error):
@@ -175,17 +177,17 @@ class Connection:
                 self.failed(endpoint)
                 tried += 1
                 # Try every member once without a pause, and then back off.
-                wait = 0.0 if tried < len(self._endpoints) else backoff.next_ms() / 1000
-                too_late = loop.time() + wait >= deadline
+                wait_seconds = 0.0 if tried < len(self._endpoints) else backoff.next_ms() / 1000
+                too_late = loop.time() + wait_seconds >= deadline
                 # The last attempt may time out before it connects. An earlier error then explains more.
                 if failure is None or error.sent or error.code is not Code.DEADLINE_EXCEEDED:
                     failure = store_error(error, endpoint.address, request)
                 # If the login failed, the request itself was never sent.
-                is_safe_to_retry = repeatable or not is_logged_in or not_done(error)
+                is_safe_to_retry = repeatable or not is_logged_in or had_no_effect(error)
                 if too_late or not is_safe_to_retry:
                     raise failure from error
-                log.debug("retrying", etcd=endpoint.address, why=error.details, wait_seconds=wait)
-            await asyncio.sleep(wait)
+                log.debug("retrying", etcd=endpoint.address, why=error.details, wait_seconds=wait_seconds)
+            await asyncio.sleep(wait_seconds)
 
     async def close(self) -> None:
         """Ends every call and connection."""

@@ -16,11 +16,20 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import Clock, SystemClock
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.store.kv.contract import Compacted, Refused, StoreUnavailable
+from orchestra.store.kv.contract import CommandRefused, Compacted, StoreUnavailable
 from orchestra.store.kv.election import LEADER_KEY, Leader, decode_leader
 from orchestra.store.kv.etcd.store import EtcdStore
 from orchestra.store.mvcc.errors import LeaseNotFound
-from orchestra.store.mvcc.model import Compare, KeyValue, Put, Range, RangeResult, Result, Target, Txn
+from orchestra.store.mvcc.model import (
+    Compare,
+    CompareResult,
+    CompareTarget,
+    KeyValue,
+    Put,
+    Range,
+    RangeResult,
+    Txn,
+)
 
 log = get_logger("store.etcd.election")
 
@@ -39,7 +48,9 @@ class EtcdTerm:
 
     def __init__(self, revision: int) -> None:
         self.revision = revision
-        self.guards: Sequence[Compare] = (Compare(LEADER_KEY, Target.CREATE, Result.EQUAL, revision),)
+        self.guards: Sequence[Compare] = (
+            Compare(LEADER_KEY, CompareTarget.CREATE, CompareResult.EQUAL, revision),
+        )
         self._over = asyncio.Event()
 
     @property
@@ -92,7 +103,7 @@ class EtcdElection:
         # The monotonic time just before the last successful grant or renewal was requested.
         self._renewed_ns = 0
         # The revision of this master's latest term, or 0.
-        self._led = 0
+        self._last_term_revision = 0
 
     async def __aenter__(self) -> Self:
         self._supervisor.start("campaign", self._campaign)
@@ -113,7 +124,7 @@ class EtcdElection:
             try:
                 async with asyncio.timeout(RESIGN_SECONDS):
                     await self._store.lease_revoke(self._lease)
-            except (StoreUnavailable, Refused, TimeoutError) as error:
+            except (StoreUnavailable, CommandRefused, TimeoutError) as error:
                 log.info("could not resign: the lease will expire", why=error)
             self._lease = 0
         self._set_leader(None)
@@ -150,9 +161,9 @@ class EtcdElection:
                     self._set_leader(None)
                     await self._create_key(revision)
                 elif self._lease and key.lease == self._lease:
-                    await self._resume(key.create_revision)
+                    await self._handle_own_key(key.create_revision)
                 else:
-                    self._set_leader(_read(key))
+                    self._set_leader(_decode_key(key))
                     await self._wait_changed(revision)
                 self._backoff.reset()
             except (StoreUnavailable, LeaseNotFound, Compacted) as error:
@@ -174,12 +185,12 @@ class EtcdElection:
         if self._lease:
             await self._renew()
         else:
-            asked_ns = self._clock.monotonic_ns()
+            requested_ns = self._clock.monotonic_ns()
             self._lease = await self._store.lease_grant(self._ttl_seconds)
-            self._renewed_ns = asked_ns
+            self._renewed_ns = requested_ns
         # The revision is used as the term's number, since it grows.
         value = {"name": self._me.name, "address": self._me.address, "term": revision}
-        absent = Compare(LEADER_KEY, Target.CREATE, Result.EQUAL, 0)
+        absent = Compare(LEADER_KEY, CompareTarget.CREATE, CompareResult.EQUAL, 0)
         put = Put(LEADER_KEY, json.dumps(value).encode(), self._lease)
         # If the response is lost, the key's lease later shows whether this master has created the key.
         result = await self._store.txn(Txn((absent,), (put,), (Range(LEADER_KEY),)))
@@ -188,16 +199,16 @@ class EtcdElection:
             return
         existing = result.responses[0]
         if isinstance(existing, RangeResult) and existing.kvs:
-            self._set_leader(_read(existing.kvs[0]))
+            self._set_leader(_decode_key(existing.kvs[0]))
 
-    async def _resume(self, revision: int) -> None:
+    async def _handle_own_key(self, revision: int) -> None:
         """Handles a leader key that has this master's lease, although this master does not lead.
 
         Either the response to the key's creation was lost, and the term starts now. Or this master has ended
         the term while the lease was still valid. Then it revokes the lease, because resuming that term would
         make etcd accept its late writes.
         """
-        if revision == self._led:
+        if revision == self._last_term_revision:
             lease = self._lease
             self._lease = 0
             await self._store.lease_revoke(lease)
@@ -210,23 +221,23 @@ class EtcdElection:
 
         Raises: LeaseNotFound, StoreUnavailable.
         """
-        asked_ns = self._clock.monotonic_ns()
+        requested_ns = self._clock.monotonic_ns()
         try:
             await self._store.lease_keep_alive(self._lease)
         except LeaseNotFound:
             self._lease = 0
             raise
-        self._renewed_ns = asked_ns
+        self._renewed_ns = requested_ns
 
     async def _lead(self, revision: int) -> None:
         """Leads until the lease may have expired, or the key has changed."""
-        self._led = revision
+        self._last_term_revision = revision
         term = self._term = EtcdTerm(revision)
         self._set_leader(self._me)
         self._won.set()
         log.info("elected leader", name=self._me.name, revision=revision)
         tasks = [
-            asyncio.ensure_future(self._keep()),
+            asyncio.ensure_future(self._keep_lease_alive()),
             asyncio.ensure_future(self._wait_changed(revision)),
             asyncio.ensure_future(term.over()),
         ]
@@ -248,7 +259,7 @@ class EtcdElection:
             self._won = asyncio.Event()
             self._set_leader(None)
 
-    async def _keep(self) -> None:
+    async def _keep_lease_alive(self) -> None:
         """Renews the lease after each third of its TTL. Returns when it may have expired."""
         ttl_ns = self._ttl_seconds * NS_PER_SECOND
         while True:
@@ -280,7 +291,7 @@ class EtcdElection:
                     return
 
 
-def _read(key: KeyValue) -> Leader | None:
+def _decode_key(key: KeyValue) -> Leader | None:
     leader = decode_leader(key.value)
     if leader is None:
         log.warning("the leader's key is not readable", value=key.value)

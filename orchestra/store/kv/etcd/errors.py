@@ -11,6 +11,7 @@ from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import CallError, Code
 from orchestra.store.kv.contract import NoSpace, NotProposed, StoreUnavailable
 from orchestra.store.mvcc.errors import (
+    CommandRefused,
     Compacted,
     Corrupt,
     DuplicateKey,
@@ -20,7 +21,6 @@ from orchestra.store.mvcc.errors import (
     LeaseExists,
     LeaseNotFound,
     LeaseTtlTooLarge,
-    Refused,
     RequestTooLarge,
     TooManyOperations,
 )
@@ -32,7 +32,7 @@ LEASE_NOT_FOUND = "etcdserver: requested lease not found"
 LEASE_EXISTS = "etcdserver: lease already exists"
 
 # etcd's message -> a function that builds our error from that message.
-_REFUSALS: Mapping[str, Callable[[str], Refused]] = {
+_REFUSALS: Mapping[str, Callable[[str], CommandRefused]] = {
     "etcdserver: key is not provided": lambda _: EmptyKey(),
     "etcdserver: duplicate key given in txn request": lambda _: DuplicateKey(b""),
     "etcdserver: too many operations in txn request": TooManyOperations,
@@ -67,7 +67,7 @@ _ACCESS_REFUSED: Mapping[str, str] = {
     "grant that to one of its roles (etcdctl role grant-permission ROLE readwrite --prefix '')",
 }
 # The status codes that etcd returns without a quorum, and that gRPC returns when the connection breaks.
-_AWAY = frozenset(
+_UNAVAILABLE_CODES = frozenset(
     {
         Code.UNAVAILABLE,
         Code.DEADLINE_EXCEEDED,
@@ -84,14 +84,14 @@ def is_too_large(error: CallError) -> bool:
     return error.code == Code.RESOURCE_EXHAUSTED and _TOO_LARGE in error.details.lower()
 
 
-def not_done(error: CallError) -> bool:
+def had_no_effect(error: CallError) -> bool:
     """Whether the request certainly has no effect, so that it may be retried."""
     return error.details in _NOT_PROPOSED or not error.sent
 
 
 def is_unavailable(error: CallError) -> bool:
     """Whether a retry may succeed, at another member or later."""
-    return error.code in _AWAY or error.details in _NOT_PROPOSED
+    return error.code in _UNAVAILABLE_CODES or error.details in _NOT_PROPOSED
 
 
 def store_error(error: CallError, address: str, request: Txn | Range | None = None) -> Exception:
@@ -99,21 +99,21 @@ def store_error(error: CallError, address: str, request: Txn | Range | None = No
     details = error.details
     build_error = _REFUSALS.get(details)
     if build_error is not None:
-        return _named(build_error(details), request)
+        return _with_subject(build_error(details), request)
     if details == _NO_SPACE:
         return NoSpace(
             f"etcd at {address} has used up its quota: compact and defragment it, then disarm its alarm"
         )
     if details in _ACCESS_REFUSED:
         return NotProposed(f"etcd at {address} refuses the request: {_ACCESS_REFUSED[details]}")
-    if failure := _misconfigured(error):
+    if failure := _tls_problem(error):
         return NotProposed(f"cannot connect to etcd at {address}: {failure}")
     if is_too_large(error):
         return RequestTooLarge(f"request or response is too large for etcd at {address}: {details}")
     if is_unavailable(error):
-        unknown = "" if not_done(error) else "; a write may or may not have been applied"
-        return StoreUnavailable(f"etcd at {address} is unavailable: {cause(error)}{unknown}")
-    return Refused(f"etcd at {address} refuses the request: {cause(error)}")
+        caveat = "" if had_no_effect(error) else "; a write may or may not have been applied"
+        return StoreUnavailable(f"etcd at {address} is unavailable: {cause(error)}{caveat}")
+    return CommandRefused(f"etcd at {address} refuses the request: {cause(error)}")
 
 
 def cause(error: CallError) -> str:
@@ -121,18 +121,18 @@ def cause(error: CallError) -> str:
     details = error.details
     if details.startswith("etcdserver"):
         return _ACCESS_REFUSED.get(details, details)
-    return _misconfigured(error) or error.cause
+    return _tls_problem(error) or error.cause
 
 
-def _misconfigured(error: CallError) -> str:
+def _tls_problem(error: CallError) -> str:
     """Returns why the TLS settings prevent a connection, with advice, or "" for any other error."""
     prefix = next((prefix for prefix in _ADVICE if error.details.startswith(prefix)), None)
     return "" if error.sent or prefix is None else error.details + _ADVICE[prefix]
 
 
-def _named(refusal: Refused, request: Txn | Range | None) -> Refused:
+def _with_subject(refusal: CommandRefused, request: Txn | Range | None) -> CommandRefused:
     """Adds to an error the first lease or key of the request that may have caused it."""
-    puts = [op for op in _flat([request] if request is not None else []) if isinstance(op, Put)]
+    puts = [op for op in _flatten([request] if request is not None else []) if isinstance(op, Put)]
     if isinstance(refusal, LeaseNotFound):
         return LeaseNotFound(next((put.lease for put in puts if put.lease), 0))
     if isinstance(refusal, KeyNotFound):
@@ -142,13 +142,13 @@ def _named(refusal: Refused, request: Txn | Range | None) -> Refused:
 
 def requested_revision(request: Txn | Range) -> int:
     """The highest revision at which a request reads, or 0 if it reads only the newest."""
-    return max((op.revision for op in _flat([request]) if isinstance(op, Range)), default=0)
+    return max((op.revision for op in _flatten([request]) if isinstance(op, Range)), default=0)
 
 
-def _flat(ops: Iterable[Op]) -> Iterable[Op]:
+def _flatten(ops: Iterable[Op]) -> Iterable[Op]:
     for op in ops:
         if isinstance(op, Txn):
-            yield from _flat(op.success)
-            yield from _flat(op.failure)
+            yield from _flatten(op.success)
+            yield from _flatten(op.failure)
         else:
             yield op

@@ -24,39 +24,39 @@ _NOT_ENABLED: Final = "etcdserver: authentication is not enabled"
 _NEEDS_LEADER: Final[Metadata] = (("hasleader", "true"),)
 
 
-class Login:
+class EtcdLogin:
     """Holds the user's token, and gets a new one after etcd has rejected it. Does nothing without a user."""
 
     def __init__(self, access: EtcdAccess) -> None:
         self._access = access
         self._token: Metadata = ()
         # Whether the next call must log in first.
-        self._due = bool(access.user)
+        self._needs_login = bool(access.user)
         self._lock = asyncio.Lock()
 
     @property
-    def token(self) -> Metadata:
+    def metadata(self) -> Metadata:
         """The gRPC metadata that authenticates a call."""
         return self._token
 
     @property
-    def needs_leader(self) -> Metadata:
+    def metadata_requiring_leader(self) -> Metadata:
         """Like `metadata`, but it also makes the call fail if the etcd member has no Raft leader."""
         return _NEEDS_LEADER + self._token
 
-    def rejected(self, details: str) -> bool:
+    def invalidate_if_stale(self, details: str) -> bool:
         """Returns whether an error message means that the token is stale, and if so, schedules a login."""
         if not self._access.user or not any(error in details for error in _STALE):
             return False
-        self._due = True
+        self._needs_login = True
         return True
 
-    async def ready(self, stub: "AuthAsyncStub", timeout_seconds: float) -> None:
+    async def ensure_logged_in(self, stub: "AuthAsyncStub", timeout_seconds: float) -> None:
         """Logs in if a new token is needed. Raises: CallError."""
-        if not self._due:
+        if not self._needs_login:
             return
         async with self._lock:
-            if not self._due:
+            if not self._needs_login:
                 return
             request = auth.AuthenticateRequest(name=self._access.user, password=self._access.password)
             try:
@@ -68,4 +68,4 @@ class Login:
                 self._token = ()
             else:
                 self._token = (("token", answer.token),)
-            self._due = False
+            self._needs_login = False

@@ -9,6 +9,7 @@ from orchestra.pb import etcd_kv_pb2 as kv
 from orchestra.pb import etcd_rpc_pb2 as rpc
 from orchestra.store.mvcc.model import (
     Compare,
+    CompareTarget,
     DeleteRange,
     DeleteResult,
     Event,
@@ -20,7 +21,6 @@ from orchestra.store.mvcc.model import (
     PutResult,
     Range,
     RangeResult,
-    Target,
     Txn,
     TxnResult,
 )
@@ -77,23 +77,23 @@ def _operation(op: Op) -> rpc.RequestOp:
 
 
 def _compare(compare: Compare) -> rpc.Compare:
-    made = rpc.Compare(
+    message = rpc.Compare(
         result=rpc.Compare.CompareResult.ValueType(compare.result),
         target=rpc.Compare.CompareTarget.ValueType(compare.target),
         key=compare.key,
         range_end=compare.range_end,
     )
     # Set even if it is 0 or empty: etcd refuses a comparison without an operand.
-    setattr(made, _OPERANDS[compare.target], compare.value)
-    return made
+    setattr(message, _OPERANDS[compare.target], compare.value)
+    return message
 
 
-_OPERANDS: Mapping[Target, str] = {
-    Target.VERSION: "version",
-    Target.CREATE: "create_revision",
-    Target.MOD: "mod_revision",
-    Target.VALUE: "value",
-    Target.LEASE: "lease",
+_OPERANDS: Mapping[CompareTarget, str] = {
+    CompareTarget.VERSION: "version",
+    CompareTarget.CREATE: "create_revision",
+    CompareTarget.MOD: "mod_revision",
+    CompareTarget.VALUE: "value",
+    CompareTarget.LEASE: "lease",
 }
 
 

@@ -9,7 +9,7 @@ import asyncio
 from typing import Final
 
 from orchestra.base.log import get_logger
-from orchestra.store.kv.contract import Compacted, LeaseNotFound, Refused, Store, StoreUnavailable
+from orchestra.store.kv.contract import CommandRefused, Compacted, LeaseNotFound, Store, StoreUnavailable
 from orchestra.store.kv.etcd.election import RESIGN_SECONDS, TTL_SECONDS
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import EventType, KeyValue, Put, Range, Txn
@@ -19,7 +19,7 @@ log = get_logger("store.etcd.presence")
 PREFIX: Final = b"/registry/masterleases/"
 
 
-class Presence:
+class MasterPresence:
     """Keeps this master's key alive, and reads the keys of all masters."""
 
     def __init__(self, store: Store, name: str = "") -> None:
@@ -87,7 +87,7 @@ class Presence:
         try:
             async with asyncio.timeout(RESIGN_SECONDS):
                 await self._store.lease_revoke(self._lease)
-        except (StoreUnavailable, Refused, TimeoutError) as error:
+        except (StoreUnavailable, CommandRefused, TimeoutError) as error:
             log.info("could not remove this master's address: its lease will expire", why=error)
 
     async def addresses(self) -> list[str]:

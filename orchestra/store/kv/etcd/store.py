@@ -15,7 +15,7 @@ from orchestra.pb import etcd_rpc_pb2 as rpc
 from orchestra.store.kv.contract import Compacted, StoreUnavailable
 from orchestra.store.kv.etcd import messages
 from orchestra.store.kv.etcd.changes import ChangeStream
-from orchestra.store.kv.etcd.connection import Connection, Endpoint
+from orchestra.store.kv.etcd.connection import EtcdConnection, EtcdEndpoint
 from orchestra.store.kv.etcd.errors import requested_revision
 from orchestra.store.kv.etcd.watch import EtcdWatch, EtcdWatches
 from orchestra.store.kv.etcd_access import OPEN_ACCESS, EtcdAccess
@@ -45,7 +45,7 @@ class EtcdStore:
     Every call has a deadline of `timeout_seconds`. Idempotent calls are retried at other members until then.
     """
 
-    def __init__(self, connection: Connection, revision: int, cluster_id: int) -> None:
+    def __init__(self, connection: EtcdConnection, revision: int, cluster_id: int) -> None:
         """Use `open` instead."""
         self._connection = connection
         self._revision = revision
@@ -72,12 +72,12 @@ class EtcdStore:
 
         Raises: StoreUnavailable if none answers within timeout_seconds; UsageError for an invalid address.
         """
-        connection = Connection(addresses, access=access, timeout_seconds=timeout_seconds, rng=rng)
+        connection = EtcdConnection(addresses, access=access, timeout_seconds=timeout_seconds, rng=rng)
         try:
             request = rpc.RangeRequest(key=b"\0", range_end=b"\0", count_only=True, limit=1)
             answer = await connection.call(
-                lambda endpoint, left: endpoint.kv.Range(
-                    request, timeout=left, metadata=endpoint.login.token
+                lambda endpoint, seconds_left: endpoint.kv.Range(
+                    request, timeout=seconds_left, metadata=endpoint.login.metadata
                 ),
                 repeatable=True,
             )
@@ -129,7 +129,7 @@ class EtcdStore:
         """The random generator of the store's back-offs."""
         return self._connection.rng
 
-    def _seen(self, header: rpc.ResponseHeader) -> None:
+    def _on_header(self, header: rpc.ResponseHeader) -> None:
         """Records a response's revision. Raises StoreUnavailable if another cluster has sent it."""
         if header.cluster_id != self.cluster_id:
             raise StoreUnavailable(
@@ -138,10 +138,10 @@ class EtcdStore:
             )
         if header.revision > self._revision:
             self._revision = header.revision
-            self._watches.saw_newer()
+            self._watches.notify_newer_revision()
 
     def _open_stream(self, start_revision: int) -> ChangeStream:
-        return ChangeStream(self._connection, start_revision, self._seen)
+        return ChangeStream(self._connection, start_revision, self._on_header)
 
     async def range(self, request: Range) -> RangeResult:
         """Reads a range. A large one is read in several pages, all at the same revision.
@@ -149,7 +149,7 @@ class EtcdStore:
         Raises: Compacted, FutureRevision, EmptyKey, StoreUnavailable.
         """
         check_range(request)
-        if not _pageable(request):
+        if not _is_pageable(request):
             return messages.range_result(
                 await self._range(request, request.limit, request.key, request.revision)
             )
@@ -194,10 +194,12 @@ class EtcdStore:
         serializable = request.serializable
         try:
             answer = await self._connection.call(
-                lambda endpoint, left: endpoint.kv.Range(
+                lambda endpoint, seconds_left: endpoint.kv.Range(
                     message,
-                    timeout=left,
-                    metadata=endpoint.login.token if serializable else endpoint.login.needs_leader,
+                    timeout=seconds_left,
+                    metadata=endpoint.login.metadata
+                    if serializable
+                    else endpoint.login.metadata_requiring_leader,
                 ),
                 repeatable=True,
                 request=request,
@@ -205,27 +207,27 @@ class EtcdStore:
         except FutureRevision as error:
             raise FutureRevision(requested_revision(request), self._revision) from error
         except Compacted as error:
-            raise await self._compacted() from error
-        self._seen(answer.header)
+            raise await self._compacted_error() from error
+        self._on_header(answer.header)
         return answer
 
     async def txn(self, request: Txn) -> TxnResult:
-        """Runs a transaction in etcd. Raises: Refused, StoreUnavailable, NoSpace."""
+        """Runs a transaction in etcd. Raises: CommandRefused, StoreUnavailable, NoSpace."""
         check_txn(request)
         message = messages.txn_request(request)
         try:
             answer = await self._connection.call(
-                lambda endpoint, left: endpoint.kv.Txn(
-                    message, timeout=left, metadata=endpoint.login.needs_leader
+                lambda endpoint, seconds_left: endpoint.kv.Txn(
+                    message, timeout=seconds_left, metadata=endpoint.login.metadata_requiring_leader
                 ),
-                repeatable=not _writes(request),
+                repeatable=not _has_write(request),
                 request=request,
             )
         except FutureRevision as error:
             raise FutureRevision(requested_revision(request), self._revision) from error
         except Compacted as error:
-            raise await self._compacted() from error
-        self._seen(answer.header)
+            raise await self._compacted_error() from error
+        self._on_header(answer.header)
         return messages.txn_result(answer)
 
     def watch(
@@ -246,14 +248,14 @@ class EtcdStore:
         try:
             # Without an id a retry may grant a second lease, which expires unused.
             answer = await self._connection.call(
-                lambda endpoint, left: endpoint.lease.LeaseGrant(
-                    request, timeout=left, metadata=endpoint.login.needs_leader
+                lambda endpoint, seconds_left: endpoint.lease.LeaseGrant(
+                    request, timeout=seconds_left, metadata=endpoint.login.metadata_requiring_leader
                 ),
                 repeatable=not lease,
             )
         except LeaseExists as error:
             raise LeaseExists(lease) from error
-        self._seen(answer.header)
+        self._on_header(answer.header)
         return answer.ID
 
     async def lease_revoke(self, lease: int) -> None:
@@ -261,30 +263,30 @@ class EtcdStore:
         request = rpc.LeaseRevokeRequest(ID=lease)
         try:
             answer = await self._connection.call(
-                lambda endpoint, left: endpoint.lease.LeaseRevoke(
-                    request, timeout=left, metadata=endpoint.login.needs_leader
+                lambda endpoint, seconds_left: endpoint.lease.LeaseRevoke(
+                    request, timeout=seconds_left, metadata=endpoint.login.metadata_requiring_leader
                 ),
                 repeatable=False,
             )
         except LeaseNotFound as error:
             raise LeaseNotFound(lease) from error
-        self._seen(answer.header)
+        self._on_header(answer.header)
 
     async def lease_keep_alive(self, lease: int) -> int:
         """Renews the lease; returns its time to live in seconds. Raises: LeaseNotFound."""
         request = rpc.LeaseKeepAliveRequest(ID=lease)
 
-        async def once(endpoint: Endpoint, left: float) -> rpc.LeaseKeepAliveResponse:
+        async def renew_once(endpoint: EtcdEndpoint, seconds_left: float) -> rpc.LeaseKeepAliveResponse:
             call = endpoint.lease.LeaseKeepAlive(
-                iter([request]), timeout=left, metadata=endpoint.login.needs_leader
+                iter([request]), timeout=seconds_left, metadata=endpoint.login.metadata_requiring_leader
             )
             async for answer in call:
                 call.cancel()
                 return answer
             raise StoreUnavailable(f"etcd at {endpoint.address} has ended the keep-alive")
 
-        answer = await self._connection.call(once, repeatable=True)
-        self._seen(answer.header)
+        answer = await self._connection.call(renew_once, repeatable=True)
+        self._on_header(answer.header)
         if answer.TTL <= 0:
             raise LeaseNotFound(lease)
         return answer.TTL
@@ -294,20 +296,20 @@ class EtcdStore:
         request = rpc.CompactionRequest(revision=revision)
         try:
             answer = await self._connection.call(
-                lambda endpoint, left: endpoint.kv.Compact(
-                    request, timeout=left, metadata=endpoint.login.needs_leader
+                lambda endpoint, seconds_left: endpoint.kv.Compact(
+                    request, timeout=seconds_left, metadata=endpoint.login.metadata_requiring_leader
                 ),
                 repeatable=False,
             )
         except FutureRevision as error:
             raise FutureRevision(revision, self._revision) from error
         except Compacted as error:
-            raise await self._compacted() from error
-        self._seen(answer.header)
+            raise await self._compacted_error() from error
+        self._on_header(answer.header)
         self._compacted_at = max(self._compacted_at, revision)
         self._watches.compacted(revision)
 
-    async def _compacted(self) -> Compacted:
+    async def _compacted_error(self) -> Compacted:
         """Returns a Compacted error with the compact revision, which etcd's own error lacks."""
         # Only the response to a watch from a compacted revision contains it.
         stream = self._open_stream(1)
@@ -323,7 +325,7 @@ class EtcdStore:
         return Compacted(self._compacted_at)
 
 
-def _pageable(request: Range) -> bool:
+def _is_pageable(request: Range) -> bool:
     """Whether a request reads a range in key order, so that a page can start where the last one ended.
 
     Requests with filters are not paged: etcd scans the whole range for each, so one request is cheaper.
@@ -338,7 +340,7 @@ def _pageable(request: Range) -> bool:
     return bool(request.range_end) and unsorted and not request.count_only and not any(filters)
 
 
-def _writes(txn: Txn) -> bool:
+def _has_write(txn: Txn) -> bool:
     """Whether a transaction has a write in either branch."""
     ops: tuple[Op, ...] = (*txn.success, *txn.failure)
-    return any(isinstance(op, Put | DeleteRange) or (isinstance(op, Txn) and _writes(op)) for op in ops)
+    return any(isinstance(op, Put | DeleteRange) or (isinstance(op, Txn) and _has_write(op)) for op in ops)

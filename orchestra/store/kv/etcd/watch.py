@@ -16,7 +16,7 @@ from orchestra.base.log import get_logger
 from orchestra.store.kv.contract import Compacted, WatchBatch
 from orchestra.store.kv.etcd.changes import ChangeStream
 from orchestra.store.kv.watch_hub import BOOKMARK_REVISIONS, WatchHub
-from orchestra.store.mvcc.history import History
+from orchestra.store.mvcc.history import EventHistory
 from orchestra.store.mvcc.keyindex import in_range
 from orchestra.store.mvcc.model import Event
 
@@ -39,7 +39,7 @@ class RecentHistory:
     def __init__(self, revision: int) -> None:
         self.revision = revision
         self.compact_revision = revision + 1
-        self.history = History()
+        self.history = EventHistory()
 
     def add(self, events: Sequence[Event]) -> None:
         """Adds the events of whole revisions, ascending; drops the oldest ones beyond the limits."""
@@ -66,7 +66,7 @@ class RecentHistory:
 
     def jump(self, revision: int) -> None:
         """Discards all events, and continues after another revision."""
-        self.history = History()
+        self.history = EventHistory()
         self.revision = revision
         self.compact_revision = revision + 1
 
@@ -86,40 +86,40 @@ class EtcdWatches:
     newest_revision: returns the newest revision that any response from etcd has shown.
     """
 
-    def __init__(self, revision: int, newest: Callable[[], int], open_stream: OpenStream) -> None:
+    def __init__(self, revision: int, newest_revision: Callable[[], int], open_stream: OpenStream) -> None:
         self.recent = RecentHistory(revision)
         self.hub = WatchHub(self.recent)
         self.open_stream = open_stream
-        self._newest = newest
+        self._newest_revision = newest_revision
         # Set when a response shows a newer revision, when the shared stream advances, and when it is open.
-        self._ahead = asyncio.Event()
-        self._moved = asyncio.Event()
+        self._saw_newer_revision = asyncio.Event()
+        self._stream_advanced = asyncio.Event()
         self._ready = asyncio.Event()
         self._stream: ChangeStream | None = None
         # Ordered sets: the watches that wait for a bookmark, and all watches that are not closed.
         self._awaiting_progress: dict[EtcdWatch, None] = {}
-        self._open: dict[EtcdWatch, None] = {}
+        self._open_watches: dict[EtcdWatch, None] = {}
 
     def watch(self, key: bytes, range_end: bytes, start_revision: int, prev_kv: bool) -> "EtcdWatch":
         """Opens a watch from a revision on (0: after the newest seen)."""
-        watch = EtcdWatch(self, key, range_end, start_revision or self._newest() + 1, prev_kv)
-        self._open[watch] = None
+        watch = EtcdWatch(self, key, range_end, start_revision or self._newest_revision() + 1, prev_kv)
+        self._open_watches[watch] = None
         return watch
 
     def removed(self, watch: "EtcdWatch") -> None:
         """Forgets a watch that was closed."""
-        self._open.pop(watch, None)
+        self._open_watches.pop(watch, None)
         self._awaiting_progress.pop(watch, None)
 
     def request_progress(self, watch: "EtcdWatch") -> None:
         """Requests a bookmark for a watch, once the stream has reached the newest known revision."""
-        watch.wanted_revision = self._newest()
+        watch.bookmark_revision = self._newest_revision()
         self._awaiting_progress[watch] = None
         self._send_progress()
 
-    def saw_newer(self) -> None:
+    def notify_newer_revision(self) -> None:
         """Tells the watchdog of the shared stream that a response from etcd has shown a newer revision."""
-        self._ahead.set()
+        self._saw_newer_revision.set()
 
     async def ready(self) -> None:
         """Waits until the watch stream is open."""
@@ -138,7 +138,7 @@ class EtcdWatches:
             except Compacted as error:
                 # Each watch then reads from etcd itself, which reports whether its events were compacted.
                 log.warning("the watch stream fell behind etcd's compaction", oldest=error.compact_revision)
-                self.recent.jump(max(self._newest(), error.compact_revision))
+                self.recent.jump(max(self._newest_revision(), error.compact_revision))
                 self._advance()
             finally:
                 stream.close()
@@ -147,14 +147,14 @@ class EtcdWatches:
     async def restart_when_stalled(self) -> None:
         """A watchdog that moves the shared stream to another member when it stalls. Runs until cancelled."""
         while True:
-            self._ahead.clear()
-            if self._newest() <= self.recent.revision:
-                await self._ahead.wait()
+            self._saw_newer_revision.clear()
+            if self._newest_revision() <= self.recent.revision:
+                await self._saw_newer_revision.wait()
                 continue
-            self._moved.clear()
+            self._stream_advanced.clear()
             try:
                 async with asyncio.timeout(STALLED_SECONDS):
-                    await self._moved.wait()
+                    await self._stream_advanced.wait()
             except TimeoutError:
                 if self._stream is not None:
                     log.warning("the watch stream has stalled, restarting it", revision=self.recent.revision)
@@ -162,14 +162,14 @@ class EtcdWatches:
 
     def _advance(self) -> None:
         self.hub.advance()
-        self._moved.set()
+        self._stream_advanced.set()
         self._send_progress()
 
     def _send_progress(self) -> None:
-        due = [watch for watch in self._awaiting_progress if watch.wanted_revision <= self.hub.revision]
+        due = [watch for watch in self._awaiting_progress if watch.bookmark_revision <= self.hub.revision]
         for watch in due:
             del self._awaiting_progress[watch]
-            watch.progress()
+            watch.send_bookmark()
 
     def compacted(self, revision: int) -> None:
         """Called after this store has compacted etcd."""
@@ -178,7 +178,7 @@ class EtcdWatches:
     def fail(self, reason: str) -> None:
         """Ends every watch, with StoreUnavailable."""
         self.hub.fail(reason)
-        for watch in list(self._open):
+        for watch in list(self._open_watches):
             watch.wake()
 
 
@@ -190,7 +190,7 @@ class EtcdWatch:
         self.range_end = range_end
         self.prev_kv = prev_kv
         # The revision that a requested bookmark must reach, or 0 if none is requested.
-        self.wanted_revision = 0
+        self.bookmark_revision = 0
         self._watches = watches
         self._hub_watch = watches.hub.watch(key, range_end, start, prev_kv)
         # The watch's own stream while it catches up, or None while it reads from `_hub_watch`.
@@ -240,7 +240,7 @@ class EtcdWatch:
         self._hub_watch = self._watches.hub.watch(
             self.key, self.range_end, stream.next_revision, self.prev_kv
         )
-        if self.wanted_revision:
+        if self.bookmark_revision:
             self._watches.request_progress(self)
         return None
 
@@ -254,10 +254,10 @@ class EtcdWatch:
         if not self._closed:
             self._watches.request_progress(self)
 
-    def progress(self) -> None:
+    def send_bookmark(self) -> None:
         """Delivers the requested bookmark, unless the watch is still catching up."""
         if self._stream is None:
-            self.wanted_revision = 0
+            self.bookmark_revision = 0
             self._hub_watch.request_progress()
 
     def wake(self) -> None:

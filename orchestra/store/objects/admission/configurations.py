@@ -23,7 +23,7 @@ from orchestra.objects.kinds import (
     ObjectT,
 )
 from orchestra.store.mvcc.keyindex import prefix_end
-from orchestra.store.mvcc.model import Compare, Put, Range, Result, Target
+from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, Put, Range
 from orchestra.store.objects.authors import Author
 from orchestra.store.objects.encoding import ObjectDecoder, UnreadableObject
 from orchestra.store.objects.guarded_store import GuardedStore
@@ -62,7 +62,7 @@ class ConfigurationSnapshot:
         self.authorize = authorize
         self.is_empty = not any(objects.values())
         # The comparisons that hold as long as this snapshot is current.
-        self.comparisons = (Compare(STAMP_KEY, Target.MOD, Result.EQUAL, stamp),)
+        self.comparisons = (Compare(STAMP_KEY, CompareTarget.MOD, CompareResult.EQUAL, stamp),)
         self._objects = objects
         self._memoized: dict[Callable[[ConfigurationSnapshot], Any], Any] = {}
 

@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple, Protocol
 
 from orchestra.objects.kinds import Kind, ObjectT
 from orchestra.store.mvcc.keyindex import prefix_end
-from orchestra.store.mvcc.model import Compare, KeyValue, Range, Result, Target
+from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, KeyValue, Range
 from orchestra.store.objects.admission.contract import Plugin
 from orchestra.store.objects.encoding import ObjectDecoder
 from orchestra.store.objects.guarded_store import GuardedStore
@@ -62,7 +62,7 @@ class LookupCache:
         # store.
         if entry is None or (request.dry_run and key not in request.preconditions):
             kv = await self._store.get(key)
-            unchanged = Compare(key, Target.MOD, Result.EQUAL, kv.mod_revision if kv else 0)
+            unchanged = Compare(key, CompareTarget.MOD, CompareResult.EQUAL, kv.mod_revision if kv else 0)
             entry = self._remember(key, kind, [kv] if kv else [], [unchanged])
         # If two plugins got different results, keep the earlier precondition, which will fail the
         # transaction.
@@ -102,8 +102,10 @@ class LookupCache:
             if len(kvs) > _COMPARED_MAX:
                 return [self._decoder.decode(kind, kv) for kv in kvs]
             # The first comparison detects new and changed objects, and the others detect deleted ones.
-            comparisons = [Compare(prefix, Target.MOD, Result.LESS, found.revision + 1, end)]
-            comparisons += (Compare(kv.key, Target.MOD, Result.EQUAL, kv.mod_revision) for kv in kvs)
+            comparisons = [Compare(prefix, CompareTarget.MOD, CompareResult.LESS, found.revision + 1, end)]
+            comparisons += (
+                Compare(kv.key, CompareTarget.MOD, CompareResult.EQUAL, kv.mod_revision) for kv in kvs
+            )
             entry = self._remember(prefix, kind, kvs, comparisons)
         request.preconditions.setdefault(prefix, entry.comparisons)
         return entry.objects

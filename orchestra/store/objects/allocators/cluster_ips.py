@@ -29,7 +29,16 @@ from orchestra.objects.validation.service_addresses import HEADLESS, address_pat
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core, networking
 from orchestra.store.mvcc.keyindex import prefix_end
-from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Op, Range, Result, Target, Txn
+from orchestra.store.mvcc.model import (
+    Compare,
+    CompareResult,
+    CompareTarget,
+    DeleteRange,
+    KeyValue,
+    Op,
+    Range,
+    Txn,
+)
 from orchestra.store.objects.encoding import ObjectDecoder, encode_for_storage
 from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.reservations import NO_RESERVATIONS, Reservation, ReservationSet
@@ -148,7 +157,10 @@ class ClusterIpAllocator:
         """Returns the operations that delete the addresses' IPAddress objects, if the Service owns them."""
         found = [await self._store.get(_key(address)) for address in addresses]
         return [
-            Txn([Compare(kv.key, Target.CREATE, Result.EQUAL, kv.create_revision)], [DeleteRange(kv.key)])
+            Txn(
+                [Compare(kv.key, CompareTarget.CREATE, CompareResult.EQUAL, kv.create_revision)],
+                [DeleteRange(kv.key)],
+            )
             for kv in found
             if kv is not None and self._is_held(kv, service)
         ]

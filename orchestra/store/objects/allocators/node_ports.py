@@ -13,7 +13,16 @@ from orchestra.objects.strategies.service import allocates_node_ports
 from orchestra.objects.validation.services import has_health_check
 from orchestra.pb import core
 from orchestra.store.mvcc.keyindex import prefix_end
-from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Op, Range, Result, Target, Txn
+from orchestra.store.mvcc.model import (
+    Compare,
+    CompareResult,
+    CompareTarget,
+    DeleteRange,
+    KeyValue,
+    Op,
+    Range,
+    Txn,
+)
 from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.reservations import Reservation, ReservationSet
 
@@ -78,7 +87,7 @@ def release_node_ports(old: core.Service, new: core.Service | None = None) -> li
     for port in sorted(_node_ports_of(old).keys() - _node_ports_of(new).keys()):
         delete = DeleteRange(port_key(port))
         # Version 0.3.0 stored a healthCheckNodePort without allocating it, so another Service may have it.
-        is_own = Compare(delete.key, Target.VALUE, Result.EQUAL, _owner(old))
+        is_own = Compare(delete.key, CompareTarget.VALUE, CompareResult.EQUAL, _owner(old))
         ops.append(Txn([is_own], [delete]) if port == old.spec.healthCheckNodePort else delete)
     return ops
 

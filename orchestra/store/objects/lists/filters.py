@@ -20,7 +20,7 @@ from orchestra.objects.codec.excerpts import excerpter
 from orchestra.objects.kinds import ApiObject, Kind, ObjectT_co
 from orchestra.objects.selectors import FieldSelector, Selector
 from orchestra.store.mvcc.keyindex import prefix_end
-from orchestra.store.mvcc.model import Compare, KeyValue, Result, Target
+from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, KeyValue
 from orchestra.store.objects.encoding import ObjectDecoder
 
 # Fewer objects than this are decoded completely, without making excerpts.
@@ -91,7 +91,7 @@ class Filter(Generic[ObjectT_co]):
     def unwritten_since(self, revision: int) -> Compare:
         """Returns a comparison that fails if a key in the range was created or changed after `revision`."""
         start, end = self.keys()
-        return Compare(start, Target.MOD, Result.LESS, revision + 1, end)
+        return Compare(start, CompareTarget.MOD, CompareResult.LESS, revision + 1, end)
 
     def check(self) -> None:
         """Raises BadRequest if the field selector names a field that the kind does not have."""

@@ -7,7 +7,7 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import BadRequest, NotFound, Unavailable
 from orchestra.objects.kinds import Kind, ObjectT
 from orchestra.pb import meta
-from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Result, Target
+from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, DeleteRange, KeyValue
 from orchestra.store.objects.encoding import ObjectDecoder, UnreadableObject, name_only
 from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.lists.lister import Filter, ObjectLister
@@ -81,7 +81,7 @@ async def remove_unreadable(store: GuardedStore, kind: Kind[ObjectT], kv: KeyVal
     try:
         ObjectDecoder().decode(kind, kv)
     except UnreadableObject:
-        unchanged = Compare(kv.key, Target.MOD, Result.EQUAL, kv.mod_revision)
+        unchanged = Compare(kv.key, CompareTarget.MOD, CompareResult.EQUAL, kv.mod_revision)
         if (await store.commit([unchanged], [DeleteRange(kv.key)])).succeeded:
             return obj
     raise conflict_error(kind, obj.metadata.name)

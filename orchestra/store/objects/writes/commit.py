@@ -24,7 +24,7 @@ from orchestra.objects.kinds import Kind, ObjectT_co
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.store.kv.contract import LeaseNotFound
 from orchestra.store.mvcc.checks import MAX_VALUE_BYTES
-from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Op, Put, Result, Target
+from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, DeleteRange, KeyValue, Op, Put
 from orchestra.store.objects.admission.contract import Request
 from orchestra.store.objects.admission.plugins.quotas import Quotas
 from orchestra.store.objects.encoding import ObjectDecoder, encode_for_storage
@@ -63,10 +63,10 @@ def is_pending(revision: int) -> bool:
 def unchanged_comparisons(kv: KeyValue) -> list[Compare]:
     """Returns comparisons that hold while the store has `kv`. A pending entry is compared by its value."""
     if not is_pending(kv.mod_revision):
-        return [Compare(kv.key, Target.MOD, Result.EQUAL, kv.mod_revision)]
+        return [Compare(kv.key, CompareTarget.MOD, CompareResult.EQUAL, kv.mod_revision)]
     return [
-        Compare(kv.key, Target.VALUE, Result.EQUAL, kv.value),
-        Compare(kv.key, Target.LEASE, Result.EQUAL, kv.lease),
+        Compare(kv.key, CompareTarget.VALUE, CompareResult.EQUAL, kv.value),
+        Compare(kv.key, CompareTarget.LEASE, CompareResult.EQUAL, kv.lease),
     ]
 
 
@@ -210,7 +210,11 @@ class Committer:
         data = b"" if request.removes else _encode_within_limit(request)
         if request.dry_run:
             return await self._dry_run(request, key, reservations)
-        compare = [Compare(key, Target.VERSION, Result.EQUAL, 0)] if kv is None else unchanged_comparisons(kv)
+        compare = (
+            [Compare(key, CompareTarget.VERSION, CompareResult.EQUAL, 0)]
+            if kv is None
+            else unchanged_comparisons(kv)
+        )
         for comparisons in request.preconditions.values():
             compare += comparisons
         read_on_failure = [key]

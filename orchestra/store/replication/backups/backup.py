@@ -24,7 +24,7 @@ from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
 from orchestra.store.mvcc.commands import encode
 from orchestra.store.mvcc.keyindex import prefix_end
-from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import DeleteRange, Txn
 from orchestra.store.mvcc.snapshot import snapshot
 from orchestra.store.persistence.backup_archive import Annex, AnnexWriter, store_bytes
@@ -186,7 +186,7 @@ def _check_store(disk: Disk, path: Path) -> BackupInfo:
     )
 
 
-def store_of(file: Path) -> Machine:
+def store_of(file: Path) -> KvStateMachine:
     """Returns the key-value state machine in a backup, without checking the annex. Raises: StorageError."""
     _, machine, _ = _read(SystemDisk(), file)
     return machine
@@ -285,7 +285,7 @@ def _sha256(disk: Disk, path: Path, length: int) -> bytes:
     return digest.digest()
 
 
-def _read(disk: Disk, path: Path) -> tuple[SnapshotMark, Machine, str]:
+def _read(disk: Disk, path: Path) -> tuple[SnapshotMark, KvStateMachine, str]:
     """Returns a backup's mark, its machine, and the hash of the machine's chunks."""
     digest = blake2b(digest_size=16)
 

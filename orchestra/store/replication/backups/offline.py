@@ -17,8 +17,8 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 from orchestra.base.records import dataclass
-from orchestra.store.mvcc.errors import Refused
-from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.errors import CommandRefused
+from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.snapshot import snapshot
 from orchestra.store.persistence.disk import Disk
 from orchestra.store.persistence.errors import Damaged, DiskFailed, StorageError
@@ -33,7 +33,7 @@ from orchestra.store.replication.storage.datadir import CREATING, RESTORING, SNA
 
 # Takes the restored machine, and yields the items for the annex. Each has a name, data, and the reason why
 # the data could not be read, or "".
-AnnexItems = Callable[[Machine], Iterable[tuple[str, bytes, str]]]
+AnnexItems = Callable[[KvStateMachine], Iterable[tuple[str, bytes, str]]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,8 +101,8 @@ def _read_identity(disk: Disk, path: Path) -> Identity:
 
 
 def _apply_all(
-    mark: SnapshotMark, machine: Machine, entries: Sequence[Entry]
-) -> tuple[SnapshotMark, Machine]:
+    mark: SnapshotMark, machine: KvStateMachine, entries: Sequence[Entry]
+) -> tuple[SnapshotMark, KvStateMachine]:
     """Applies all entries to the machine, and returns its new mark and the machine.
 
     Raises: WrongIdentity for a command that only a newer version of Orchestra knows.
@@ -118,7 +118,7 @@ def _apply_all(
             continue
         try:
             machine.apply(entry.index, decode_command(entry))
-        except Refused:
+        except CommandRefused:
             # A refused command changes nothing.
             continue
     return SnapshotMark(machine.applied_index, term, configuration), machine

@@ -17,8 +17,17 @@ from orchestra.base.log import get_logger
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.election import LEADER_KEY, Leader, LeaderTerm, decode_leader
 from orchestra.store.mvcc.commands import encode
-from orchestra.store.mvcc.machine import CommandResult, Machine
-from orchestra.store.mvcc.model import Compare, KeyValue, Put, Range, Result, Target, Txn, TxnResult
+from orchestra.store.mvcc.machine import CommandResult, KvStateMachine
+from orchestra.store.mvcc.model import (
+    Compare,
+    CompareResult,
+    CompareTarget,
+    KeyValue,
+    Put,
+    Range,
+    Txn,
+    TxnResult,
+)
 
 _RETRY_MS = 50
 _RETRY_MS_MAX = 1000
@@ -30,7 +39,7 @@ class ElectionMember(Protocol):
     """The part of a `Member` that the election needs."""
 
     @property
-    def machine(self) -> Machine:
+    def machine(self) -> KvStateMachine:
         """The key-value state machine, with the entries that this member has applied."""
         ...
 
@@ -68,7 +77,7 @@ class MemberTerm:
     @property
     def guards(self) -> Sequence[Compare]:
         """Preconditions for a transaction. They hold until LEADER_KEY is changed."""
-        return (Compare(LEADER_KEY, Target.MOD, Result.EQUAL, self.revision),)
+        return (Compare(LEADER_KEY, CompareTarget.MOD, CompareResult.EQUAL, self.revision),)
 
     async def over(self) -> None:
         """Returns when this member has stopped leading, or LEADER_KEY has changed."""
@@ -180,7 +189,9 @@ class MemberElection:
         """Writes LEADER_KEY, and begins this master's term if that succeeds. Raises: StoreUnavailable."""
         member = self._member
         before = member.machine.range(Range(LEADER_KEY)).kvs
-        unchanged = Compare(LEADER_KEY, Target.MOD, Result.EQUAL, before[0].mod_revision if before else 0)
+        unchanged = Compare(
+            LEADER_KEY, CompareTarget.MOD, CompareResult.EQUAL, before[0].mod_revision if before else 0
+        )
         value = {"name": member.name, "address": member.api_address, "term": raft_term}
         put = Put(LEADER_KEY, json.dumps(value, sort_keys=True).encode())
         result = await member.propose_once(encode(Txn((unchanged,), (put,))))

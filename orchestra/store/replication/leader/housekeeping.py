@@ -15,7 +15,7 @@ from orchestra.base.log import get_logger
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.lessor import Lessor
 from orchestra.store.mvcc.commands import encode
-from orchestra.store.mvcc.machine import CommandResult, Machine
+from orchestra.store.mvcc.machine import CommandResult, KvStateMachine
 from orchestra.store.mvcc.retention import Retention, plan_compaction
 from orchestra.store.raft.core import RaftCore
 from orchestra.store.raft.model import RaftRole
@@ -73,7 +73,7 @@ class Housekeeping:
     def __init__(
         self,
         term: int,
-        machine: Machine,
+        machine: KvStateMachine,
         clock: Clock,
         proposals: ProposalQueue,
         wake: Callable[[], None],

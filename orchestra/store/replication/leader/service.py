@@ -131,7 +131,7 @@ class LeaderService:
         if (
             confirmation.covers(now)
             and self._core.applied == self._core.commit
-            and housekeeping.lessor.knows(lease)
+            and housekeeping.lessor.has_lease(lease)
         ):
             return await housekeeping.lessor.keep_alive(lease)
         await self._wait_for_grant(housekeeping, lease)
@@ -148,7 +148,7 @@ class LeaderService:
 
         A follower may have applied the lease's grant, and answered its client, before this leader applied it.
         """
-        if not housekeeping.lessor.knows(lease):
+        if not housekeeping.lessor.has_lease(lease):
             await self._read_barrier()
 
     def stop(self) -> None:

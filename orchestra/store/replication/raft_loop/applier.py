@@ -10,9 +10,9 @@ from collections.abc import Callable, Sequence
 from orchestra.store.kv.lessor import Lessor
 from orchestra.store.kv.local import LocalStore
 from orchestra.store.mvcc.commands import Command, Compact, LeaseRevoke, decode
-from orchestra.store.mvcc.errors import Refused
+from orchestra.store.mvcc.errors import CommandRefused
 from orchestra.store.mvcc.leases import Lease
-from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.persistence.errors import WrongIdentity
 from orchestra.store.raft.model import Entry, EntryKind, SnapshotMark
 from orchestra.store.replication.requests.proposals import (
@@ -34,7 +34,7 @@ class EntryApplier:
     def __init__(
         self,
         own_id: int,
-        machine: Machine,
+        machine: KvStateMachine,
         mark: SnapshotMark,
         store: LocalStore,
         proposals: ProposalQueue,
@@ -82,7 +82,7 @@ class EntryApplier:
                 self._store.applied()
             try:
                 result = machine.apply(entry.index, command)
-            except Refused as refusal:
+            except CommandRefused as refusal:
                 if proposal is not None:
                     proposal.fail(refusal)
                 continue
@@ -97,7 +97,7 @@ class EntryApplier:
                 proposal.succeed(result)
         self._store.applied()
 
-    def replace_machine(self, machine: Machine, mark: SnapshotMark) -> None:
+    def replace_machine(self, machine: KvStateMachine, mark: SnapshotMark) -> None:
         """Switches to the machine that was restored from the leader's snapshot."""
         self.machine = machine
         self.applied_term = mark.term

@@ -17,7 +17,7 @@ from typing import Any, Protocol, TypeVar
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
-from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.snapshot import snapshot
 from orchestra.store.persistence.errors import DiskFull
 from orchestra.store.raft.core import RaftCore
@@ -457,7 +457,7 @@ class RaftDriver:
                 f"again, move {self._directory.path} away and add it as a new member"
             )
 
-    def applied_state(self) -> tuple[SnapshotMark, Machine]:
+    def applied_state(self) -> tuple[SnapshotMark, KvStateMachine]:
         """Returns the mark of the last applied entry, and the machine: all that a snapshot needs."""
         machine = self._applier.machine
         index = machine.applied_index

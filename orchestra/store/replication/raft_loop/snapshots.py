@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
 from orchestra.base.log import get_logger
-from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.snapshot import snapshot
 from orchestra.store.persistence.errors import DiskFull, StorageError
 from orchestra.store.persistence.snapshots import KEEP, SnapshotWriter
@@ -51,7 +51,7 @@ class SnapshotTaker:
         settings: MemberSettings,
         log_io: IoThread,
         snapshot_io: IoThread,
-        applied_state: Callable[[], tuple[SnapshotMark, Machine]],
+        applied_state: Callable[[], tuple[SnapshotMark, KvStateMachine]],
         durable_index: Callable[[], int],
     ) -> None:
         """Creates the snapshot taker.
@@ -195,7 +195,9 @@ class SnapshotReceiver:
             assert self._writer is not None
             self._writer.write(chunk.data)
 
-    async def install(self, mark: SnapshotMark, hard_state: HardState | None, old: Machine) -> Machine:
+    async def install(
+        self, mark: SnapshotMark, hard_state: HardState | None, old: KvStateMachine
+    ) -> KvStateMachine:
         """Replaces the log, and returns the machine that replaces `old`. Raises: StorageError."""
         # The new machine shares unchanged values with the old one, so that memory use does not double.
         old_keys = old.keys()

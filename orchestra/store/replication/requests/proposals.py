@@ -17,7 +17,7 @@ from struct import Struct
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
 from orchestra.store.kv.contract import NoSpace, NotProposed, StoreUnavailable
-from orchestra.store.mvcc.commands import Command, check_known
+from orchestra.store.mvcc.commands import Command, check_decodable
 from orchestra.store.mvcc.machine import CommandResult
 from orchestra.store.raft.core import RaftCore
 from orchestra.store.raft.errors import NotLeader, TooManyPending
@@ -461,7 +461,7 @@ class ProposalForwarder:
         from a newer member is dropped and times out, until a newer member leads.
         """
         try:
-            check_known(propose.commands[position])
+            check_decodable(propose.commands[position])
         except ValueError as error:
             log.error("dropped a command of a newer version", member=f"{propose.frm:x}", why=error)
             return False

@@ -22,7 +22,7 @@ from google.protobuf.message import DecodeError
 
 from orchestra.base.records import dataclass
 from orchestra.store.mvcc.keyindex import KeyIndex
-from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import KeyValue
 from orchestra.store.mvcc.snapshot import restore
 from orchestra.store.persistence.disk import Disk, Lock, replace_file
@@ -64,7 +64,7 @@ class DataDirectory:
     journal: Journal
     snapshots: Snapshots
     # The machine that was restored from the newest snapshot, at the start or when the leader sent one.
-    machine: Machine
+    machine: KvStateMachine
     # The mark of the newest snapshot. Without a snapshot it has index 0 and the initial members.
     mark: SnapshotMark
     # The term, vote and commit index when the directory was opened. The commit index is at least that of the
@@ -169,7 +169,7 @@ class DataDirectory:
         mark: SnapshotMark,
         hard_state: HardState | None,
         old_keys: KeyIndex[KeyValue] | None = None,
-    ) -> Machine:
+    ) -> KvStateMachine:
         """Replaces the state and the log with a complete snapshot from the leader. Returns the new machine.
 
         It syncs the file, reads it back, renames it, and records it in the journal, in this order, so that a
@@ -260,7 +260,9 @@ def identity_of(bootstrap: Bootstrap, mark: SnapshotMark) -> Identity:
     return Identity(bootstrap.cluster_id, f"{bootstrap.member_id:016x}", bootstrap.name, encode_mark(mark))
 
 
-def _restore_machine(path: Path, identity: Identity, snapshots: Snapshots) -> tuple[SnapshotMark, Machine]:
+def _restore_machine(
+    path: Path, identity: Identity, snapshots: Snapshots
+) -> tuple[SnapshotMark, KvStateMachine]:
     """Restores the machine from the newest usable snapshot. Without any snapshot, the machine is empty."""
     loaded = snapshots.load(lambda chunks: read_machine(chunks, path / SNAPSHOTS))
     if loaded is not None:
@@ -277,12 +279,12 @@ def _restore_machine(path: Path, identity: Identity, snapshots: Snapshots) -> tu
         raise Damaged(
             snapshots.path(beginning.index), 0, "the member began with it, and no other can be used", _REMEDY
         )
-    return beginning, Machine()
+    return beginning, KvStateMachine()
 
 
 def read_machine(
     chunks: Iterator[bytes], path: Path, remedy: str = _REMEDY, old_keys: KeyIndex[KeyValue] | None = None
-) -> tuple[SnapshotMark, Machine]:
+) -> tuple[SnapshotMark, KvStateMachine]:
     """Decodes the chunks of a snapshot file into its mark and its machine.
 
     Raises: Damaged, with `path` and the advice `remedy` in the message.

@@ -16,7 +16,7 @@ from orchestra.api.etcd.errors import (
 from orchestra.api.etcd.requests import put_of, range_of, txn_of
 from orchestra.pb import etcd_rpc_pb2 as pb
 from orchestra.store.mvcc.commands import decode, put_command
-from orchestra.store.mvcc.model import Compare, Put, Range, Result, Target, Txn
+from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, Put, Range, Txn
 
 
 @pytest.mark.parametrize(
@@ -45,9 +45,11 @@ def test_the_command_of_a_put_decodes_to_the_put(put: Put) -> None:
 
 def test_a_comparison_uses_its_targets_operand() -> None:
     request = pb.Compare(key=b"k", target=pb.Compare.MOD, result=pb.Compare.LESS, version=9)
-    assert txn_of(pb.TxnRequest(compare=[request])).compare[0] == Compare(b"k", Target.MOD, Result.LESS, 0)
+    assert txn_of(pb.TxnRequest(compare=[request])).compare[0] == Compare(
+        b"k", CompareTarget.MOD, CompareResult.LESS, 0
+    )
     request = pb.Compare(key=b"k", target=pb.Compare.VALUE, result=pb.Compare.NOT_EQUAL)
-    expected = Compare(b"k", Target.VALUE, Result.NOT_EQUAL, b"")
+    expected = Compare(b"k", CompareTarget.VALUE, CompareResult.NOT_EQUAL, b"")
     assert txn_of(pb.TxnRequest(compare=[request])).compare[0] == expected
 
 

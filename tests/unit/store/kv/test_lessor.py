@@ -10,7 +10,7 @@ from orchestra.store.kv.lessor import Lessor
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.commands import LeaseCheckpoint, LeaseExpire, LeaseGrant, decode, encode
 from orchestra.store.mvcc.errors import LeaseNotFound
-from orchestra.store.mvcc.machine import CommandResult, Machine
+from orchestra.store.mvcc.machine import CommandResult, KvStateMachine
 from orchestra.store.mvcc.model import Put, Range, Txn
 
 
@@ -55,7 +55,7 @@ async def test_leases_that_expire_together_get_a_revision_each(
 
 def test_an_entry_of_version_0_3_ends_its_leases_in_one_revision() -> None:
     """Members of both versions may apply the same log, so both must make the same revisions of it."""
-    machine = Machine()
+    machine = KvStateMachine()
     for index, lease in ((1, 7), (3, 8)):
         machine.apply(index, LeaseGrant(lease, 10))
         machine.apply(index + 1, Txn((), (Put(b"%d" % lease, b"", lease),)))
@@ -77,7 +77,7 @@ async def test_a_revoked_lease_does_not_expire(store: MemoryStore, clock: Manual
 class Log:
     """Applies and records proposed commands, while it is open."""
 
-    def __init__(self, machine: Machine) -> None:
+    def __init__(self, machine: KvStateMachine) -> None:
         self.machine = machine
         self.commands: list[object] = []
         self.open = True
@@ -90,7 +90,7 @@ class Log:
 
 
 async def test_a_failed_expiry_is_retried() -> None:
-    machine, clock = Machine(), ManualClock()
+    machine, clock = KvStateMachine(), ManualClock()
     machine.apply(1, LeaseGrant(7, 10))
     log = Log(machine)
     owner = Lessor(machine, clock, log.propose)
@@ -104,7 +104,7 @@ async def test_a_failed_expiry_is_retried() -> None:
 
 
 async def test_only_failed_expiries_are_retried() -> None:
-    machine, clock = Machine(), ManualClock()
+    machine, clock = KvStateMachine(), ManualClock()
     for index, lease in ((1, 7), (3, 8)):
         machine.apply(index, LeaseGrant(lease, 10))
         machine.apply(index + 1, Txn((), (Put(b"%d" % lease, b"", lease),)))
@@ -126,7 +126,7 @@ async def test_only_failed_expiries_are_retried() -> None:
 
 
 async def test_an_expiry_also_checkpoints_long_leases() -> None:
-    machine, clock = Machine(), ManualClock()
+    machine, clock = KvStateMachine(), ManualClock()
     for index, (lease, seconds) in enumerate(((7, 100), (8, 3600), (9, 110)), 1):
         machine.apply(index, LeaseGrant(lease, seconds))
     log = Log(machine)
@@ -146,7 +146,7 @@ async def test_an_expiry_also_checkpoints_long_leases() -> None:
 
 async def test_a_renewal_replaces_a_checkpoint_that_is_being_written() -> None:
     """Otherwise the next lessor would start with too little time."""
-    machine, clock = Machine(), ManualClock()
+    machine, clock = KvStateMachine(), ManualClock()
     machine.apply(1, LeaseGrant(7, 3600))
     log = Log(machine)
     order = asyncio.Lock()

@@ -15,7 +15,7 @@ from orchestra.store.kv.watch_hub import (
 )
 from orchestra.store.mvcc.commands import Compact
 from orchestra.store.mvcc.keyindex import prefix_end
-from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import DeleteRange, Put, Txn
 from orchestra.store.mvcc.retention import Retention
 
@@ -240,7 +240,7 @@ async def test_closing_the_store_ends_its_watches(store: MemoryStore) -> None:
         await put(store, b"a")
 
 
-def commands(machine: Machine, *txns: Txn) -> None:
+def commands(machine: KvStateMachine, *txns: Txn) -> None:
     for txn in txns:
         machine.apply(machine.applied_index + 1, txn)
 
@@ -251,7 +251,7 @@ async def revisions(watch: HistoryWatch) -> list[int]:
 
 async def test_a_watch_raises_if_its_events_were_compacted_before_advance() -> None:
     """A change and the compaction that drops it are applied together."""
-    machine = Machine()
+    machine = KvStateMachine()
     hub = WatchHub(machine)
     watch = hub.watch(b"a", b"", 0, False)
     commands(machine, Txn((), (Put(b"a", b"1"),)), Txn((), (Put(b"a", b"2"),)))
@@ -263,8 +263,8 @@ async def test_a_watch_raises_if_its_events_were_compacted_before_advance() -> N
 
 
 async def test_a_newer_machine_does_not_skip_a_future_watchs_events() -> None:
-    ahead = Machine()
-    hub = WatchHub(Machine())
+    ahead = KvStateMachine()
+    hub = WatchHub(KvStateMachine())
     soon, later = hub.watch(b"a", b"", 3, False), hub.watch(b"a", b"", 7, False)
     for n in range(4):
         commands(ahead, Txn((), (Put(b"a", b"%d" % n),)))
@@ -276,7 +276,7 @@ async def test_a_newer_machine_does_not_skip_a_future_watchs_events() -> None:
 
 
 async def test_watches_continue_on_a_newer_machine() -> None:
-    behind, ahead = Machine(), Machine()
+    behind, ahead = KvStateMachine(), KvStateMachine()
     hub = WatchHub(behind)
     watch = hub.watch(b"a", b"", 0, False)
     for machine in (behind, ahead):

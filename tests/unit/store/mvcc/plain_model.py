@@ -13,6 +13,8 @@ from orchestra.store.mvcc.errors import (
 )
 from orchestra.store.mvcc.model import (
     Compare,
+    CompareResult,
+    CompareTarget,
     DeleteRange,
     DeleteResult,
     Event,
@@ -24,10 +26,8 @@ from orchestra.store.mvcc.model import (
     PutResult,
     Range,
     RangeResult,
-    Result,
     SortOrder,
     SortTarget,
-    Target,
     Txn,
     TxnResult,
 )
@@ -60,25 +60,25 @@ def inside(key: bytes, start: bytes, end: bytes) -> bool:
 
 
 def holds(state: State, compare: Compare) -> bool:
-    fields: dict[Target, Callable[[KeyValue], int | bytes]] = {
-        Target.VERSION: lambda kv: kv.version,
-        Target.CREATE: lambda kv: kv.create_revision,
-        Target.MOD: lambda kv: kv.mod_revision,
-        Target.VALUE: lambda kv: kv.value,
-        Target.LEASE: lambda kv: kv.lease,
+    fields: dict[CompareTarget, Callable[[KeyValue], int | bytes]] = {
+        CompareTarget.VERSION: lambda kv: kv.version,
+        CompareTarget.CREATE: lambda kv: kv.create_revision,
+        CompareTarget.MOD: lambda kv: kv.mod_revision,
+        CompareTarget.VALUE: lambda kv: kv.value,
+        CompareTarget.LEASE: lambda kv: kv.lease,
     }
     found = [kv for kv in state.values() if inside(kv.key, compare.key, compare.range_end)]
-    if not found and compare.target == Target.VALUE:
+    if not found and compare.target == CompareTarget.VALUE:
         return False
     seen = [fields[compare.target](kv) for kv in found] or [0]
     match compare.result:
-        case Result.EQUAL:
+        case CompareResult.EQUAL:
             return all(value == compare.value for value in seen)
-        case Result.NOT_EQUAL:
+        case CompareResult.NOT_EQUAL:
             return all(value != compare.value for value in seen)
-        case Result.GREATER:
+        case CompareResult.GREATER:
             return all(value > compare.value for value in seen)  # type: ignore[operator]
-        case Result.LESS:
+        case CompareResult.LESS:
             return all(value < compare.value for value in seen)  # type: ignore[operator]
 
 

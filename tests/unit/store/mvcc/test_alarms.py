@@ -13,8 +13,8 @@ from orchestra.store.mvcc.commands import (
     LeaseGrant,
     LeaseRevoke,
 )
-from orchestra.store.mvcc.errors import Corrupt, Refused, SpaceExceeded
-from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.errors import CommandRefused, Corrupt, SpaceExceeded
+from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import AlarmMember, AlarmType, DeleteRange, Put, Range, Txn
 from orchestra.store.mvcc.retention import Retention, plan_compaction
 from orchestra.store.mvcc.snapshot import restore, snapshot, state_hash
@@ -22,13 +22,13 @@ from orchestra.store.mvcc.snapshot import restore, snapshot, state_hash
 NOSPACE, CORRUPT = AlarmType.NOSPACE, AlarmType.CORRUPT
 
 
-def apply(machine: Machine, command: Command) -> object:
+def apply(machine: KvStateMachine, command: Command) -> object:
     return machine.apply(machine.applied_index + 1, command)
 
 
 @pytest.fixture
-def machine() -> Machine:
-    made = Machine()
+def machine() -> KvStateMachine:
+    made = KvStateMachine()
     apply(made, LeaseGrant(7, 10))
     apply(made, LeaseGrant(8, 10))
     for key in (b"a", b"b", b"c"):
@@ -56,11 +56,11 @@ COMMANDS: tuple[tuple[Command, bool, bool], ...] = (
 @pytest.mark.parametrize(("command", "adds", "writes"), COMMANDS)
 @pytest.mark.parametrize("raised", [(), (NOSPACE,), (CORRUPT,), (NOSPACE, CORRUPT)])
 def test_a_raised_alarm_refuses_commands(
-    machine: Machine, command: Command, adds: bool, writes: bool, raised: tuple[AlarmType, ...]
+    machine: KvStateMachine, command: Command, adds: bool, writes: bool, raised: tuple[AlarmType, ...]
 ) -> None:
     for alarm in raised:
         apply(machine, AlarmActivate(AlarmMember(1, alarm)))
-    refusals: tuple[type[Refused], ...] = ()
+    refusals: tuple[type[CommandRefused], ...] = ()
     if CORRUPT in raised and writes:
         refusals = (Corrupt,)
     elif NOSPACE in raised and adds:
@@ -75,14 +75,14 @@ def test_a_raised_alarm_refuses_commands(
     apply(machine, command)
 
 
-def test_alarms_do_not_refuse_reads(machine: Machine) -> None:
+def test_alarms_do_not_refuse_reads(machine: KvStateMachine) -> None:
     for alarm in (NOSPACE, CORRUPT):
         apply(machine, AlarmActivate(AlarmMember(1, alarm)))
     assert machine.range(Range(b"\0", b"\0")).count == 3
     assert machine.read_txn(Txn((), (Range(b"a"),))).succeeded
 
 
-def test_alarms_are_raised_and_ended_by_member(machine: Machine) -> None:
+def test_alarms_are_raised_and_ended_by_member(machine: KvStateMachine) -> None:
     alarms = [AlarmMember(2, CORRUPT), AlarmMember(2, NOSPACE), AlarmMember(1, NOSPACE)]
     for alarm in alarms:
         assert apply(machine, AlarmActivate(alarm)) == AlarmResult(machine.revision, (alarm,))
@@ -101,7 +101,7 @@ def test_alarms_are_raised_and_ended_by_member(machine: Machine) -> None:
     apply(machine, Txn((), (PUT,)))
 
 
-def test_alarms_are_in_the_snapshot(machine: Machine) -> None:
+def test_alarms_are_in_the_snapshot(machine: KvStateMachine) -> None:
     without = state_hash(machine)
     apply(machine, AlarmActivate(AlarmMember(2**64 - 1, NOSPACE)))
     restored = restore(snapshot(machine))
@@ -109,7 +109,7 @@ def test_alarms_are_in_the_snapshot(machine: Machine) -> None:
     assert state_hash(restored) == state_hash(machine) != without
 
 
-def test_no_compaction_is_planned_during_a_corrupt_alarm(machine: Machine) -> None:
+def test_no_compaction_is_planned_during_a_corrupt_alarm(machine: KvStateMachine) -> None:
     retention = Retention(revisions=1)
     assert plan_compaction(machine, retention) is not None
     apply(machine, AlarmActivate(AlarmMember(1, CORRUPT)))

@@ -24,7 +24,7 @@ from orchestra.store.mvcc.errors import (
     TooManyOperations,
     ValueProvided,
 )
-from orchestra.store.mvcc.model import Compare, DeleteRange, Op, Put, Range, Result, Target, Txn
+from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, DeleteRange, Op, Put, Range, Txn
 
 A = Put(b"a", b"")
 
@@ -43,9 +43,9 @@ REFUSED: tuple[tuple[Txn, type[Exception]], ...] = (
     (Txn((), (Put(b"", b""),)), EmptyKey),
     (Txn((), (), (Range(b""),)), EmptyKey),
     (Txn((), (Txn((), (DeleteRange(b""),)),)), EmptyKey),
-    (Txn((Compare(b"", Target.LEASE, Result.EQUAL, 0),)), EmptyKey),
-    (Txn((Compare(b"a", Target.VALUE, Result.EQUAL, 0),)), InvalidCompare),
-    (Txn((Compare(b"a", Target.LEASE, Result.EQUAL, b""),)), InvalidCompare),
+    (Txn((Compare(b"", CompareTarget.LEASE, CompareResult.EQUAL, 0),)), EmptyKey),
+    (Txn((Compare(b"a", CompareTarget.VALUE, CompareResult.EQUAL, 0),)), InvalidCompare),
+    (Txn((Compare(b"a", CompareTarget.LEASE, CompareResult.EQUAL, b""),)), InvalidCompare),
     (Txn((), (Put(b"a", b"1", ignore_value=True),)), ValueProvided),
     (Txn((), (Txn((), (), (Put(b"a", b"1", ignore_value=True),)),)), ValueProvided),
     (Txn((), (Put(b"a", b"1", 7, ignore_lease=True),)), LeaseProvided),
@@ -56,7 +56,10 @@ REFUSED: tuple[tuple[Txn, type[Exception]], ...] = (
     (Txn((), (Txn((), (DeleteRange(b"a"),)), Txn((), (A,)))), DuplicateKey),
     (Txn((), puts(MAX_OPERATIONS + 1)), TooManyOperations),
     (Txn((), (), puts(MAX_OPERATIONS + 1)), TooManyOperations),
-    (Txn((Compare(b"a", Target.MOD, Result.EQUAL, 0),) * (MAX_OPERATIONS + 1)), TooManyOperations),
+    (
+        Txn((Compare(b"a", CompareTarget.MOD, CompareResult.EQUAL, 0),) * (MAX_OPERATIONS + 1)),
+        TooManyOperations,
+    ),
     # A nested transaction shares the limit of its parent.
     (Txn((), (*puts(64), Txn((), puts(64, b"n")))), TooManyOperations),
     (Txn((), (nested(A, MAX_DEPTH + 1),)), TooManyOperations),

@@ -3,16 +3,18 @@
 import pytest
 
 from orchestra.pb import etcd_rpc_pb2 as etcd
-from orchestra.store.mvcc.commands import Compact, LeaseGrant, check_known, encode, put_command
-from orchestra.store.mvcc.model import Compare, Put, Range, Result, Target, Txn
+from orchestra.store.mvcc.commands import Compact, LeaseGrant, check_decodable, encode, put_command
+from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, Put, Range, Txn
 
 
 def test_check_known_accepts_every_command() -> None:
-    inner = Txn((Compare(b"k", Target.MOD, Result.EQUAL, 1),), (Put(b"a", b"1"),), (Range(b"b"),))
+    inner = Txn(
+        (Compare(b"k", CompareTarget.MOD, CompareResult.EQUAL, 1),), (Put(b"a", b"1"),), (Range(b"b"),)
+    )
     commands = (inner, Txn((), (Put(b"a", b"1"), Put(b"b", b"2"))), Txn((), (inner,)), LeaseGrant(1, 2))
     for command in (*map(encode, (*commands, Compact(3))), put_command(b""), encode(Txn())):
-        check_known(command)
-    check_known(put_command(etcd.PutRequest(key=b"k", value=b"v").SerializeToString()))
+        check_decodable(command)
+    check_decodable(put_command(etcd.PutRequest(key=b"k", value=b"v").SerializeToString()))
 
 
 @pytest.mark.parametrize(
@@ -27,4 +29,4 @@ def test_check_known_accepts_every_command() -> None:
 )
 def test_check_known_refuses_unknown_commands(data: bytes) -> None:
     with pytest.raises(ValueError, match=r"command|operation"):
-        check_known(data)
+        check_decodable(data)

@@ -21,7 +21,7 @@ def test_the_index_equals_a_sorted_set(
 ) -> None:
     with pytest.MonkeyPatch.context() as patch:
         # Short lists, so that some are split and removed.
-        patch.setattr(keyindex, "_LOAD", 2)
+        patch.setattr(keyindex, "_LEAF_KEYS", 2)
         plain = sorted(start)
         index: KeyIndex[bytes] = KeyIndex()
         for key in plain:

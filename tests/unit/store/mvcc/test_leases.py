@@ -42,7 +42,7 @@ def test_an_expiring_lease_cannot_be_renewed() -> None:
     with pytest.raises(LeaseNotFound):
         book.renew(1, 1, NS_PER_SECOND)
     # The proposal failed.
-    book.give_back([1])
+    book.mark_due_again([1])
     assert list(book.take_due(NS_PER_SECOND, 10)) == [1]
     book.forget(1)
     assert book.next_deadline_ns() is None

@@ -23,20 +23,20 @@ from orchestra.store.mvcc.commands import (
 from orchestra.store.mvcc.errors import Compacted, FutureRevision, KeyNotFound, LeaseNotFound
 from orchestra.store.mvcc.hashing import hash_kv
 from orchestra.store.mvcc.leases import Lease
-from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import (
     AlarmMember,
     AlarmType,
     Compare,
+    CompareResult,
+    CompareTarget,
     DeleteRange,
     KeyValue,
     Put,
     Range,
     RangeResult,
-    Result,
     SortOrder,
     SortTarget,
-    Target,
     Txn,
     TxnResult,
 )
@@ -44,11 +44,11 @@ from orchestra.store.mvcc.retention import Retention, plan_compaction
 from orchestra.store.mvcc.snapshot import CHUNK_BYTES, restore, snapshot, state_hash
 
 
-def apply(machine: Machine, command: Command) -> object:
+def apply(machine: KvStateMachine, command: Command) -> object:
     return machine.apply(machine.applied_index + 1, command)
 
 
-def put(machine: Machine, key: bytes, value: bytes = b"", lease: int = 0) -> None:
+def put(machine: KvStateMachine, key: bytes, value: bytes = b"", lease: int = 0) -> None:
     apply(machine, Txn((), (Put(key, value, lease),)))
 
 
@@ -56,8 +56,8 @@ NUMBERS = st.integers(0, 2**62)
 COMPARES = st.builds(
     Compare,
     st.binary(),
-    st.sampled_from(Target),
-    st.sampled_from(Result),
+    st.sampled_from(CompareTarget),
+    st.sampled_from(CompareResult),
     NUMBERS | st.binary(),
     st.binary(),
 )
@@ -141,7 +141,7 @@ def test_invalid_commands_are_refused(data: bytes) -> None:
 
 
 def test_entries_must_be_applied_in_order() -> None:
-    machine = Machine()
+    machine = KvStateMachine()
     put(machine, b"a")
     with pytest.raises(ValueError, match="entry 3 does not follow 1"):
         machine.apply(3, Txn())
@@ -150,7 +150,7 @@ def test_entries_must_be_applied_in_order() -> None:
 
 
 def test_a_skipped_entry_counts_as_applied() -> None:
-    machine = Machine()
+    machine = KvStateMachine()
     machine.skip(1)
     put(machine, b"a")
     assert (machine.applied_index, machine.revision) == (2, 2)
@@ -159,7 +159,7 @@ def test_a_skipped_entry_counts_as_applied() -> None:
 
 
 def test_a_refused_entry_counts_as_applied() -> None:
-    machine = Machine()
+    machine = KvStateMachine()
     with pytest.raises(LeaseNotFound):
         put(machine, b"a", lease=7)
     assert (machine.applied_index, machine.revision) == (1, 1)
@@ -168,7 +168,7 @@ def test_a_refused_entry_counts_as_applied() -> None:
 
 
 def test_a_lease_without_an_id_gets_a_free_one() -> None:
-    machine = Machine()
+    machine = KvStateMachine()
     apply(machine, LeaseGrant(2, 10))
     apply(machine, LeaseGrant(3, 10))
     granted = [apply(machine, LeaseGrant(0, 10)) for _ in range(2)]
@@ -176,7 +176,7 @@ def test_a_lease_without_an_id_gets_a_free_one() -> None:
 
 
 def test_leases_and_their_keys_are_listed() -> None:
-    machine = Machine()
+    machine = KvStateMachine()
     for lease in (9, 7, 8):
         apply(machine, LeaseGrant(lease, 10))
     for key, lease in ((b"b", 7), (b"a", 7), (b"c", 7), (b"d", 8)):
@@ -193,13 +193,13 @@ def test_leases_and_their_keys_are_listed() -> None:
 
 @pytest.mark.parametrize(("asked", "given"), [(-1, 1), (0, 1), (1, 1), (60, 60)])
 def test_a_lease_has_a_minimum_ttl(asked: int, given: int) -> None:
-    granted = apply(Machine(), LeaseGrant(7, asked))
+    granted = apply(KvStateMachine(), LeaseGrant(7, asked))
     assert isinstance(granted, Lease)
     assert (granted.ttl_seconds, granted.remaining_seconds) == (given, given)
 
 
 def test_a_put_may_keep_the_existing_value_and_lease() -> None:
-    machine = Machine()
+    machine = KvStateMachine()
     apply(machine, LeaseGrant(7, 10))
     put(machine, b"a", b"1", lease=7)
     put(machine, b"b", b"1", lease=7)
@@ -217,7 +217,7 @@ def test_a_put_may_keep_the_existing_value_and_lease() -> None:
 @pytest.mark.parametrize("keep", [{"ignore_value": True}, {"ignore_lease": True}])
 @pytest.mark.parametrize("depth", [0, 2])
 def test_a_put_cannot_keep_the_value_of_a_missing_key(keep: dict[str, bool], depth: int) -> None:
-    machine = Machine()
+    machine = KvStateMachine()
     txn = Txn((), (Put(b"b", b"1"), Put(b"a", b"", **keep)))
     for _ in range(depth):
         txn = Txn((), (txn,))
@@ -229,11 +229,11 @@ def test_a_put_cannot_keep_the_value_of_a_missing_key(keep: dict[str, bool], dep
 def test_errors_of_puts_come_before_those_of_ranges() -> None:
     """As in etcd, regardless of their order in the transaction."""
     with pytest.raises(LeaseNotFound):
-        apply(Machine(), Txn((), (Range(b"a", revision=99), Put(b"a", b"", 7))))
+        apply(KvStateMachine(), Txn((), (Range(b"a", revision=99), Put(b"a", b"", 7))))
 
 
 def test_a_transaction_reads_old_revisions_after_its_writes() -> None:
-    machine = Machine()
+    machine = KvStateMachine()
     for n in range(4):
         put(machine, b"a", b"%d" % n)
     result = apply(
@@ -248,7 +248,7 @@ def test_a_transaction_reads_old_revisions_after_its_writes() -> None:
 
 def test_reads_of_old_revisions_return_the_state_then() -> None:
     """Before and after a compaction, with writes in between."""
-    machine = Machine()
+    machine = KvStateMachine()
     seen: dict[int, list[KeyValue]] = {}
     for n in range(2000):
         key = b"%d" % (n % 37)
@@ -273,8 +273,8 @@ def test_reads_of_old_revisions_return_the_state_then() -> None:
 @pytest.mark.parametrize("few", [1, 3, 1000])
 def test_an_old_revision_is_read_in_pages_during_writes(few: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its count comes from sorted blocks of changes, from those around them, or from both."""
-    monkeypatch.setattr(revision_index, "_BLOCK", few)
-    machine, rng = Machine(), random.Random(few)
+    monkeypatch.setattr(revision_index, "_BLOCK_KEYS", few)
+    machine, rng = KvStateMachine(), random.Random(few)
 
     def write(times: int) -> None:
         for _ in range(times):
@@ -293,8 +293,8 @@ def test_an_old_revision_is_read_in_pages_during_writes(few: int, monkeypatch: p
 
 
 def test_hashes_differ_if_the_data_differs() -> None:
-    def made(*values: bytes) -> Machine:
-        machine = Machine()
+    def made(*values: bytes) -> KvStateMachine:
+        machine = KvStateMachine()
         for value in values:
             put(machine, b"a", value)
         return machine
@@ -319,7 +319,7 @@ def test_hashes_differ_if_the_data_differs() -> None:
 
 
 def test_checkpoints_set_the_remaining_time_and_are_in_the_snapshot() -> None:
-    machine = Machine()
+    machine = KvStateMachine()
     apply(machine, LeaseGrant(7, 100))
     apply(machine, LeaseCheckpoint(((7, 40), (8, 1))))
     assert machine.leases[7].remaining_seconds == 40
@@ -329,7 +329,7 @@ def test_checkpoints_set_the_remaining_time_and_are_in_the_snapshot() -> None:
 
 
 def test_expiry_ignores_missing_leases() -> None:
-    machine = Machine()
+    machine = KvStateMachine()
     apply(machine, LeaseGrant(7, 100))
     put(machine, b"a", lease=7)
     revision = machine.revision
@@ -340,7 +340,7 @@ def test_expiry_ignores_missing_leases() -> None:
 
 
 def test_a_snapshot_is_not_affected_by_later_commands() -> None:
-    machine = Machine()
+    machine = KvStateMachine()
     apply(machine, LeaseGrant(7, 100))
     for n in range(50):
         put(machine, b"%d" % n, b"before", lease=7 if n % 2 else 0)
@@ -357,7 +357,7 @@ def test_a_snapshot_is_not_affected_by_later_commands() -> None:
 
 
 def test_chunks_are_bounded() -> None:
-    machine = Machine()
+    machine = KvStateMachine()
     for n in range(200):
         put(machine, b"%d" % (n % 150), bytes(10_000))
     sizes = [len(chunk) for chunk in snapshot(machine)]
@@ -371,7 +371,7 @@ def test_a_snapshot_without_a_head_is_refused() -> None:
 
 
 def test_history_is_compacted_by_revisions() -> None:
-    machine, retention = Machine(), Retention(revisions=100)
+    machine, retention = KvStateMachine(), Retention(revisions=100)
     planned = []
     for _ in range(500):
         put(machine, b"k")
@@ -386,7 +386,7 @@ def test_history_is_compacted_by_revisions() -> None:
 
 
 def test_history_is_compacted_by_bytes() -> None:
-    machine, retention = Machine(), Retention(value_bytes=10_000)
+    machine, retention = KvStateMachine(), Retention(value_bytes=10_000)
     for n in range(300):
         put(machine, b"k", bytes(1000 if n % 10 else 9000))
         compact = plan_compaction(machine, retention)
@@ -396,7 +396,7 @@ def test_history_is_compacted_by_bytes() -> None:
 
 
 def test_a_value_larger_than_the_limit_causes_one_compaction() -> None:
-    machine, retention = Machine(), Retention(value_bytes=10)
+    machine, retention = KvStateMachine(), Retention(value_bytes=10)
     put(machine, b"k", bytes(100))
     compact = plan_compaction(machine, retention)
     assert compact is not None
@@ -405,7 +405,7 @@ def test_a_value_larger_than_the_limit_causes_one_compaction() -> None:
 
 
 def test_a_large_store_keeps_more_history_and_compacts_it_in_steps() -> None:
-    machine, retention = Machine(), Retention(revisions=4000, small_keys=100, revisions_growth=3)
+    machine, retention = KvStateMachine(), Retention(revisions=4000, baseline_keys=100, revisions_growth=3)
     for n in range(17_000):
         put(machine, b"%d" % (n % 1000))
     steps = []
@@ -419,7 +419,7 @@ def test_a_large_store_keeps_more_history_and_compacts_it_in_steps() -> None:
 
 
 def test_a_watch_of_a_rare_key_searches_a_long_history_in_steps() -> None:
-    machine = Machine()
+    machine = KvStateMachine()
     for _ in range(100):
         put(machine, b"often")
     put(machine, b"rare")
@@ -430,7 +430,7 @@ def test_a_watch_of_a_rare_key_searches_a_long_history_in_steps() -> None:
 
 
 def test_a_restored_machine_shares_the_records_that_have_not_changed() -> None:
-    machine = Machine()
+    machine = KvStateMachine()
     put(machine, b"same", b"1")
     put(machine, b"changed", b"1")
     known = machine.keys()
@@ -441,7 +441,7 @@ def test_a_restored_machine_shares_the_records_that_have_not_changed() -> None:
 
 
 def test_dismantling_a_machine_leaves_its_snapshot_whole() -> None:
-    machine = Machine()
+    machine = KvStateMachine()
     for n in range(1500):
         put(machine, b"%d" % (n % 700))
     apply(machine, Compact(100))

@@ -20,30 +20,30 @@ from orchestra.store.mvcc.commands import (
     encode,
 )
 from orchestra.store.mvcc.errors import (
+    CommandRefused,
     Compacted,
     DuplicateKey,
     FutureRevision,
     LeaseExists,
     LeaseNotFound,
-    Refused,
     SpaceExceeded,
 )
 from orchestra.store.mvcc.hashing import hash_kv
-from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import (
     AlarmMember,
     AlarmType,
     Compare,
+    CompareResult,
+    CompareTarget,
     DeleteRange,
     DeleteResult,
     Event,
     Put,
     Range,
     RangeResult,
-    Result,
     SortOrder,
     SortTarget,
-    Target,
     Txn,
     TxnResult,
 )
@@ -74,12 +74,14 @@ RANGES = st.builds(
 NUMBER_COMPARES = st.builds(
     Compare,
     KEYS,
-    st.sampled_from([Target.VERSION, Target.CREATE, Target.MOD, Target.LEASE]),
-    st.sampled_from(Result),
+    st.sampled_from([CompareTarget.VERSION, CompareTarget.CREATE, CompareTarget.MOD, CompareTarget.LEASE]),
+    st.sampled_from(CompareResult),
     st.integers(0, 20),
     ENDS,
 )
-VALUE_COMPARES = st.builds(Compare, KEYS, st.just(Target.VALUE), st.sampled_from(Result), VALUES, ENDS)
+VALUE_COMPARES = st.builds(
+    Compare, KEYS, st.just(CompareTarget.VALUE), st.sampled_from(CompareResult), VALUES, ENDS
+)
 COMPARES = st.lists(NUMBER_COMPARES | VALUE_COMPARES, max_size=2)
 PUTS = st.builds(Put, KEYS, VALUES, st.sampled_from([0, 0, 0, 5, 6]), st.booleans())
 KEEPING_PUTS = st.builds(
@@ -98,10 +100,10 @@ class MachineAgainstModel(RuleBasedStateMachine):
         super().__init__()
         # So that few events suffice for the index and sorted changes to be used.
         self.patch = pytest.MonkeyPatch()
-        self.patch.setattr(revision_index, "_BLOCK", 3)
-        self.machine = Machine()
+        self.patch.setattr(revision_index, "_BLOCK_KEYS", 3)
+        self.machine = KvStateMachine()
         self.model = Model([{}], [], 0, set())
-        self.never_compacted = Machine()
+        self.never_compacted = KvStateMachine()
 
     def apply(self, command: Command) -> object:
         index = self.machine.applied_index + 1
@@ -125,7 +127,7 @@ class MachineAgainstModel(RuleBasedStateMachine):
         transaction = Transaction(self.model)
         try:
             transaction.check(txn)
-        except Refused as refusal:
+        except CommandRefused as refusal:
             with pytest.raises(type(refusal)):
                 self.apply(txn)
             return
@@ -187,7 +189,7 @@ class MachineAgainstModel(RuleBasedStateMachine):
     def range(self, request: Range) -> None:
         try:
             check_revision(self.model, request.revision)
-        except Refused as refusal:
+        except CommandRefused as refusal:
             with pytest.raises(type(refusal)):
                 self.machine.range(request)
             return

@@ -3,20 +3,20 @@
 import pytest
 
 from orchestra.store.mvcc.commands import Compact
-from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import DeleteRange, Put, Range, SortOrder, SortTarget, Txn
 
 ASCEND, DESCEND = SortOrder.ASCEND, SortOrder.DESCEND
 
 
-def commit(machine: Machine, *ops: Put | DeleteRange) -> None:
+def commit(machine: KvStateMachine, *ops: Put | DeleteRange) -> None:
     machine.apply(machine.applied_index + 1, Txn((), ops))
 
 
 @pytest.fixture
-def machine() -> Machine:
+def machine() -> KvStateMachine:
     """key: created, changed, version, value — a: 2 6 2 3, b: 3 3 1 1, c: 4 7 3 2, d: 5 5 1 4."""
-    made = Machine()
+    made = KvStateMachine()
     for key, value in ((b"a", b"9"), (b"b", b"1"), (b"c", b"9"), (b"d", b"4"), (b"a", b"3")):
         commit(made, Put(key, value))
     commit(made, Put(b"c", b"8"))
@@ -58,7 +58,7 @@ CASES: tuple[tuple[dict[str, object], bytes, bool], ...] = (
 @pytest.mark.parametrize(("asked", "keys", "more"), CASES)
 @pytest.mark.parametrize("revision", [0, 8, 9])
 def test_options_of_a_range(
-    machine: Machine, asked: dict[str, object], keys: bytes, more: bool, revision: int
+    machine: KvStateMachine, asked: dict[str, object], keys: bytes, more: bool, revision: int
 ) -> None:
     """At the newest revision, and when it is read as an older one."""
     if revision:

@@ -24,7 +24,7 @@ from orchestra.pb import core, meta
 from orchestra.store.kv.contract import Compacted, FutureRevision, LeaseNotFound, StoreUnavailable
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.errors import DuplicateKey, RequestTooLarge
-from orchestra.store.mvcc.model import Compare, Put, Range, Result, Target, Txn
+from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, Put, Range, Txn
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.guarded_store import api_error
 from tests.unit.store.samples import deployment, namespace, pod, sample, service
@@ -289,7 +289,7 @@ async def test_a_failing_guard_refuses_every_write(objects: ObjectStore, store: 
     await objects.create(deployment("web"))
     created = await objects.create(pod("web"))
     await store.txn(Txn(success=[Put(b"/leader", b"me")]))
-    guarded = objects.guarded([Compare(b"/leader", Target.VALUE, Result.EQUAL, b"me")])
+    guarded = objects.guarded([Compare(b"/leader", CompareTarget.VALUE, CompareResult.EQUAL, b"me")])
     await guarded.create(pod("mine"))
     await store.txn(Txn(success=[Put(b"/leader", b"another")]))
     revision = store.revision

@@ -10,7 +10,7 @@ import pytest
 
 from orchestra.base.clock import ManualClock
 from orchestra.store.kv.contract import LeaseNotFound, NoSpace, Store, StoreUnavailable
-from orchestra.store.mvcc.model import Compare, Event, Put, Range, Result, Target, Txn
+from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, Event, Put, Range, Txn
 from orchestra.store.mvcc.snapshot import state_hash
 from orchestra.store.replication.member import Member
 from tests.unit.store.persistence.disks import FaultyDisk
@@ -32,7 +32,7 @@ async def increment(store: Store, key: bytes) -> None:
     while True:
         kvs = (await store.range(Range(key))).kvs
         revision, count = (kvs[0].mod_revision, int(kvs[0].value)) if kvs else (0, 0)
-        unchanged = Compare(key, Target.MOD, Result.EQUAL, revision)
+        unchanged = Compare(key, CompareTarget.MOD, CompareResult.EQUAL, revision)
         if (await store.txn(Txn((unchanged,), (Put(key, b"%d" % (count + 1)),)))).succeeded:
             return
 

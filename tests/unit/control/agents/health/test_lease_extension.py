@@ -8,7 +8,7 @@ from orchestra.control.agents.health.lease_extension import KEY, LeaseExtension
 from orchestra.control.agents.heartbeat_intervals import LEASE_EXTENSION_MS_MAX
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.store.kv.memory import MemoryStore
-from orchestra.store.mvcc.model import Compare, Put, Result, Target
+from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, Put
 from orchestra.store.objects import ObjectStore
 
 LEASE_MS = 30_000
@@ -74,7 +74,9 @@ async def test_it_falls_only_when_the_longer_leases_are_over(elect, clock, is_ne
 async def test_a_leader_that_cannot_write_grants_only_what_is_stored(elect):
     leader = await elect()
     await leader.grant(30_000)
-    leader.objects.guarded_store.guards = (Compare(b"/absent", Target.VERSION, Result.EQUAL, 1),)
+    leader.objects.guarded_store.guards = (
+        Compare(b"/absent", CompareTarget.VERSION, CompareResult.EQUAL, 1),
+    )
     assert await leader.grant(90_000) == 30_000
     leader.objects.guarded_store.guards = ()
     assert await leader.grant(90_000) == 90_000

@@ -5,14 +5,14 @@ import pytest
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import CallError, Code
 from orchestra.store.kv.contract import NoSpace, NotProposed, StoreUnavailable
-from orchestra.store.kv.etcd.errors import is_unavailable, not_done, requested_revision, store_error
+from orchestra.store.kv.etcd.errors import had_no_effect, is_unavailable, requested_revision, store_error
 from orchestra.store.mvcc.errors import (
+    CommandRefused,
     Compacted,
     FutureRevision,
     KeyNotFound,
     LeaseExists,
     LeaseNotFound,
-    Refused,
     RequestTooLarge,
     TooManyOperations,
 )
@@ -37,7 +37,7 @@ MEANT = (
     (Code.UNAVAILABLE, causes.CLOSED, StoreUnavailable),
     (Code.DEADLINE_EXCEEDED, "Deadline Exceeded", StoreUnavailable),
     (Code.PERMISSION_DENIED, "etcdserver: permission denied", NotProposed),
-    (Code.UNIMPLEMENTED, "unknown service", Refused),
+    (Code.UNIMPLEMENTED, "unknown service", CommandRefused),
 )
 
 
@@ -61,13 +61,13 @@ def test_etcds_errors_become_the_stores(code: Code, details: str, meant: type[Ex
 def test_a_write_is_retried_only_if_it_had_no_effect(code: Code, details: str, again: bool) -> None:
     failure = CallError(code, details)
     assert is_unavailable(failure)
-    assert not_done(failure) is again
+    assert had_no_effect(failure) is again
     assert ("may or may not have been applied" in str(store_error(failure, "e1:2379"))) is not again
 
 
 def test_a_write_that_was_never_sent_is_retried() -> None:
     failure = CallError(Code.UNAVAILABLE, causes.REFUSED, sent=False)
-    assert not_done(failure)
+    assert had_no_effect(failure)
     assert "connection refused" in str(store_error(failure, "e1:2379"))
 
 

@@ -7,6 +7,8 @@ from orchestra.pb import etcd_rpc_pb2 as rpc
 from orchestra.store.kv.etcd import messages
 from orchestra.store.mvcc.model import (
     Compare,
+    CompareResult,
+    CompareTarget,
     DeleteRange,
     DeleteResult,
     EventType,
@@ -15,10 +17,8 @@ from orchestra.store.mvcc.model import (
     PutResult,
     Range,
     RangeResult,
-    Result,
     SortOrder,
     SortTarget,
-    Target,
     Txn,
     TxnResult,
 )
@@ -36,16 +36,16 @@ def test_a_range_request_has_all_options() -> None:
     assert (message.min_create_revision, message.max_create_revision) == (3, 4)
 
 
-@pytest.mark.parametrize("target", list(Target))
-@pytest.mark.parametrize("result", list(Result))
-def test_a_comparison_with_zero_has_an_operand(target: Target, result: Result) -> None:
-    value: int | bytes = b"" if target == Target.VALUE else 0
+@pytest.mark.parametrize("target", list(CompareTarget))
+@pytest.mark.parametrize("result", list(CompareResult))
+def test_a_comparison_with_zero_has_an_operand(target: CompareTarget, result: CompareResult) -> None:
+    value: int | bytes = b"" if target == CompareTarget.VALUE else 0
     (message,) = messages.txn_request(Txn((Compare(b"k", target, result, value, b"l"),))).compare
     assert rpc.Compare.CompareTarget.Name(message.target) == target.name
     assert rpc.Compare.CompareResult.Name(message.result) == result.name
     assert message.WhichOneof("target_union") == {
-        Target.CREATE: "create_revision",
-        Target.MOD: "mod_revision",
+        CompareTarget.CREATE: "create_revision",
+        CompareTarget.MOD: "mod_revision",
     }.get(target, target.name.lower())
     assert (message.key, message.range_end) == (b"k", b"l")
 

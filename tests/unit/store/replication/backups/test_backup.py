@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.store.mvcc.commands import LeaseGrant, encode
-from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import DeleteRange, Put, Range, Txn
 from orchestra.store.mvcc.snapshot import snapshot, state_hash
 from orchestra.store.persistence.disk import SystemDisk
@@ -41,8 +41,8 @@ MEMBERS = {"m1": ["10.0.0.1:7001"], "m2": ["10.0.0.2:7001"], "m3": ["10.0.0.3:70
 SEGMENT_BYTES = 1 << 20
 
 
-def some_machine() -> Machine:
-    machine = Machine()
+def some_machine() -> KvStateMachine:
+    machine = KvStateMachine()
     machine.skip(1)
     machine.apply(2, encode(LeaseGrant(77, 60)))
     for n in range(20):
@@ -52,12 +52,12 @@ def some_machine() -> Machine:
 
 
 @pytest.fixture
-def machine() -> Machine:
+def machine() -> KvStateMachine:
     return some_machine()
 
 
 @pytest.fixture
-def saved(tmp_path: Path, machine: Machine) -> Path:
+def saved(tmp_path: Path, machine: KvStateMachine) -> Path:
     mark = SnapshotMark(machine.applied_index, 5, Configuration(frozenset((9, 10)), context=b"old names"))
     file = tmp_path / "store.backup"
     info = write_backup(backup_parts(SAVED_BY, mark, snapshot(machine)), file)
@@ -66,7 +66,7 @@ def saved(tmp_path: Path, machine: Machine) -> Path:
     return file
 
 
-def test_check_backup_describes_its_content(saved: Path, machine: Machine) -> None:
+def test_check_backup_describes_its_content(saved: Path, machine: KvStateMachine) -> None:
     info = check_backup(saved)
     assert (info.revision, info.keys, info.index, info.term) == (22, 6, 23, 5)
     assert info.bytes == saved.stat().st_size
@@ -74,7 +74,7 @@ def test_check_backup_describes_its_content(saved: Path, machine: Machine) -> No
     assert (info.cluster_id, info.member_id) == (SAVED_BY.cluster_id, SAVED_BY.member_id)
 
 
-def test_a_snapshot_of_a_data_directory_is_a_backup(tmp_path: Path, machine: Machine) -> None:
+def test_a_snapshot_of_a_data_directory_is_a_backup(tmp_path: Path, machine: KvStateMachine) -> None:
     directory = DataDirectory.open(SystemDisk(), tmp_path / "m1", "m1", SEGMENT_BYTES)
     mark = SnapshotMark(machine.applied_index, 5, directory.mark.configuration)
     writer = directory.begin_snapshot(mark)
@@ -85,7 +85,9 @@ def test_a_snapshot_of_a_data_directory_is_a_backup(tmp_path: Path, machine: Mac
     directory.close()
 
 
-def test_three_members_are_restored_from_one_file(tmp_path: Path, saved: Path, machine: Machine) -> None:
+def test_three_members_are_restored_from_one_file(
+    tmp_path: Path, saved: Path, machine: KvStateMachine
+) -> None:
     info = check_backup(saved)
     marks = []
     for name in MEMBERS:
@@ -132,7 +134,7 @@ def as_etcdctl_writes_it(backup: bytes) -> bytes:
     return padded + sha256(padded).digest()
 
 
-def test_a_file_of_etcdctl_is_a_backup(tmp_path: Path, saved: Path, machine: Machine) -> None:
+def test_a_file_of_etcdctl_is_a_backup(tmp_path: Path, saved: Path, machine: KvStateMachine) -> None:
     info = check_backup(saved)
     whole = as_etcdctl_writes_it(saved.read_bytes())
     saved.write_bytes(whole)
@@ -191,7 +193,7 @@ def test_a_log_file_is_refused_as_a_backup(tmp_path: Path) -> None:
         check_backup(file)
 
 
-def test_a_backup_whose_header_does_not_match_is_refused(tmp_path: Path, machine: Machine) -> None:
+def test_a_backup_whose_header_does_not_match_is_refused(tmp_path: Path, machine: KvStateMachine) -> None:
     file = tmp_path / "store.backup"
     mark = SnapshotMark(99, 5, Configuration(frozenset()))
     with pytest.raises(Damaged, match="its header says entry 99, and its content 23"):
@@ -199,7 +201,7 @@ def test_a_backup_whose_header_does_not_match_is_refused(tmp_path: Path, machine
     assert list(tmp_path.iterdir()) == []
 
 
-def test_an_interrupted_backup_leaves_no_file(tmp_path: Path, machine: Machine) -> None:
+def test_an_interrupted_backup_leaves_no_file(tmp_path: Path, machine: KvStateMachine) -> None:
     mark = SnapshotMark(machine.applied_index, 5, Configuration(frozenset()))
     parts = list(backup_parts(SAVED_BY, mark, snapshot(machine)))
 
@@ -269,7 +271,7 @@ def test_in_use(tmp_path: Path) -> None:
     directory.close()
 
 
-def test_a_backup_that_cannot_be_renamed_leaves_no_file(tmp_path: Path, machine: Machine) -> None:
+def test_a_backup_that_cannot_be_renamed_leaves_no_file(tmp_path: Path, machine: KvStateMachine) -> None:
     mark = SnapshotMark(machine.applied_index, 5, Configuration(frozenset()))
     (tmp_path / "store.backup").mkdir()
     with pytest.raises(DiskFailed):
@@ -277,7 +279,7 @@ def test_a_backup_that_cannot_be_renamed_leaves_no_file(tmp_path: Path, machine:
     assert [path.name for path in tmp_path.iterdir()] == ["store.backup"]
 
 
-def test_a_power_failure_during_a_restore_is_detected(machine: Machine) -> None:
+def test_a_power_failure_during_a_restore_is_detected(machine: KvStateMachine) -> None:
     mark = SnapshotMark(machine.applied_index, 5, Configuration(frozenset()))
     file, path = Path("/backups/store.backup"), Path("/data")
     outcomes = set()
@@ -296,7 +298,7 @@ def test_a_power_failure_during_a_restore_is_detected(machine: Machine) -> None:
             outcomes.add((is_done, str(error)))
             continue
         outcomes.add((is_done, f"at {directory.mark.index}"))
-        expected = machine if directory.mark.index else Machine()
+        expected = machine if directory.mark.index else KvStateMachine()
         assert state_hash(directory.machine) == state_hash(expected)
     refused = "/data: restoring a backup into it did not finish; remove it and restore again"
     assert outcomes == {(False, "at 0"), (False, refused), (False, "at 23"), (True, "at 23")}

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.store.mvcc.commands import Compact, encode
-from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import Put, Txn
 from orchestra.store.mvcc.snapshot import snapshot, state_hash
 from orchestra.store.persistence.disk import SystemDisk
@@ -40,9 +40,9 @@ def put(index: int, term: int = 1) -> Entry:
     return Entry(term, index, EntryKind.NORMAL, pack_entry_header(7, index) + command)
 
 
-def reached(index: int) -> Machine:
+def reached(index: int) -> KvStateMachine:
     """The machine after a log of nothing but `put`s."""
-    machine = Machine()
+    machine = KvStateMachine()
     for at in range(1, index + 1):
         machine.apply(at, encode(Txn((), (Put(b"k%d" % at, b"v"),))))
     return machine

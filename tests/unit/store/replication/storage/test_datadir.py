@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.store.mvcc.commands import encode
-from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import Put, Txn
 from orchestra.store.mvcc.snapshot import snapshot, state_hash
 from orchestra.store.persistence.disk import SystemDisk
@@ -26,8 +26,8 @@ def opened(path: Path, disk: SystemDisk | None = None) -> DataDirectory:
     return DataDirectory.open(disk or SystemDisk(), path, "m1", 2000, BOOTSTRAP)
 
 
-def reached(index: int) -> Machine:
-    machine = Machine()
+def reached(index: int) -> KvStateMachine:
+    machine = KvStateMachine()
     for at in range(1, index + 1):
         machine.apply(at, encode(Txn((), (Put(b"k%d" % at, b"v"),))))
     return machine
@@ -51,7 +51,7 @@ def keep(directory: DataDirectory, index: int) -> None:
     directory.commit_snapshot(writer, mark(index))
 
 
-def install(directory: DataDirectory, at: SnapshotMark, machine: Machine) -> Machine:
+def install(directory: DataDirectory, at: SnapshotMark, machine: KvStateMachine) -> KvStateMachine:
     writer = directory.begin_snapshot(at)
     for chunk in snapshot(machine):
         writer.write(chunk)

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.store.mvcc.commands import encode
-from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import DeleteRange, Put, Txn
 from orchestra.store.mvcc.snapshot import snapshot, state_hash
 from orchestra.store.raft.model import Configuration, Entry, EntryKind, HardState, SnapshotMark
@@ -39,7 +39,7 @@ def some_command(rng: random.Random) -> bytes:
     return encode(Txn((), (op,)))
 
 
-def applied(machine: Machine, entries: Log) -> Machine:
+def applied(machine: KvStateMachine, entries: Log) -> KvStateMachine:
     for entry in entries:
         if entry.data:
             machine.apply(entry.index, entry.data)
@@ -74,7 +74,7 @@ class World:
         mark, found = directory.mark, directory.hard_state
         assert mark.configuration == CONFIGURATION
         assert mark.term == (self.truth[mark.index - 1].term if mark.index else 0)
-        expected = applied(Machine(), self.truth[: mark.index])
+        expected = applied(KvStateMachine(), self.truth[: mark.index])
         assert state_hash(directory.machine) == state_hash(expected)
         log = (*self.truth[: mark.index], *directory.entries)
         assert any(
@@ -165,7 +165,7 @@ class World:
         index = self.commit + rng.randint(1, 30)
         self.grown(index)
         mark = self.mark(index)
-        machine = applied(Machine(), self.truth[:index])
+        machine = applied(KvStateMachine(), self.truth[:index])
         wanted = HardState(max(self.hard_state.term, mark.term), self.hard_state.vote, index)
         if wanted.term > self.hard_state.term:
             wanted = replace(wanted, vote=0)
