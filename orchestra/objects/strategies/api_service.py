@@ -1,4 +1,8 @@
-"""APIService: names the server of one version of an API group."""
+"""The API strategy for APIService: its rules for writes, and how it is printed.
+
+An APIService registers the server for one version of an API group, for API aggregation. The base class in
+`strategy.py` documents each attribute and hook of a strategy.
+"""
 
 from orchestra.objects import names
 from orchestra.objects.aggregation import AVAILABLE, LOCAL_REASON_AND_MESSAGE, available_condition
@@ -11,11 +15,11 @@ from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.validation.webhooks import set_client_defaults, validate_service
 from orchestra.pb import apiregistration
 
-Service = apiregistration.APIService
+APIService = apiregistration.APIService
 
 
-class ApiServiceStrategy(Strategy[Service]):
-    """The rules of APIServices."""
+class ApiServiceStrategy(Strategy[APIService]):
+    """The strategy for APIServices."""
 
     update_requires_resource_version = True
     metadata_writable_via_status = ()
@@ -24,19 +28,19 @@ class ApiServiceStrategy(Strategy[Service]):
     columns = ("NAME", "SERVICE", "AVAILABLE", "AGE")
     docs = API_SERVICE_DOCS
 
-    def set_defaults(self, obj: Service) -> None:
+    def set_defaults(self, obj: APIService) -> None:
         set_client_defaults(obj.spec)
 
-    def prepare_create(self, obj: Service, now_ns: int) -> None:
+    def prepare_create(self, obj: APIService, now_ns: int) -> None:
         # An APIService without a Service is served by the masters themselves, so it is always available.
         if not obj.spec.HasField("service"):
             reason, message = LOCAL_REASON_AND_MESSAGE
-            since = time_from_ns(now_ns)
+            now = time_from_ns(now_ns)
             obj.status.conditions.add(
-                type=AVAILABLE, status="True", lastTransitionTime=since, reason=reason, message=message
+                type=AVAILABLE, status="True", lastTransitionTime=now, reason=reason, message=message
             )
 
-    def validate(self, errors: FieldErrors, obj: Service) -> None:
+    def validate(self, errors: FieldErrors, obj: APIService) -> None:
         spec = obj.spec
         # Invalid parts can be of any length, so the message below shows only the first 320 characters.
         name = f"{spec.version}.{spec.group}"
@@ -49,10 +53,10 @@ class ApiServiceStrategy(Strategy[Service]):
                 "spec.group", spec.group, names.dns_subdomain, "only v1 may have an empty group"
             )
         errors.check("spec.version", spec.version, names.dns_1035_label)
-        for field, most in (("groupPriorityMinimum", 20_000), ("versionPriority", 1000)):
-            if not 0 < getattr(spec, field) <= most:
+        for field, maximum in (("groupPriorityMinimum", 20_000), ("versionPriority", 1000)):
+            if not 0 < getattr(spec, field) <= maximum:
                 errors.invalid(
-                    f"spec.{field}", getattr(spec, field), f"must be positive and less than {most}"
+                    f"spec.{field}", getattr(spec, field), f"must be positive and less than {maximum}"
                 )
         if spec.HasField("service"):
             validate_service(errors, spec.service, "spec.service")
@@ -68,11 +72,11 @@ class ApiServiceStrategy(Strategy[Service]):
                 "spec.insecureSkipTLSVerify", True, "local APIServices may not have insecureSkipTLSVerify"
             )
 
-    def validate_status_update(self, errors: FieldErrors, new: Service, old: Service) -> None:
+    def validate_status_update(self, errors: FieldErrors, new: APIService, old: APIService) -> None:
         for path, condition in with_paths("status.conditions", new.status.conditions):
             check_supported(errors, f"{path}.status", condition.status, ("True", "False", "Unknown"))
 
-    def table_row(self, obj: Service, now_ns: int) -> list[str]:
+    def table_row(self, obj: APIService, now_ns: int) -> list[str]:
         service = obj.spec.service
         available = "Unknown"
         condition = available_condition(obj)

@@ -1,4 +1,9 @@
-"""CertificateSigningRequest: asks a signer for a certificate."""
+"""The API strategy for CertificateSigningRequest: its rules for writes, and how it is printed.
+
+A CertificateSigningRequest asks a signer to issue an X.509 certificate. The module also has helpers for a
+request's conditions, which the signing controller and the command line use. The base class in `strategy.py`
+documents each attribute and hook of a strategy.
+"""
 
 from collections.abc import Iterable, Sequence
 from typing import Final
@@ -20,8 +25,8 @@ APPROVED: Final = "Approved"
 DENIED: Final = "Denied"
 FAILED: Final = "Failed"
 # Conditions that must be True, and can never be removed.
-_FINAL: Final = (APPROVED, DENIED, FAILED)
-_SECONDS_MIN: Final = 600
+_PERMANENT_CONDITIONS: Final = (APPROVED, DENIED, FAILED)
+_EXPIRATION_SECONDS_MIN: Final = 600
 _REQUEST_BYTES_MAX: Final = 64 << 10
 _USAGES: Final = (
     "any", "cert sign", "client auth", "code signing", "content commitment", "crl sign", "data encipherment",
@@ -30,6 +35,7 @@ _USAGES: Final = (
     "ocsp signing", "s/mime", "server auth", "signing", "timestamping",
 )  # fmt: skip
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "CertificateSigningRequest": {
         "": "A request for a certificate. The signer issues it after `orchestra certificate approve`.",
@@ -44,7 +50,7 @@ DOCS = {
         "grant up to a year.",
         "usages": 'The key usages of the certificate, such as "client auth".',
         "username": "The user who created the request. The server sets it.",
-        "uid": "Always empty, because users in Orchestra have no UIDs.",
+        "uid": "The UID of the user who created the request, if the user has one. The server sets it.",
         "groups": "The groups of the user who created the request. The server sets them.",
     },
     "CertificateSigningRequestStatus": {
@@ -76,21 +82,21 @@ def decisions_of(request: Request) -> list[Condition]:
 
 def _validate_conditions(errors: FieldErrors, new: Request, old: Request) -> None:
     seen: set[str] = set()
-    for at, each in enumerate(new.status.conditions):
-        path = f"status.conditions[{at}]"
+    for index, each in enumerate(new.status.conditions):
+        path = f"status.conditions[{index}]"
         if not each.type:
             errors.required(f"{path}.type")
         errors.unique(f"{path}.type", each.type, seen)
-        states = ("True",) if each.type in _FINAL else ("False", "True", "Unknown")
+        states = ("True",) if each.type in _PERMANENT_CONDITIONS else ("False", "True", "Unknown")
         errors.one_of(f"{path}.status", each.status, states, optional=False)
     if {APPROVED, DENIED} <= seen:
         errors.forbidden("status.conditions", "a request cannot be both Approved and Denied")
-    for type_ in _FINAL:
+    for type_ in _PERMANENT_CONDITIONS:
         if has_condition(old, type_) and type_ not in seen:
             errors.forbidden("status.conditions", f"the condition {type_} cannot be removed")
 
 
-def _state(request: Request) -> str:
+def _condition_text(request: Request) -> str:
     """Returns the text of the CONDITION column, such as `Approved,Issued`."""
     words = [each.type for each in decisions_of(request)] or ["Pending"]
     if has_condition(request, FAILED):
@@ -100,11 +106,11 @@ def _state(request: Request) -> str:
     return ",".join(words)
 
 
-def _duration(request: Request) -> str:
+def _duration_text(request: Request) -> str:
     return human_duration(request.spec.expirationSeconds) if request.spec.expirationSeconds else "<none>"
 
 
-def _visible(texts: Iterable[str]) -> list[str]:
+def _escape_control_characters(texts: Iterable[str]) -> list[str]:
     """Escapes control characters, so that they cannot hide a part of the text from an approver."""
     return [text if text.isprintable() else ascii(text) for text in texts]
 
@@ -126,7 +132,7 @@ SUBRESOURCES = {"approval": Approval()}
 
 
 class CertificateSigningRequestStrategy(Strategy[Request]):
-    """The rules of CertificateSigningRequests.
+    """The strategy for CertificateSigningRequests.
 
     The PEM parser is imported inside the methods, so that printing a table does not load it.
     """
@@ -138,7 +144,7 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
     docs = DOCS
 
     def prepare_create(self, obj: Request, now_ns: int) -> None:
-        # The server fills in the requester from the authenticated identity, not from what the client sent.
+        # Admission fills in the requester from the authenticated identity, not from what the client sent.
         for field in ("username", "uid", "groups"):
             obj.spec.ClearField(field)
 
@@ -155,12 +161,14 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
 
     def set_subresource_timestamps(self, new: Request, old: Request, now_ns: int) -> None:
         now = time_from_ns(now_ns)
-        since = {(each.type, each.status): each.lastTransitionTime for each in old.status.conditions}
+        transition_times = {
+            (each.type, each.status): each.lastTransitionTime for each in old.status.conditions
+        }
         for each in new.status.conditions:
             if not each.lastUpdateTime.seconds:
                 each.lastUpdateTime.CopyFrom(now)
             if not each.lastTransitionTime.seconds:
-                before = since.get((each.type, each.status))
+                before = transition_times.get((each.type, each.status))
                 each.lastTransitionTime.CopyFrom(before if before is not None and before.seconds else now)
 
     def validate_create(self, errors: FieldErrors, obj: Request) -> None:
@@ -183,13 +191,13 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
             "spec.signerName", spec.signerName, names.signer_name, f"such as {CLIENT_SIGNER}"
         )
         if spec.HasField("expirationSeconds"):
-            errors.at_least("spec.expirationSeconds", spec.expirationSeconds, _SECONDS_MIN)
+            errors.at_least("spec.expirationSeconds", spec.expirationSeconds, _EXPIRATION_SECONDS_MIN)
         if not spec.usages:
             errors.required("spec.usages", 'such as "client auth"')
         # A longer list must contain a duplicate or an unknown usage within this prefix.
-        for at, usage in enumerate(spec.usages[: len(_USAGES) + 1]):
-            errors.one_of(f"spec.usages[{at}]", usage, _USAGES, optional=False)
-            errors.unique(f"spec.usages[{at}]", usage, seen)
+        for index, usage in enumerate(spec.usages[: len(_USAGES) + 1]):
+            errors.one_of(f"spec.usages[{index}]", usage, _USAGES, optional=False)
+            errors.unique(f"spec.usages[{index}]", usage, seen)
 
     def validate_status_update(self, errors: FieldErrors, new: Request, old: Request) -> None:
         from orchestra.objects.certificate_requests import are_certificates
@@ -213,8 +221,8 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
             yield Violation("spec.signerName", f"the masters sign only for {CLIENT_SIGNER}")
 
     def table_row(self, obj: Request, now_ns: int) -> list[str]:
-        about = obj.spec.signerName, obj.spec.username, _duration(obj), _state(obj)
-        return [obj.metadata.name, age(obj.metadata, now_ns), *about]
+        cells = obj.spec.signerName, obj.spec.username, _duration_text(obj), _condition_text(obj)
+        return [obj.metadata.name, age(obj.metadata, now_ns), *cells]
 
     def describe(self, out: Description, obj: Request, related: Sequence[ApiObject]) -> None:
         from orchestra.objects.certificate_requests import parse_certificate_request
@@ -223,9 +231,9 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
         out.field("CreationTimestamp", timestamp_text(obj.metadata.creationTimestamp))
         out.field("Requesting User", obj.spec.username)
         out.field("Signer", obj.spec.signerName)
-        out.field("Requested Duration", _duration(obj))
+        out.field("Requested Duration", _duration_text(obj))
         out.values("Usages", obj.spec.usages)
-        out.field("Status", _state(obj))
+        out.field("Status", _condition_text(obj))
         for each in obj.status.conditions:
             out.field(each.type, each.message or each.reason or each.status, 1)
         try:
@@ -234,9 +242,9 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
             out.field("Subject", f"<the request {problem}>")
             return
         out.line("Subject:")
-        out.values("Common Name", _visible(applicant.names), 1)
-        out.values("Organization", _visible(applicant.groups), 1)
-        out.values("Alternative Names", _visible(applicant.hosts), 1)
+        out.values("Common Name", _escape_control_characters(applicant.names), 1)
+        out.values("Organization", _escape_control_characters(applicant.groups), 1)
+        out.values("Alternative Names", _escape_control_characters(applicant.hosts), 1)
 
 
 STRATEGY = CertificateSigningRequestStrategy()

@@ -1,10 +1,15 @@
-"""ClusterRole: rights that can be granted in any namespace, or in the whole cluster."""
+"""The API strategy for ClusterRole: its rules for writes, and how it is printed.
+
+A ClusterRole is a set of RBAC permissions that can be granted in any namespace, or in the whole cluster. The
+base class in `strategy.py` documents each attribute and hook of a strategy.
+"""
 
 from orchestra.objects.strategies import role
 from orchestra.objects.validation.metadata import validate_label_selector
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import rbac
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "ClusterRole": {
         "": "Permissions that a RoleBinding grants in its namespace, or a ClusterRoleBinding in the whole "

@@ -1,7 +1,12 @@
-"""ClusterRoleBinding: gives users, groups and ServiceAccounts a role in the whole cluster."""
+"""The API strategy for ClusterRoleBinding: its rules for writes, and how it is printed.
+
+A ClusterRoleBinding grants a ClusterRole to users, groups and ServiceAccounts in the whole cluster. The base
+class in `strategy.py` documents each attribute and hook of a strategy.
+"""
 
 from orchestra.objects.strategies import role_binding
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "ClusterRoleBinding": {
         **role_binding.DOCS["RoleBinding"],

@@ -1,4 +1,10 @@
-"""ClusterTrustBundle: certificates of authorities, which pods of any namespace can mount."""
+"""The API strategy for ClusterTrustBundle: its rules for writes, and how it is printed.
+
+A ClusterTrustBundle holds CA certificates, which pods in any namespace can mount. The base class in
+`strategy.py` documents each attribute and hook of a strategy.
+
+Syntax checks return an error message, or None if the text is valid.
+"""
 
 from orchestra.objects import names
 from orchestra.objects.pods.trust_bundles import BUNDLE_BYTES_MAX
@@ -6,6 +12,7 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb.certificates import ClusterTrustBundle
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "ClusterTrustBundle": {
         "": "A set of CA certificates. A pod in any namespace can mount them in a projected volume.",

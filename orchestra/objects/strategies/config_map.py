@@ -1,4 +1,8 @@
-"""ConfigMap: settings for pods, as variables or files."""
+"""The API strategy for ConfigMap: its rules for writes, and how it is printed.
+
+A ConfigMap holds configuration that pods read as environment variables or files. The base class in
+`strategy.py` documents each attribute and hook of a strategy.
+"""
 
 from collections.abc import Sequence
 
@@ -10,6 +14,7 @@ from orchestra.objects.validation.config_data import BYTES_MAX, check_immutable,
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "ConfigMap": {
         "": "Configuration that pods read as environment variables or files.",
@@ -21,7 +26,7 @@ DOCS = {
 
 
 class ConfigMapStrategy(Strategy[core.ConfigMap]):
-    """The rules of ConfigMaps.
+    """The strategy for ConfigMaps.
 
     Source: Kubernetes' ValidateConfigMap and ValidateConfigMapUpdate.
     """

@@ -1,10 +1,15 @@
-"""ControllerRevision: one pod template in the history of a StatefulSet or a DaemonSet."""
+"""The API strategy for ControllerRevision: its rules for writes, and how it is printed.
+
+A ControllerRevision is one pod template in the history of a StatefulSet or a DaemonSet. The base class in
+`strategy.py` documents each attribute and hook of a strategy.
+"""
 
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import apps
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "ControllerRevision": {
         "": "One pod template in the history of a StatefulSet or a DaemonSet.",
@@ -15,7 +20,7 @@ DOCS = {
 
 
 class ControllerRevisionStrategy(Strategy[apps.ControllerRevision]):
-    """Rules of ControllerRevisions."""
+    """The strategy for ControllerRevisions."""
 
     columns = ("NAME", "CONTROLLER", "REVISION", "AGE")
     docs = DOCS

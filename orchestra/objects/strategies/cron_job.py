@@ -1,4 +1,8 @@
-"""CronJob: creates a Job at each time of a schedule."""
+"""The API strategy for CronJob: its rules for writes, and how it is printed.
+
+A CronJob creates Jobs on a repeating schedule. The base class in `strategy.py` documents each attribute and
+hook of a strategy.
+"""
 
 from collections.abc import Iterable, Sequence
 
@@ -16,6 +20,7 @@ from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.workloads.jobs import is_indexed
 from orchestra.pb import batch, core, meta
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "CronJob": {
         "": "Creates Jobs on a repeating schedule.",
@@ -49,8 +54,9 @@ _NAME_LENGTH_MAX = 52
 
 
 class CronJobStrategy(Strategy[batch.CronJob]):
-    """Rules of CronJobs."""
+    """The strategy for CronJobs."""
 
+    # A name that is not a DNS label causes a warning, because the name is used in these places.
     name_is_used_in = "Pod names and hostnames"
     docs = DOCS
     columns = ("NAME", "SCHEDULE", "TIMEZONE", "SUSPEND", "ACTIVE", "LAST SCHEDULE", "AGE")
@@ -120,7 +126,7 @@ class CronJobStrategy(Strategy[batch.CronJob]):
         from orchestra.objects.printers.containers import describe_template
 
         spec = obj.spec
-        last = obj.status.lastScheduleTime
+        last_schedule_time = obj.status.lastScheduleTime
         out.metadata(obj.metadata)
         out.field("Schedule", spec.schedule)
         out.field("Time Zone", spec.timeZone or "UTC")
@@ -132,16 +138,19 @@ class CronJobStrategy(Strategy[batch.CronJob]):
             out.field("Starting Deadline Seconds", spec.startingDeadlineSeconds)
         describe_job_spec(out, spec.jobTemplate.spec)
         describe_template(out, self.pod_template(obj))
-        out.field("Last Schedule Time", timestamp_text(last) if last.seconds else "<unset>")
-        out.field("Next Schedule Time", _next_time(spec, out.now_ns))
+        out.field(
+            "Last Schedule Time",
+            timestamp_text(last_schedule_time) if last_schedule_time.seconds else "<unset>",
+        )
+        out.field("Next Schedule Time", _next_schedule_text(spec, out.now_ns))
         out.field("Active Jobs", ", ".join(job.name for job in obj.status.active) or "<none>")
 
 
 def _validate_indexed_name(errors: FieldErrors, name: str, job: batch.JobSpec) -> None:
     """Checks that the name suits Indexed Jobs, whose pods' hostnames add `-<index>` to the Job's name."""
-    most = _NAME_LENGTH_MAX - len(f"-{job.completions - 1}")
-    if len(name) > most:
-        errors.invalid("metadata.name", name, f"must be no more than {most} characters")
+    length_max = _NAME_LENGTH_MAX - len(f"-{job.completions - 1}")
+    if len(name) > length_max:
+        errors.invalid("metadata.name", name, f"must be no more than {length_max} characters")
     if "." in name:
         errors.invalid(
             "metadata.name", name, "must not contain dots: it is in the host names of indexed pods"
@@ -167,7 +176,7 @@ def _validate_schedule(errors: FieldErrors, spec: batch.CronJobSpec) -> None:
             errors.invalid("spec.timeZone", spec.timeZone, str(problem))
 
 
-def _next_time(spec: batch.CronJobSpec, now_ns: int) -> str:
+def _next_schedule_text(spec: batch.CronJobSpec, now_ns: int) -> str:
     from orchestra.objects.schedules import parse_schedule
 
     if spec.suspend:

@@ -1,4 +1,8 @@
-"""CSIDriver: what a driver of the Container Storage Interface can do and needs."""
+"""The API strategy for CSIDriver: its rules for writes, and how it is printed.
+
+A CSIDriver declares the capabilities and requirements of a Container Storage Interface driver. The base class
+in `strategy.py` documents each attribute and hook of a strategy.
+"""
 
 from typing import Any
 
@@ -12,7 +16,7 @@ from orchestra.pb import storage
 
 # The boolean fields of the spec. The first four are table columns, in this order.
 _FLAGS = ("attachRequired", "podInfoOnMount", "storageCapacity", "requiresRepublish", "seLinuxMount")
-_GROUP_POLICIES = ("File", "None", "ReadWriteOnceWithFSType")
+_FS_GROUP_POLICIES = ("File", "None", "ReadWriteOnceWithFSType")
 _TOKEN_SECONDS_MIN = 600
 
 
@@ -21,7 +25,7 @@ class CsiDriverStrategy(Strategy[storage.CSIDriver]):
 
     update_requires_resource_version = True
     no_effect_warning = (
-        "Orchestra stores CSIDrivers, and its nodes call none: a pod that mounts such a volume cannot start"
+        "Orchestra stores CSIDrivers, but its nodes call no driver: a pod with a CSI volume cannot start"
     )
     columns = (
         "NAME",
@@ -50,16 +54,16 @@ class CsiDriverStrategy(Strategy[storage.CSIDriver]):
 
     def validate(self, errors: FieldErrors, obj: storage.CSIDriver) -> None:
         spec = obj.spec
-        errors.one_of_if_set("spec", spec, "fsGroupPolicy", _GROUP_POLICIES)
+        errors.one_of_if_set("spec", spec, "fsGroupPolicy", _FS_GROUP_POLICIES)
         audiences = set[str]()
         for path, request in with_paths("spec.tokenRequests", spec.tokenRequests):
             errors.unique(f"{path}.audience", request.audience, audiences)
             seconds = request.expirationSeconds
-            at = f"{path}.expirationSeconds"
+            seconds_path = f"{path}.expirationSeconds"
             if request.HasField("expirationSeconds") and seconds < _TOKEN_SECONDS_MIN:
-                errors.invalid(at, seconds, "may not specify a duration less than 10 minutes")
+                errors.invalid(seconds_path, seconds, "may not specify a duration less than 10 minutes")
             elif seconds > 2**32:
-                errors.invalid(at, seconds, "may not specify a duration larger than 2^32 seconds")
+                errors.invalid(seconds_path, seconds, "may not specify a duration larger than 2^32 seconds")
         for mode in spec.volumeLifecycleModes:
             check_supported(errors, "spec.volumeLifecycleModes", mode, ("Persistent", "Ephemeral"))
         if spec.HasField("nodeAllocatableUpdatePeriodSeconds"):
@@ -76,12 +80,12 @@ class CsiDriverStrategy(Strategy[storage.CSIDriver]):
 
     def table_row(self, obj: storage.CSIDriver, now_ns: int) -> list[str]:
         spec = obj.spec
-        *flags, republishes = (str(getattr(spec, flag)).lower() for flag in _FLAGS[:4])
+        *flags, requires_republish = (str(getattr(spec, flag)).lower() for flag in _FLAGS[:4])
         return [
             obj.metadata.name,
             *flags,
             ",".join(request.audience for request in spec.tokenRequests) if spec.tokenRequests else "<unset>",
-            republishes,
+            requires_republish,
             ",".join(spec.volumeLifecycleModes) or "<none>",
             age(obj.metadata, now_ns),
         ]

@@ -1,4 +1,8 @@
-"""CSINode: the CSI drivers of a node."""
+"""The API strategy for CSINode: its rules for writes, and how it is printed.
+
+A CSINode lists the CSI drivers that are installed on a node. The base class in `strategy.py` documents each
+attribute and hook of a strategy.
+"""
 
 from orchestra.objects import names
 from orchestra.objects.docs.csi import CSI_DOCS
@@ -16,7 +20,7 @@ class CsiNodeStrategy(Strategy[storage.CSINode]):
 
     update_requires_resource_version = True
     has_generation = False
-    no_effect_warning = "Orchestra stores CSINodes, and its nodes call no CSI driver"
+    no_effect_warning = "Orchestra stores CSINodes, but its nodes call no CSI driver"
     columns = ("NAME", "DRIVERS", "AGE")
     docs = CSI_DOCS
 

@@ -1,4 +1,8 @@
-"""CSIStorageCapacity: the free space of a StorageClass for some nodes."""
+"""The API strategy for CSIStorageCapacity: its rules for writes, and how it is printed.
+
+A CSIStorageCapacity reports the free space that a StorageClass has for a set of nodes. The base class in
+`strategy.py` documents each attribute and hook of a strategy.
+"""
 
 from collections.abc import Iterator
 
@@ -12,7 +16,7 @@ from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import storage
 
 
-class CapacityStrategy(Strategy[storage.CSIStorageCapacity]):
+class CsiStorageCapacityStrategy(Strategy[storage.CSIStorageCapacity]):
     """The strategy for CSIStorageCapacities. nodeTopology and storageClassName are immutable."""
 
     update_requires_resource_version = True
@@ -45,4 +49,4 @@ class CapacityStrategy(Strategy[storage.CSIStorageCapacity]):
         return [obj.metadata.name, format_time(obj.metadata.creationTimestamp)]
 
 
-STRATEGY = CapacityStrategy()
+STRATEGY = CsiStorageCapacityStrategy()

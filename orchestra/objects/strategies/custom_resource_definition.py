@@ -1,4 +1,11 @@
-"""CustomResourceDefinition: the names, versions and fields of a kind that a user adds."""
+"""The API strategy for CustomResourceDefinition: its rules for writes, and how it is printed.
+
+A CustomResourceDefinition adds a kind to the API, with its names, versions and schemas. The base class in
+`strategy.py` documents each attribute and hook of a strategy.
+
+`errors.with_kubernetes_*` records the field path or reason that Kubernetes reports, where ours differs.
+Syntax checks return an error message, or None if the text is valid.
+"""
 
 import re
 from collections.abc import Callable
@@ -23,14 +30,14 @@ from orchestra.pb import apiextensions
 
 Definition = apiextensions.CustomResourceDefinition
 
-_APPROVAL = "api-approved.kubernetes.io"
+_APPROVAL_ANNOTATION = "api-approved.kubernetes.io"
 _COLUMN_TYPES = ("boolean", "date", "integer", "number", "string")
 _COLUMN_FORMATS = ("byte", "date", "date-time", "double", "float", "int32", "int64", "password")
 _WARNING_LENGTH_MAX = 256
 # If all versions have the same value for one of these fields, Kubernetes' internal type moves it up into
 # `spec`, and errors are reported there. This maps the field's name in a version to its name in that internal
 # spec.
-_SHARED = {
+_HOISTED_FIELDS = {
     "schema": "validation",
     "subresources": "subresources",
     "additionalPrinterColumns": "additionalPrinterColumns",
@@ -40,7 +47,7 @@ _SHARED = {
 VERSIONS_MAX = 100
 
 
-class DefinitionStrategy(Strategy[Definition]):
+class CustomResourceDefinitionStrategy(Strategy[Definition]):
     """The strategy for CustomResourceDefinitions."""
 
     update_requires_resource_version = True
@@ -60,15 +67,15 @@ class DefinitionStrategy(Strategy[Definition]):
         set_client_defaults(spec.conversion.webhook.clientConfig)
 
     def prepare_create(self, obj: Definition, now_ns: int) -> None:
-        _note_storage_version(obj)
+        _record_storage_version(obj)
         obj.status.acceptedNames.SetInParent()
 
     def prepare_update(self, new: Definition, old: Definition, now_ns: int) -> None:
-        _note_storage_version(new)
+        _record_storage_version(new)
 
     def prepare_status_update(self, new: Definition, old: Definition) -> None:
         if not new.status.storedVersions:
-            _note_storage_version(new)
+            _record_storage_version(new)
 
     def prepare_delete(self, obj: Definition) -> None:
         metadata = obj.metadata
@@ -93,7 +100,7 @@ class DefinitionStrategy(Strategy[Definition]):
         )
         errors.max_items("spec.versions", len(spec.versions), VERSIONS_MAX)
         for path, version in with_paths("spec.versions", spec.versions[:VERSIONS_MAX]):
-            _version(errors, version, path)
+            _validate_version(errors, version, path)
         versions = [version.name for version in spec.versions]
         if len(set(versions)) < len(versions):
             errors.invalid("spec.versions", versions, "must contain unique version names")
@@ -103,13 +110,13 @@ class DefinitionStrategy(Strategy[Definition]):
             )
         for field in ("plural", "singular", "kind", "listKind"):
             check_not_empty(errors, f"spec.names.{field}", getattr(spec.names, field))
-        _names(errors, spec.names, "spec.names")
-        _conversion(errors, spec.conversion, "spec.conversion")
+        _validate_names(errors, spec.names, "spec.names")
+        _validate_conversion(errors, spec.conversion, "spec.conversion")
         if spec.preserveUnknownFields:
             detail = "cannot set to true, set x-kubernetes-preserve-unknown-fields in the schemas instead"
             errors.invalid("spec.preserveUnknownFields", True, detail)
-        _approval(errors, obj)
-        _stored_versions(errors, obj)
+        _validate_approval(errors, obj)
+        _validate_stored_versions(errors, obj)
 
     def validate_create(self, errors: FieldErrors, obj: Definition) -> None:
         from orchestra.objects.schemas.checks import check_schemas
@@ -120,22 +127,25 @@ class DefinitionStrategy(Strategy[Definition]):
         from orchestra.objects.schemas.checks import check_schemas
 
         check_schemas(errors, new.spec.versions[:VERSIONS_MAX], old.spec.versions)
-        fixed = [
+        immutable_fields = [
             ("group", new.spec.group, old.spec.group),
             ("names.plural", new.spec.names.plural, old.spec.names.plural),
         ]
-        if any(one.type == "Established" and one.status == "True" for one in old.status.conditions):
-            fixed += [
+        if any(
+            condition.type == "Established" and condition.status == "True"
+            for condition in old.status.conditions
+        ):
+            immutable_fields += [
                 ("scope", new.spec.scope, old.spec.scope),
                 ("names.kind", new.spec.names.kind, old.spec.names.kind),
             ]
-            _ca_bundle(errors, new, old)
-        for path, value, before in fixed:
+            _validate_ca_bundle_update(errors, new, old)
+        for path, value, before in immutable_fields:
             if value != before:
                 errors.immutable(f"spec.{path}", value)
 
     def validate_status_update(self, errors: FieldErrors, new: Definition, old: Definition) -> None:
-        _names(errors, new.status.acceptedNames, "status.acceptedNames")
+        _validate_names(errors, new.status.acceptedNames, "status.acceptedNames")
 
     def warnings(self, obj: Definition) -> list[Violation]:
         from orchestra.objects.schemas.checks import unknown_formats
@@ -146,26 +156,26 @@ class DefinitionStrategy(Strategy[Definition]):
         ]
 
     def update_warnings(self, new: Definition, old: Definition) -> list[Violation]:
-        found = self.warnings(new)
-        known = self.warnings(old) if found else ()
-        return [each for each in found if each not in known]
+        new_warnings = self.warnings(new)
+        known = self.warnings(old) if new_warnings else ()
+        return [each for each in new_warnings if each not in known]
 
     def kubernetes_path_translator(self, obj: Definition) -> Callable[[str], str]:
         """Returns a function that converts field paths to those of Kubernetes' internal type."""
         versions = obj.spec.versions
-        shared = {
+        hoisted = {
             field: f"spec.{internal_field}"
-            for field, internal_field in _SHARED.items()
+            for field, internal_field in _HOISTED_FIELDS.items()
             if all(getattr(version, field) == getattr(versions[0], field) for version in versions[1:])
         }
 
         if not all(each.schema.HasField("openAPIV3Schema") for each in versions):
-            shared.pop("schema", None)
+            hoisted.pop("schema", None)
 
         def translate(path: str) -> str:
             path = re.sub(r"(\.additionalPrinterColumns\[\d+\]\.)jsonPath$", r"\1JSONPath", path)
             match = re.match(r"spec\.versions\[\d+\]\.(\w+)(?=[.[])", path)
-            return shared[match[1]] + path[match.end() :] if match and match[1] in shared else path
+            return hoisted[match[1]] + path[match.end() :] if match and match[1] in hoisted else path
 
         return translate
 
@@ -173,7 +183,7 @@ class DefinitionStrategy(Strategy[Definition]):
         return [obj.metadata.name, format_time(obj.metadata.creationTimestamp)]
 
 
-def _note_storage_version(definition: Definition) -> None:
+def _record_storage_version(definition: Definition) -> None:
     """Adds the current storage version to status.storedVersions."""
     stored = definition.status.storedVersions
     name = next((version.name for version in definition.spec.versions if version.storage), None)
@@ -181,7 +191,7 @@ def _note_storage_version(definition: Definition) -> None:
         stored.append(name)
 
 
-def _stored_versions(errors: FieldErrors, definition: Definition) -> None:
+def _validate_stored_versions(errors: FieldErrors, definition: Definition) -> None:
     known = {version.name for version in definition.spec.versions}
     for path, name in with_paths("status.storedVersions", definition.status.storedVersions):
         if name not in known:
@@ -191,13 +201,13 @@ def _stored_versions(errors: FieldErrors, definition: Definition) -> None:
             errors.invalid(path, name, detail)
 
 
-def _approval(errors: FieldErrors, definition: Definition) -> None:
+def _validate_approval(errors: FieldErrors, definition: Definition) -> None:
     """Requires an approval annotation for groups under k8s.io and kubernetes.io, which are reserved."""
     if not f".{definition.spec.group}".endswith((".k8s.io", ".kubernetes.io")):
         return
-    path = f"metadata.annotations[{_APPROVAL}]"
-    text = definition.metadata.annotations.get(_APPROVAL, "")
-    detail = f'protected groups must have approval annotation "{_APPROVAL}"'
+    path = f"metadata.annotations[{_APPROVAL_ANNOTATION}]"
+    text = definition.metadata.annotations.get(_APPROVAL_ANNOTATION, "")
+    detail = f'protected groups must have approval annotation "{_APPROVAL_ANNOTATION}"'
     if (
         check_not_empty(errors, path, text, detail)
         and not text.startswith("unapproved")
@@ -214,45 +224,58 @@ def _is_url(text: str) -> bool:
     return bool(url.scheme and url.netloc)
 
 
-def _names(errors: FieldErrors, given: apiextensions.CustomResourceDefinitionNames, path: str) -> None:
+def _validate_names(
+    errors: FieldErrors, kind_names: apiextensions.CustomResourceDefinitionNames, path: str
+) -> None:
     for field in ("plural", "singular", "kind", "listKind"):
-        if text := getattr(given, field):
+        if text := getattr(kind_names, field):
             errors.check(
                 f"{path}.{field}",
                 text,
                 kind_name_problem if field in ("kind", "listKind") else names.dns_1035_label,
             )
     for field in ("shortNames", "categories"):
-        for at, text in with_paths(f"{path}.{field}", getattr(given, field)):
-            errors.check(at, text, names.dns_1035_label)
-    if given.kind and given.kind == given.listKind:
-        errors.invalid(f"{path}.listKind", given.listKind, "kind and listKind may not be the same")
+        for item_path, text in with_paths(f"{path}.{field}", getattr(kind_names, field)):
+            errors.check(item_path, text, names.dns_1035_label)
+    if kind_names.kind and kind_names.kind == kind_names.listKind:
+        errors.invalid(f"{path}.listKind", kind_names.listKind, "kind and listKind may not be the same")
 
 
-def _version(errors: FieldErrors, version: apiextensions.CustomResourceDefinitionVersion, path: str) -> None:
+def _validate_version(
+    errors: FieldErrors, version: apiextensions.CustomResourceDefinitionVersion, path: str
+) -> None:
     errors.check(f"{path}.name", version.name, names.dns_1035_label)
     if version.HasField("deprecationWarning"):
         text = version.deprecationWarning
-        at = f"{path}.deprecationWarning"
+        item_path = f"{path}.deprecationWarning"
         if not version.deprecated:
-            errors.invalid(at, text, "can only be set for deprecated versions")
+            errors.invalid(item_path, text, "can only be set for deprecated versions")
         elif not 0 < len(text.encode()) <= _WARNING_LENGTH_MAX or not text.isprintable():
-            errors.invalid(at, text, f"must have 1 to {_WARNING_LENGTH_MAX} printable characters")
+            errors.invalid(item_path, text, f"must have 1 to {_WARNING_LENGTH_MAX} printable characters")
     if version.subresources.HasField("scale"):
-        _scale(errors, version.subresources.scale, f"{path}.subresources.scale")
-    for at, column in with_paths(f"{path}.additionalPrinterColumns", version.additionalPrinterColumns):
-        check_not_empty(errors, f"{at}.name", column.name)
+        _validate_scale(errors, version.subresources.scale, f"{path}.subresources.scale")
+    for item_path, column in with_paths(f"{path}.additionalPrinterColumns", version.additionalPrinterColumns):
+        check_not_empty(errors, f"{item_path}.name", column.name)
         types = f"must be one of {','.join(_COLUMN_TYPES)}"
         formats = f"must be one of {','.join(_COLUMN_FORMATS)}"
-        if check_not_empty(errors, f"{at}.type", column.type, types) and column.type not in _COLUMN_TYPES:
-            errors.invalid(f"{at}.type", column.type, types)
+        if (
+            check_not_empty(errors, f"{item_path}.type", column.type, types)
+            and column.type not in _COLUMN_TYPES
+        ):
+            errors.invalid(f"{item_path}.type", column.type, types)
         if column.format and column.format not in _COLUMN_FORMATS:
-            errors.invalid(f"{at}.format", column.format, formats)
-        if check_not_empty(errors, f"{at}.jsonPath", column.jsonPath) and not column.jsonPath.startswith("."):
-            errors.invalid(f"{at}.jsonPath", column.jsonPath, "must be a simple json path starting with .")
+            errors.invalid(f"{item_path}.format", column.format, formats)
+        if check_not_empty(
+            errors, f"{item_path}.jsonPath", column.jsonPath
+        ) and not column.jsonPath.startswith("."):
+            errors.invalid(
+                f"{item_path}.jsonPath", column.jsonPath, "must be a simple json path starting with ."
+            )
 
 
-def _scale(errors: FieldErrors, scale: apiextensions.CustomResourceSubresourceScale, path: str) -> None:
+def _validate_scale(
+    errors: FieldErrors, scale: apiextensions.CustomResourceSubresourceScale, path: str
+) -> None:
     for field, parts in (
         ("specReplicasPath", (".spec",)),
         ("statusReplicasPath", (".status",)),
@@ -267,7 +290,9 @@ def _scale(errors: FieldErrors, scale: apiextensions.CustomResourceSubresourceSc
             errors.invalid(f"{path}.{field}", text, f"should be a json path under {' or '.join(parts)}")
 
 
-def _conversion(errors: FieldErrors, conversion: apiextensions.CustomResourceConversion, path: str) -> None:
+def _validate_conversion(
+    errors: FieldErrors, conversion: apiextensions.CustomResourceConversion, path: str
+) -> None:
     errors.one_of(f"{path}.strategy", conversion.strategy, ("None", "Webhook"), optional=False)
     webhook = conversion.webhook
     path = f"{path}.webhook"
@@ -285,7 +310,7 @@ def _conversion(errors: FieldErrors, conversion: apiextensions.CustomResourceCon
     validate_review_versions(errors, webhook.conversionReviewVersions, f"{path}.conversionReviewVersions")
 
 
-def _ca_bundle(errors: FieldErrors, new: Definition, old: Definition) -> None:
+def _validate_ca_bundle_update(errors: FieldErrors, new: Definition, old: Definition) -> None:
     """Checks that an update of an established definition does not break its webhook's caBundle.
 
     An invalid bundle may replace another invalid one: a Helm chart may install a placeholder for an operator
@@ -304,4 +329,4 @@ def _ca_bundle(errors: FieldErrors, new: Definition, old: Definition) -> None:
         )
 
 
-STRATEGY = DefinitionStrategy()
+STRATEGY = CustomResourceDefinitionStrategy()

@@ -1,4 +1,10 @@
-"""DaemonSet: keeps one pod running on each node that its template allows."""
+"""The API strategy for DaemonSet: its rules for writes, and how it is printed.
+
+A DaemonSet keeps one pod running on each node that its template allows. The base class in `strategy.py`
+documents each attribute and hook of a strategy.
+
+`errors.with_kubernetes_*` records the field path or reason that Kubernetes reports, where ours differs.
+"""
 
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
@@ -17,6 +23,7 @@ from orchestra.pb import apps
 if TYPE_CHECKING:
     from orchestra.pb import core
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "DaemonSet": {
         "": "Keeps one pod running on each node that its template allows.",
@@ -63,11 +70,14 @@ DOCS = {
 GENERATION_LABEL = "pod-template-generation"
 # This annotation of a DaemonSet starts at 1, and is incremented whenever the pod template changes.
 _TEMPLATE_GENERATION = "deprecated.daemonset.template.generation"
-_ROLLING = "spec.updateStrategy.rollingUpdate"
+_ROLLING_UPDATE_PATH = "spec.updateStrategy.rollingUpdate"
 
 
 class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
-    """The rules of DaemonSets. Source: Kubernetes' SetDefaults_DaemonSet and ValidateDaemonSetSpec."""
+    """The strategy for DaemonSets.
+
+    Source: Kubernetes' SetDefaults_DaemonSet and ValidateDaemonSetSpec.
+    """
 
     columns = ("NAME", "DESIRED", "CURRENT", "READY", "UP-TO-DATE", "AVAILABLE", "NODE SELECTOR", "AGE")
     wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")
@@ -109,7 +119,7 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
             "spec.updateStrategy.type", strategy.type, ("OnDelete", "RollingUpdate"), optional=False
         )
         if strategy.type == "RollingUpdate":
-            _validate_rolling(errors, obj)
+            _validate_rolling_update(errors, obj)
 
     def validate_update(self, errors: FieldErrors, new: apps.DaemonSet, old: apps.DaemonSet) -> None:
         if new.spec.selector != old.spec.selector:
@@ -126,9 +136,9 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
     def warnings(self, obj: apps.DaemonSet) -> Iterator[Violation]:
         yield from super().warnings(obj)
         containers = obj.spec.template.spec.containers
-        if surges(obj) and any(port.hostPort for container in containers for port in container.ports):
+        if uses_surge(obj) and any(port.hostPort for container in containers for port in container.ports):
             yield Violation(
-                f"{_ROLLING}.maxSurge",
+                f"{_ROLLING_UPDATE_PATH}.maxSurge",
                 "a new pod cannot start while the old one holds the hostPort: use maxUnavailable",
             )
 
@@ -177,12 +187,12 @@ def _template_generation(obj: apps.DaemonSet) -> int:
     return max(1, int(text)) if text.isdecimal() and len(text) < 19 else 1
 
 
-def surges(obj: apps.DaemonSet) -> bool:
+def uses_surge(obj: apps.DaemonSet) -> bool:
     """Whether an update starts a node's new pod before it stops the old one."""
     strategy = obj.spec.updateStrategy
     surge = strategy.rollingUpdate.maxSurge
-    share = intstr.percent(surge) if intstr.is_string(surge) else surge.intVal
-    return strategy.type == "RollingUpdate" and bool(share)
+    amount = intstr.percent(surge) if intstr.is_string(surge) else surge.intVal
+    return strategy.type == "RollingUpdate" and bool(amount)
 
 
 def _validate_selected_labels(errors: FieldErrors, obj: apps.DaemonSet) -> None:
@@ -198,25 +208,29 @@ def _validate_selected_labels(errors: FieldErrors, obj: apps.DaemonSet) -> None:
             errors.forbidden("spec.selector", f"may not use the label {label}, which the controller sets")
 
 
-def _validate_rolling(errors: FieldErrors, obj: apps.DaemonSet) -> None:
+def _validate_rolling_update(errors: FieldErrors, obj: apps.DaemonSet) -> None:
     from orchestra.objects.pods.fencing import AT_MOST_ONE
     from orchestra.objects.validation.workload.replicated import validate_int_or_percent
 
     rolling = obj.spec.updateStrategy.rollingUpdate
     # The number or percentage in each of the two fields. None if the value is invalid.
-    shares = []
+    amounts = []
     for name, value in (("maxUnavailable", rolling.maxUnavailable), ("maxSurge", rolling.maxSurge)):
-        shares.append(validate_int_or_percent(errors, value, f"{_ROLLING}.{name}"))
+        amounts.append(validate_int_or_percent(errors, value, f"{_ROLLING_UPDATE_PATH}.{name}"))
         if (intstr.percent(value) or 0) > 100:
-            errors.invalid(f"{_ROLLING}.{name}", value.strVal, "must not be greater than 100%")
-    if shares == [0, 0]:
-        errors.required(f"{_ROLLING}.maxUnavailable", "may not be 0 when `maxSurge` is 0")
-    elif all(shares):
+            errors.invalid(f"{_ROLLING_UPDATE_PATH}.{name}", value.strVal, "must not be greater than 100%")
+    if amounts == [0, 0]:
+        errors.required(f"{_ROLLING_UPDATE_PATH}.maxUnavailable", "may not be 0 when `maxSurge` is 0")
+    elif all(amounts):
         shown = intstr.value_of(rolling.maxSurge)
-        errors.invalid(f"{_ROLLING}.maxSurge", shown, "needs `maxUnavailable: 0`, whose default is 1")
-    elif surges(obj) and obj.spec.template.metadata.annotations.get(AT_MOST_ONE) == "true":
+        errors.invalid(
+            f"{_ROLLING_UPDATE_PATH}.maxSurge", shown, "needs `maxUnavailable: 0`, whose default is 1"
+        )
+    elif uses_surge(obj) and obj.spec.template.metadata.annotations.get(AT_MOST_ONE) == "true":
         # The annotation forbids two instances of a pod at once, which a surge would create.
-        errors.forbidden(f"{_ROLLING}.maxSurge", f"must be 0 for pods with the annotation {AT_MOST_ONE}")
+        errors.forbidden(
+            f"{_ROLLING_UPDATE_PATH}.maxSurge", f"must be 0 for pods with the annotation {AT_MOST_ONE}"
+        )
 
 
 STRATEGY = DaemonSetStrategy()

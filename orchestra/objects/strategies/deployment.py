@@ -1,4 +1,10 @@
-"""Deployment: keeps a number of pods running, and replaces them step by step when their template changes."""
+"""The API strategy for Deployment: its rules for writes, and how it is printed.
+
+A Deployment keeps a number of pods running, and replaces them gradually when their template changes. The base
+class in `strategy.py` documents each attribute and hook of a strategy.
+
+`errors.with_kubernetes_*` records the field path or reason that Kubernetes reports, where ours differs.
+"""
 
 from collections.abc import Sequence
 
@@ -13,6 +19,7 @@ from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.workloads.scale_to_zero import sleep_text
 from orchestra.pb import apps
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "Deployment": {
         "": "Keeps a number of identical pods running, and replaces them gradually when their template "
@@ -62,11 +69,12 @@ DOCS = {
 
 
 class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
-    """The rules of Deployments.
+    """The strategy for Deployments.
 
     Source: Kubernetes' SetDefaults_Deployment and ValidateDeploymentSpec.
     """
 
+    # A name that is not a DNS label causes a warning, because the name is used in these places.
     name_is_used_in = "Pod names and hostnames"
     metadata_writable_via_status = ("annotations", "finalizers", "ownerReferences")
     columns = ("NAME", "READY", "UP-TO-DATE", "AVAILABLE", "AGE")
@@ -172,8 +180,8 @@ def _validate_rollout(errors: FieldErrors, strategy: apps.DeploymentStrategy) ->
     from orchestra.objects.validation.workload.replicated import validate_int_or_percent
 
     path = "spec.strategy"
-    at_strategy = errors.with_kubernetes_path(f"{path}.type", path)
-    if not at_strategy.one_of(f"{path}.type", strategy.type, ("Recreate", "RollingUpdate"), optional=False):
+    type_errors = errors.with_kubernetes_path(f"{path}.type", path)
+    if not type_errors.one_of(f"{path}.type", strategy.type, ("Recreate", "RollingUpdate"), optional=False):
         return
     if strategy.type == "Recreate":
         if strategy.HasField("rollingUpdate"):
@@ -210,12 +218,15 @@ def _describe_replica_sets(
     new = current_replica_set(obj, owned)
     old = [each for each in owned if each is not new and each.spec.replicas + each.status.replicas != 0]
     if old or new is not None:
-        out.field("OldReplicaSets", _set_texts(old))
-        out.field("NewReplicaSet", _set_texts([new] if new is not None else []))
+        out.field("OldReplicaSets", _replica_sets_text(old))
+        out.field("NewReplicaSet", _replica_sets_text([new] if new is not None else []))
 
 
-def _set_texts(sets: Sequence[apps.ReplicaSet]) -> str:
-    texts = [f"{s.metadata.name} ({s.status.replicas}/{s.spec.replicas} replicas created)" for s in sets]
+def _replica_sets_text(sets: Sequence[apps.ReplicaSet]) -> str:
+    texts = [
+        f"{each.metadata.name} ({each.status.replicas}/{each.spec.replicas} replicas created)"
+        for each in sets
+    ]
     return ", ".join(texts) or "<none>"
 
 

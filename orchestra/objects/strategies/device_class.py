@@ -1,10 +1,15 @@
-"""DeviceClass: a sort of device that claims can ask for."""
+"""The API strategy for DeviceClass: its rules for writes, and how it is printed.
+
+A DeviceClass is a category of devices that ResourceClaims can request (dynamic resource allocation). The base
+class in `strategy.py` documents each attribute and hook of a strategy.
+"""
 
 from orchestra.objects import names
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import resource
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "DeviceClass": {
         "": "A class of devices that claims can request.",
@@ -21,7 +26,7 @@ DOCS = {
 
 
 class DeviceClassStrategy(Strategy[resource.DeviceClass]):
-    """The rules of DeviceClasses. Source: Kubernetes' ValidateDeviceClass."""
+    """The strategy for DeviceClasses. Source: Kubernetes' ValidateDeviceClass."""
 
     docs = DOCS
 

@@ -1,4 +1,8 @@
-"""DeviceTaintRule: puts a taint on devices of any driver."""
+"""The API strategy for DeviceTaintRule: its rules for writes, and how it is printed.
+
+A DeviceTaintRule adds a taint to devices of any driver (dynamic resource allocation). The base class in
+`strategy.py` documents each attribute and hook of a strategy.
+"""
 
 from orchestra.objects import names
 from orchestra.objects.strategies.strategy import Strategy
@@ -6,6 +10,7 @@ from orchestra.objects.times import time_from_ns
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import resource
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "DeviceTaintRule": {
         "": "Adds a taint to devices, independent of their driver.",
@@ -44,11 +49,11 @@ class DeviceTaintRuleStrategy(Strategy[resource.DeviceTaintRule]):
     def validate(self, errors: FieldErrors, obj: resource.DeviceTaintRule) -> None:
         from orchestra.objects.validation.devices import validate_driver, validate_taint
 
-        chosen = obj.spec.deviceSelector
-        if chosen.HasField("driver"):
-            validate_driver(errors, "spec.deviceSelector.driver", chosen.driver)
-        if chosen.HasField("device"):
-            errors.check("spec.deviceSelector.device", chosen.device, names.dns_label)
+        selector = obj.spec.deviceSelector
+        if selector.HasField("driver"):
+            validate_driver(errors, "spec.deviceSelector.driver", selector.driver)
+        if selector.HasField("device"):
+            errors.check("spec.deviceSelector.device", selector.device, names.dns_label)
         validate_taint(errors, obj.spec.taint, "spec.taint")
 
 

@@ -1,4 +1,12 @@
-"""EndpointSlice: the pods that answer for a service now. The endpoints controller writes them."""
+"""The API strategy for EndpointSlice: its rules for writes, and how it is printed.
+
+An EndpointSlice lists the current backends of a Service. The endpoints controller writes most of them. The
+base class in `strategy.py` documents each attribute and hook of a strategy.
+
+A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes just get
+a warning, because Orchestra 0.4.0 accepted such objects. Syntax checks return an error message, or None if
+the text is valid.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -20,6 +28,7 @@ from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
 from orchestra.objects.validation.violations import Check, FieldErrors
 from orchestra.pb import discovery
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "EndpointSlice": {
         "": "The endpoints of a service. The endpoints controller writes it.",
@@ -77,7 +86,7 @@ class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
         else:
             is_ipv4 = obj.addressType == "IPv4"
             for index, endpoint in enumerate(obj.endpoints[:]):
-                if is_ipv4 and _is_usual(endpoint):
+                if is_ipv4 and _is_trivially_valid(endpoint):
                     continue
                 _validate_endpoint(errors, endpoint, f"endpoints[{index}]", obj.addressType)
         if len(obj.ports) > PORTS_MAX:
@@ -119,8 +128,8 @@ class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
         return [
             obj.metadata.name,
             obj.addressType,
-            first_few(ports) or "<unset>",
-            first_few(addresses) or "<unset>",
+            truncated_list_text(ports) or "<unset>",
+            truncated_list_text(addresses) or "<unset>",
             age(obj.metadata, now_ns),
         ]
 
@@ -153,7 +162,7 @@ def _port_cell(port: discovery.EndpointPort) -> str:
     return port.name if port.HasField("name") else "*"
 
 
-def _is_usual(endpoint: discovery.Endpoint) -> bool:
+def _is_trivially_valid(endpoint: discovery.Endpoint) -> bool:
     """Whether an IPv4 endpoint is of the common form that needs no full validation.
 
     This is a fast path: the controller's slices have up to 100 endpoints, and each write checks all of them.
@@ -176,16 +185,20 @@ def _validate_endpoint(
         errors.too_many(f"{path}.addresses", len(endpoint.addresses), _ADDRESSES_MAX)
     elif address_type in _ADDRESS_CHECKS:
         for index, address in enumerate(endpoint.addresses):
-            at = f"{path}.addresses[{index}]"
-            if errors.check(at, address, _ADDRESS_CHECKS[address_type]):
-                errors.lenient.check(at, address, _short_name if address_type == "FQDN" else endpoint_problem)
+            address_path = f"{path}.addresses[{index}]"
+            if errors.check(address_path, address, _ADDRESS_CHECKS[address_type]):
+                errors.lenient.check(
+                    address_path,
+                    address,
+                    _single_label_problem if address_type == "FQDN" else endpoint_problem,
+                )
     errors.check_if_set(path, endpoint, "hostname", names.dns_label)
     errors.check_if_set(path, endpoint, "nodeName", names.dns_subdomain)
     if endpoint.HasField("hints"):
         _validate_hints(errors.lenient, endpoint.hints, f"{path}.hints")
 
 
-def _short_name(name: str) -> str | None:
+def _single_label_problem(name: str) -> str | None:
     return None if "." in name.removesuffix(".") else "should be a domain with at least two segments"
 
 
@@ -199,7 +212,7 @@ def _validate_hints(errors: FieldErrors, hints: discovery.EndpointHints, path: s
             errors.unique(f"{path}.{field}[{index}].name", item.name, seen)
 
 
-def first_few(values: Sequence[str]) -> str:
+def truncated_list_text(values: Sequence[str]) -> str:
     """Formats a list for a table cell: its first items, and the number of remaining ones."""
     shown = ",".join(values[:_SHOWN_MAX])
     return f"{shown} + {len(values) - _SHOWN_MAX} more..." if len(values) > _SHOWN_MAX else shown

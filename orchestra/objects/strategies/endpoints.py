@@ -1,4 +1,12 @@
-"""Endpoints: the addresses behind a Service in one object, the older form of its EndpointSlices."""
+"""The API strategy for Endpoints: its rules for writes, and how it is printed.
+
+An Endpoints object lists all addresses behind a Service. It is the predecessor of EndpointSlices. The base
+class in `strategy.py` documents each attribute and hook of a strategy.
+
+A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes just get
+a warning, because Orchestra 0.4.0 accepted such objects. Syntax checks return an error message, or None if
+the text is valid.
+"""
 
 from collections.abc import Iterator, Sequence
 
@@ -9,7 +17,7 @@ from orchestra.objects.defaults import default_text
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
-from orchestra.objects.strategies.endpoint_slice import PORTS_MAX, first_few
+from orchestra.objects.strategies.endpoint_slice import PORTS_MAX, truncated_list_text
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.addresses import (
     endpoint_problem,
@@ -21,6 +29,7 @@ from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "Endpoints": {
         "": "The addresses behind the service of the same name. Write it by hand for a service without a "
@@ -29,26 +38,26 @@ DOCS = {
     },
     "EndpointAddress": {
         "": "One address behind a service.",
-        "hostname": "Its name in the DNS of a headless service.",
+        "hostname": "The endpoint's hostname in the DNS records of a headless service.",
         "ip": "An IPv4 or IPv6 address.",
     },
     "EndpointPort": {
         "": "A port of the endpoints.",
-        "name": "The name of the service's port that leads here.",
+        "name": "The name of the corresponding port of the service.",
         "port": "The port that the endpoints listen on.",
         "protocol": "TCP (the default), UDP or SCTP.",
     },
     "EndpointSubset": {
         "": "Addresses that have the same ports.",
-        "addresses": "The addresses that take connections.",
-        "notReadyAddresses": "The addresses that take none at present.",
+        "addresses": "The addresses that are ready for connections.",
+        "notReadyAddresses": "The addresses that are currently not ready for connections.",
         "ports": "The ports, named as in the service.",
     },
 }
 
 
 class EndpointsStrategy(Strategy[core.Endpoints]):
-    """The rules of Endpoints."""
+    """The strategy for Endpoints."""
 
     allows_create_on_update = True
     columns = ("NAME", "ENDPOINTS", "AGE")
@@ -65,9 +74,9 @@ class EndpointsStrategy(Strategy[core.Endpoints]):
             if not subset.addresses and not subset.notReadyAddresses:
                 errors.required(path, "must specify `addresses` or `notReadyAddresses`")
             for field in ("addresses", "notReadyAddresses"):
-                for at, address in enumerate(getattr(subset, field)[:]):
-                    if not _is_usual(address):
-                        _validate_address(errors, address, f"{path}.{field}[{at}]")
+                for number, address in enumerate(getattr(subset, field)[:]):
+                    if not _is_trivially_valid(address):
+                        _validate_address(errors, address, f"{path}.{field}[{number}]")
             _validate_ports(errors, subset.ports, f"{path}.ports")
 
     def warnings(self, obj: core.Endpoints) -> Iterator[Violation]:
@@ -77,13 +86,12 @@ class EndpointsStrategy(Strategy[core.Endpoints]):
                     yield from ip_warnings(address.ip, f"subsets[{index}].{field}[{number}].ip")
 
     def table_row(self, obj: core.Endpoints, now_ns: int) -> list[str]:
-        ready = [
-            host_port(address.ip, port) if port else address.ip
-            for subset in obj.subsets
-            for port in [each.port for each in subset.ports] or [0]
-            for address in subset.addresses
-        ]
-        return [obj.metadata.name, first_few(ready) or "<none>", age(obj.metadata, now_ns)]
+        ready = []
+        for subset in obj.subsets:
+            # A subset without ports lists its addresses without a port.
+            for port in [each.port for each in subset.ports] or [0]:
+                ready += [host_port(address.ip, port) if port else address.ip for address in subset.addresses]
+        return [obj.metadata.name, truncated_list_text(ready) or "<none>", age(obj.metadata, now_ns)]
 
     def describe(self, out: Description, obj: core.Endpoints, related: Sequence[ApiObject]) -> None:
         out.metadata(obj.metadata)
@@ -97,8 +105,11 @@ class EndpointsStrategy(Strategy[core.Endpoints]):
             out.field("Ports", ", ".join(ports) or "<none>", 1)
 
 
-def _is_usual(address: core.EndpointAddress) -> bool:
-    """Whether an address is plainly valid. Each write checks up to a thousand."""
+def _is_trivially_valid(address: core.EndpointAddress) -> bool:
+    """Whether an address is of the common form that needs no full validation.
+
+    This is a fast path, because each write checks up to a thousand addresses.
+    """
     is_plain = is_plain_ipv4_endpoint(address.ip) and not address.HasField("hostname")
     return is_plain and not names.dns_subdomain(address.nodeName)
 
@@ -115,12 +126,12 @@ def _validate_ports(errors: FieldErrors, ports: Sequence[core.EndpointPort], pat
     if len(ports) > PORTS_MAX:
         errors.too_many(path, len(ports), PORTS_MAX)
     for index, port in enumerate(ports):
-        at = f"{path}[{index}]"
+        port_path = f"{path}[{index}]"
         if port.name or len(ports) > 1:
-            errors.check_required(f"{at}.name", port.name, names.dns_label)
-        errors.lenient.check_if_set(at, port, "appProtocol", names.qualified_name)
-        validate_port_number(errors, f"{at}.port", port.port)
-        errors.one_of(f"{at}.protocol", port.protocol, PROTOCOLS, optional=False)
+            errors.check_required(f"{port_path}.name", port.name, names.dns_label)
+        errors.lenient.check_if_set(port_path, port, "appProtocol", names.qualified_name)
+        validate_port_number(errors, f"{port_path}.port", port.port)
+        errors.one_of(f"{port_path}.protocol", port.protocol, PROTOCOLS, optional=False)
 
 
 STRATEGY = EndpointsStrategy()

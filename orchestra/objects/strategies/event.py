@@ -1,4 +1,11 @@
-"""Event: something that happened to an object. The store keeps it for an hour."""
+"""The API strategy for Event: its rules for writes, and how it is printed.
+
+An Event reports something that happened to an object. The store deletes it after an hour. The base class in
+`strategy.py` documents each attribute and hook of a strategy.
+
+A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes just get
+a warning, because Orchestra 0.4.0 accepted such objects.
+"""
 
 from collections.abc import Sequence
 
@@ -10,17 +17,18 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "Event": {
         "": "A report of something that happened to an object. Events are deleted after an hour.",
-        "action": "The action that was taken or has failed.",
+        "action": "The action that was taken, or that failed.",
         "count": "How often the event occurred.",
         "eventTime": "When the event first occurred, with microseconds.",
         "firstTimestamp": "When the event first occurred.",
         "involvedObject": "The object that the event is about.",
         "lastTimestamp": "When the event last occurred.",
-        "message": "A description for humans.",
-        "reason": "The reason, in one word for programs.",
+        "message": "A human-readable description.",
+        "reason": "A machine-readable reason in CamelCase.",
         "related": "A second object that the event is about.",
         "reportingComponent": "The component that reports the event.",
         "reportingInstance": "The instance of that component.",
@@ -29,12 +37,12 @@ DOCS = {
         "type": "Normal or Warning.",
     },
 }
-# Events about objects without a namespace are in one of these.
+# An Event about a cluster-scoped object must be in one of these namespaces.
 _CLUSTER_NAMESPACES = ("default", "kube-system")
 
 
 class EventStrategy(Strategy[core.Event]):
-    """An event is in the namespace of the object that it is about."""
+    """The strategy for Events. An Event is normally in the namespace of the object that it is about."""
 
     has_time_to_live = True
     allows_create_on_update = True
@@ -46,16 +54,16 @@ class EventStrategy(Strategy[core.Event]):
 
     def validate(self, errors: FieldErrors, obj: core.Event) -> None:
         namespace = obj.metadata.namespace
-        about = obj.involvedObject.namespace
-        # Events with an eventTime have the newer form, which may be kept apart from its object.
-        is_new = bool(obj.eventTime.seconds)
-        if not about and namespace not in _CLUSTER_NAMESPACES:
+        object_namespace = obj.involvedObject.namespace
+        # An Event with an eventTime follows the newer rules of events.k8s.io, which allow another namespace.
+        has_event_time = bool(obj.eventTime.seconds)
+        if not object_namespace and namespace not in _CLUSTER_NAMESPACES:
             why = "does not match event.namespace: events of cluster-scoped objects are in default"
             errors.invalid("involvedObject.namespace", "", why)
-        elif about not in ("", namespace) and not is_new:
-            errors.invalid("involvedObject.namespace", about, "does not match event.namespace")
-        if is_new:
-            _validate_newer_form(errors.lenient, obj)
+        elif object_namespace not in ("", namespace) and not has_event_time:
+            errors.invalid("involvedObject.namespace", object_namespace, "does not match event.namespace")
+        if has_event_time:
+            _validate_events_api_fields(errors.lenient, obj)
 
     def table_row(self, obj: core.Event, now_ns: int) -> list[str]:
         first = time_since(obj.firstTimestamp if obj.HasField("firstTimestamp") else obj.eventTime, now_ns)
@@ -81,10 +89,12 @@ class EventStrategy(Strategy[core.Event]):
 
     def describe(self, out: Description, obj: core.Event, related: Sequence[ApiObject]) -> None:
         out.metadata(obj.metadata)
-        about = obj.involvedObject
+        involved = obj.involvedObject
         out.field("Type", obj.type)
         out.field("Reason", obj.reason)
-        out.field("Involved Object", f"{about.kind} {about.namespace}/{about.name}".replace(" /", " "))
+        out.field(
+            "Involved Object", f"{involved.kind} {involved.namespace}/{involved.name}".replace(" /", " ")
+        )
         out.field("Count", obj.count)
         out.field("First Timestamp", timestamp_text(obj.firstTimestamp))
         out.field("Last Timestamp", timestamp_text(obj.lastTimestamp))
@@ -92,7 +102,7 @@ class EventStrategy(Strategy[core.Event]):
         out.field("Message", obj.message.strip())
 
 
-def _validate_newer_form(errors: FieldErrors, obj: core.Event) -> None:
+def _validate_events_api_fields(errors: FieldErrors, obj: core.Event) -> None:
     errors.check_required("reportingComponent", obj.reportingComponent, names.qualified_name)
     for field, limit in (("reportingInstance", 128), ("action", 128), ("reason", 128), ("message", 1024)):
         text = getattr(obj, field)

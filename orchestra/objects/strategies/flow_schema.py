@@ -1,4 +1,11 @@
-"""FlowSchema: assigns requests to a priority level."""
+"""The API strategy for FlowSchema: its rules for writes, and how it is printed.
+
+A FlowSchema assigns API requests to a priority level (API Priority and Fairness). The base class in
+`strategy.py` documents each attribute and hook of a strategy.
+
+`errors.with_kubernetes_*` records the field path or reason that Kubernetes reports, where ours differs.
+Syntax checks return an error message, or None if the text is valid.
+"""
 
 from collections.abc import Sequence
 from typing import Any
@@ -20,11 +27,12 @@ from orchestra.pb import flowcontrol
 
 _PRECEDENCE_MAX = 10_000
 _VERBS = ("create", "delete", "deletecollection", "get", "list", "patch", "proxy", "update", "watch")
-_SUBJECTS = {"Group": "group", "ServiceAccount": "serviceAccount", "User": "user"}
+# Maps each kind of subject to the field that must be set for it.
+_SUBJECT_FIELDS = {"Group": "group", "ServiceAccount": "serviceAccount", "User": "user"}
 
 
 class FlowSchemaStrategy(Strategy[flowcontrol.FlowSchema]):
-    """The rules of FlowSchemas."""
+    """The strategy for FlowSchemas."""
 
     metadata_writable_via_status = ()
     columns = ("NAME", "PRIORITYLEVEL", "MATCHINGPRECEDENCE", "DISTINGUISHERMETHOD", "AGE", "MISSINGPL")
@@ -59,8 +67,9 @@ class FlowSchemaStrategy(Strategy[flowcontrol.FlowSchema]):
             "must reference a priority level",
         )
         for path, rule in with_paths("spec.rules", spec.rules):
-            _rule(errors, rule, path)
+            _validate_rule(errors, rule, path)
         name = obj.metadata.name
+        # The mandatory FlowSchemas, `exempt` and `catch-all`, must keep their built-in spec.
         if name in MANDATORY and not same(spec, SCHEMAS[name].spec):
             errors.invalid("spec", spec, f"spec of '{name}' must equal the fixed value")
 
@@ -76,63 +85,66 @@ class FlowSchemaStrategy(Strategy[flowcontrol.FlowSchema]):
             str(obj.spec.matchingPrecedence),
             obj.spec.distinguisherMethod.type or "<none>",
             age(obj.metadata, now_ns),
-            next((one.status for one in obj.status.conditions if one.type == "Dangling"), "?"),
+            # MISSINGPL: whether the referenced priority level is missing.
+            next(
+                (condition.status for condition in obj.status.conditions if condition.type == "Dangling"), "?"
+            ),
         ]
 
 
-def _rule(errors: FieldErrors, rule: flowcontrol.PolicyRulesWithSubjects, path: str) -> None:
+def _validate_rule(errors: FieldErrors, rule: flowcontrol.PolicyRulesWithSubjects, path: str) -> None:
     check_not_empty(errors, f"{path}.subjects", rule.subjects, "subjects must contain at least one value")
-    for at, subject in with_paths(f"{path}.subjects", rule.subjects):
-        _subject(errors, subject, at)
+    for item_path, subject in with_paths(f"{path}.subjects", rule.subjects):
+        _validate_subject(errors, subject, item_path)
     detail = "at least one of resourceRules and nonResourceRules has to be non-empty"
     check_not_empty(errors, path, rule.resourceRules or rule.nonResourceRules, detail)
-    for at, one in with_paths(f"{path}.resourceRules", rule.resourceRules):
-        _verbs(errors, one.verbs, f"{at}.verbs")
-        check_wildcard_list(errors, f"{at}.apiGroups", one.apiGroups, "api groups")
-        check_wildcard_list(errors, f"{at}.resources", one.resources, "resources")
+    for item_path, resource_rule in with_paths(f"{path}.resourceRules", rule.resourceRules):
+        _validate_verbs(errors, resource_rule.verbs, f"{item_path}.verbs")
+        check_wildcard_list(errors, f"{item_path}.apiGroups", resource_rule.apiGroups, "api groups")
+        check_wildcard_list(errors, f"{item_path}.resources", resource_rule.resources, "resources")
         detail = "resource rules that are not cluster scoped must supply at least one namespace"
-        if (one.namespaces or not one.clusterScope) and check_wildcard_list(
-            errors, f"{at}.namespaces", one.namespaces, "namespaces", detail
+        if (resource_rule.namespaces or not resource_rule.clusterScope) and check_wildcard_list(
+            errors, f"{item_path}.namespaces", resource_rule.namespaces, "namespaces", detail
         ):
-            for name_path, name in with_paths(f"{at}.namespaces", one.namespaces):
-                errors.with_kubernetes_path(name_path, f"{at}.namespace").check(
+            for name_path, name in with_paths(f"{item_path}.namespaces", resource_rule.namespaces):
+                errors.with_kubernetes_path(name_path, f"{item_path}.namespace").check(
                     name_path, name, names.dns_label
                 )
-    for at, url_rule in with_paths(f"{path}.nonResourceRules", rule.nonResourceRules):
-        _verbs(errors, url_rule.verbs, f"{at}.verbs")
+    for item_path, url_rule in with_paths(f"{path}.nonResourceRules", rule.nonResourceRules):
+        _validate_verbs(errors, url_rule.verbs, f"{item_path}.verbs")
         if check_wildcard_list(
-            errors, f"{at}.nonResourceURLs", url_rule.nonResourceURLs, "non-resource URLs"
+            errors, f"{item_path}.nonResourceURLs", url_rule.nonResourceURLs, "non-resource URLs"
         ):
-            for url_path, url in with_paths(f"{at}.nonResourceURLs", url_rule.nonResourceURLs):
-                errors.check(url_path, url, _url)
+            for url_path, url in with_paths(f"{item_path}.nonResourceURLs", url_rule.nonResourceURLs):
+                errors.check(url_path, url, _url_problem)
 
 
-def _subject(errors: FieldErrors, subject: Any, path: str) -> None:
-    if not check_supported(errors, f"{path}.kind", subject.kind, tuple(_SUBJECTS)):
+def _validate_subject(errors: FieldErrors, subject: Any, path: str) -> None:
+    if not check_supported(errors, f"{path}.kind", subject.kind, tuple(_SUBJECT_FIELDS)):
         return
-    for kind, field in _SUBJECTS.items():
-        at = f"{path}.{field}"
+    for kind, field in _SUBJECT_FIELDS.items():
+        item_path = f"{path}.{field}"
         if kind != subject.kind:
             if subject.HasField(field):
-                errors.forbidden(at, f"{field} is forbidden when subject kind is not '{kind}'")
+                errors.forbidden(item_path, f"{field} is forbidden when subject kind is not '{kind}'")
         elif check_not_empty(
-            errors, at, subject.HasField(field), f"{field} is required when subject kind is '{kind}'"
+            errors, item_path, subject.HasField(field), f"{field} is required when subject kind is '{kind}'"
         ):
-            named = getattr(subject, field)
-            check_not_empty(errors, f"{at}.name", named.name)
+            member = getattr(subject, field)
+            check_not_empty(errors, f"{item_path}.name", member.name)
             if kind == "ServiceAccount":
-                if named.name not in ("", "*"):
-                    errors.check(f"{at}.name", named.name, names.dns_subdomain)
-                errors.check_required(f"{at}.namespace", named.namespace, names.dns_label)
+                if member.name not in ("", "*"):
+                    errors.check(f"{item_path}.name", member.name, names.dns_subdomain)
+                errors.check_required(f"{item_path}.namespace", member.namespace, names.dns_label)
 
 
-def _verbs(errors: FieldErrors, verbs: Sequence[str], path: str) -> None:
+def _validate_verbs(errors: FieldErrors, verbs: Sequence[str], path: str) -> None:
     if check_wildcard_list(errors, path, verbs, "verbs", "verbs must contain at least one value"):
         for verb in verbs:
             check_supported(errors, path, verb, _VERBS)
 
 
-def _url(text: str) -> str | None:
+def _url_problem(text: str) -> str | None:
     if not text.startswith("/"):
         return "must start with slash"
     if " " in text:

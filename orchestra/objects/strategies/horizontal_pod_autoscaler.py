@@ -1,4 +1,8 @@
-"""HorizontalPodAutoscaler: the bounds and metrics by which a workload is scaled."""
+"""The API strategy for HorizontalPodAutoscaler: its rules for writes, and how it is printed.
+
+A HorizontalPodAutoscaler scales a workload between two bounds, according to metrics. The base class in
+`strategy.py` documents each attribute and hook of a strategy.
+"""
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
@@ -13,8 +17,9 @@ from orchestra.pb import autoscaling_v2 as v2
 if TYPE_CHECKING:
     from orchestra.objects.printers.description import Description
 
-# The annotations in which autoscaling/v1 carries what only v2 has. They are never stored.
-ROUND_TRIP = tuple(
+# The annotations in which autoscaling/v1 carries the fields that only v2 has, so that a client of v1 can read
+# and write an object without losing them. They are never stored.
+ROUND_TRIP_ANNOTATIONS = tuple(
     f"autoscaling.alpha.kubernetes.io/{name}"
     for name in (
         "metrics",
@@ -25,19 +30,21 @@ ROUND_TRIP = tuple(
         "scale-up-tolerance",
     )
 )
+# Defaults: the target CPU utilization, and the period of a scaling policy.
 _CPU_PERCENT = 80
 _PERIOD_SECONDS = 15
+# How many metrics the TARGETS column shows.
 _TARGETS_SHOWN = 2
 
 
 def cpu_target(percent: int) -> v2.MetricSpec:
-    """The metric that aims at a share of the cpu that the pods request."""
+    """Returns the metric for a target CPU utilization, in percent of the pods' requests."""
     target = v2.MetricTarget(type="Utilization", averageUtilization=percent)
     return v2.MetricSpec(type="Resource", resource=v2.ResourceMetricSource(name="cpu", target=target))
 
 
 class AutoscalerStrategy(Strategy[v2.HorizontalPodAutoscaler]):
-    """The rules of autoscalers."""
+    """The strategy for HorizontalPodAutoscalers, which are stored as autoscaling/v2."""
 
     has_generation = False
     columns = ("NAME", "REFERENCE", "TARGETS", "MINPODS", "MAXPODS", "REPLICAS", "AGE")
@@ -45,7 +52,7 @@ class AutoscalerStrategy(Strategy[v2.HorizontalPodAutoscaler]):
 
     def set_defaults(self, obj: v2.HorizontalPodAutoscaler) -> None:
         spec = obj.spec
-        for key in ROUND_TRIP:
+        for key in ROUND_TRIP_ANNOTATIONS:
             if key in obj.metadata.annotations:
                 del obj.metadata.annotations[key]
         default_number(spec, "minReplicas", 1)
@@ -53,8 +60,8 @@ class AutoscalerStrategy(Strategy[v2.HorizontalPodAutoscaler]):
             spec.metrics.append(cpu_target(_CPU_PERCENT))
         if spec.HasField("behavior"):
             default_number(spec.behavior.scaleUp, "stabilizationWindowSeconds", 0)
-            _default_rules(spec.behavior.scaleUp, Pods=4, Percent=100)
-            _default_rules(spec.behavior.scaleDown, Percent=100)
+            _set_rule_defaults(spec.behavior.scaleUp, Pods=4, Percent=100)
+            _set_rule_defaults(spec.behavior.scaleDown, Percent=100)
 
     def validate(self, errors: FieldErrors, obj: v2.HorizontalPodAutoscaler) -> None:
         from orchestra.objects.validation.workload.autoscalers import validate_autoscaler
@@ -69,9 +76,11 @@ class AutoscalerStrategy(Strategy[v2.HorizontalPodAutoscaler]):
 
     def table_row(self, obj: v2.HorizontalPodAutoscaler, now_ns: int) -> list[str]:
         spec = obj.spec
-        seen = obj.status.currentMetrics
+        current_metrics = obj.status.currentMetrics
         targets = ", ".join(
-            _target(metric, seen[index] if index < len(seen) else v2.MetricStatus())
+            _target_text(
+                metric, current_metrics[index] if index < len(current_metrics) else v2.MetricStatus()
+            )
             for index, metric in enumerate(spec.metrics[:_TARGETS_SHOWN])
         )
         more = len(spec.metrics) - _TARGETS_SHOWN
@@ -91,15 +100,16 @@ class AutoscalerStrategy(Strategy[v2.HorizontalPodAutoscaler]):
         describe_autoscaler(out, obj)
 
 
-def _default_rules(rules: v2.HPAScalingRules, **policies: int) -> None:
+def _set_rule_defaults(rules: v2.HPAScalingRules, **policies: int) -> None:
+    """Defaults the rules of one scaling direction. `policies` has the default value for each type."""
     if not rules.HasField("selectPolicy"):
         rules.selectPolicy = "Max"
     if not rules.policies:
-        for unit, value in policies.items():
-            rules.policies.add(type=unit, value=value, periodSeconds=_PERIOD_SECONDS)
+        for policy_type, value in policies.items():
+            rules.policies.add(type=policy_type, value=value, periodSeconds=_PERIOD_SECONDS)
 
 
-def _target(metric: v2.MetricSpec, status: v2.MetricStatus) -> str:
+def _target_text(metric: v2.MetricSpec, status: v2.MetricStatus) -> str:
     """Returns a metric's last value and its target, such as `cpu: 40%/80%`."""
     field = metric.type[:1].lower() + metric.type[1:]
     if field not in ("object", "pods", "resource", "containerResource", "external"):
@@ -108,14 +118,20 @@ def _target(metric: v2.MetricSpec, status: v2.MetricStatus) -> str:
     current = getattr(status, field).current
     is_resource = field in ("resource", "containerResource")
     is_average = source.target.HasField("averageValue")
-    which = "averageValue" if is_average else "averageUtilization" if is_resource else "value"
-    both = f"{_amount(current, which) or '<unknown>'}/{_amount(source.target, which) or '<auto>'}"
+    if is_average:
+        value_field = "averageValue"
+    else:
+        value_field = "averageUtilization" if is_resource else "value"
+    current_text = _value_text(current, value_field) or "<unknown>"
+    target_text = _value_text(source.target, value_field) or "<auto>"
+    text = f"{current_text}/{target_text}"
     if is_resource:
-        return f"{source.name}: {both}"
-    return f"{both} (avg)" if is_average and field != "pods" else both
+        return f"{source.name}: {text}"
+    return f"{text} (avg)" if is_average and field != "pods" else text
 
 
-def _amount(values: Any, field: str) -> str:
+def _value_text(values: Any, field: str) -> str:
+    """Formats a field of a MetricTarget or a MetricValueStatus. Returns "" if the field is unset."""
     if not values.HasField(field):
         return ""
     return f"{values.averageUtilization}%" if field == "averageUtilization" else getattr(values, field).string

@@ -1,7 +1,13 @@
-"""Ingress: routes of HTTP requests from outside the cluster to Services."""
+"""The API strategy for Ingress: its rules for writes, and how it is printed.
+
+An Ingress routes HTTP requests from outside the cluster to Services. The base class in `strategy.py`
+documents each attribute and hook of a strategy.
+
+Syntax checks return an error message, or None if the text is valid.
+"""
 
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from orchestra.base.errors import Violation
 from orchestra.objects import names
@@ -20,16 +26,17 @@ from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import networking
 
 if TYPE_CHECKING:
-    from orchestra.pb import discovery
+    from orchestra.pb import core, discovery
 
 _PATH_TYPES = ("Exact", "ImplementationSpecific", "Prefix")
 _HOSTS_SHOWN = 3
-# With more Services than this, a description lists those of the whole namespace.
-_SERVICES_ASKED = 8
+# `describe` requests the backend Services one by one, up to this number. Beyond it, it lists the whole
+# namespace.
+_SERVICE_QUERIES_MAX = 8
 
 
 class IngressStrategy(Strategy[networking.Ingress]):
-    """The rules of Ingresses."""
+    """The strategy for Ingresses."""
 
     columns = ("NAME", "CLASS", "HOSTS", "ADDRESS", "PORTS", "AGE")
     docs = TRAFFIC_DOCS
@@ -37,29 +44,35 @@ class IngressStrategy(Strategy[networking.Ingress]):
     def validate(self, errors: FieldErrors, obj: networking.Ingress) -> None:
         spec = obj.spec
         if spec.HasField("defaultBackend"):
-            _backend(errors, spec.defaultBackend, "spec.defaultBackend")
+            _validate_backend(errors, spec.defaultBackend, "spec.defaultBackend")
         elif not spec.rules:
             errors.invalid("spec", None, "either `defaultBackend` or `rules` must be specified")
         for path, rule in with_paths("spec.rules", spec.rules):
             if rule.host:
-                errors.check(f"{path}.host", rule.host, lambda host: _no_address(host) or _host(host))
+                errors.check(
+                    f"{path}.host", rule.host, lambda host: _ip_as_host_problem(host) or _host_problem(host)
+                )
             if rule.ingressRuleValue.HasField("http"):
                 check_not_empty(errors, f"{path}.http.paths", rule.ingressRuleValue.http.paths)
-            for at, route in with_paths(f"{path}.http.paths", rule.ingressRuleValue.http.paths):
-                _route(errors, route, at)
+            for item_path, http_path in with_paths(f"{path}.http.paths", rule.ingressRuleValue.http.paths):
+                _validate_http_path(errors, http_path, item_path)
         for path, tls in with_paths("spec.tls", spec.tls):
-            for at, host in with_paths(f"{path}.hosts", tls.hosts):
-                errors.check(at, host, _host)
+            for item_path, host in with_paths(f"{path}.hosts", tls.hosts):
+                errors.check(item_path, host, _host_problem)
             if tls.secretName:
                 errors.check(f"{path}.secretName", tls.secretName, names.dns_subdomain)
         errors.check_if_set("spec", spec, "ingressClassName", names.dns_subdomain)
 
     def validate_create(self, errors: FieldErrors, obj: networking.Ingress) -> None:
-        named = obj.metadata.annotations.get(CLASS_ANNOTATION)
-        if named is not None and obj.spec.HasField("ingressClassName") and named != obj.spec.ingressClassName:
+        annotated_class = obj.metadata.annotations.get(CLASS_ANNOTATION)
+        if (
+            annotated_class is not None
+            and obj.spec.HasField("ingressClassName")
+            and annotated_class != obj.spec.ingressClassName
+        ):
             errors.invalid(
                 f"annotations.{CLASS_ANNOTATION}",
-                named,
+                annotated_class,
                 "must match `ingressClassName` when both are specified",
             )
 
@@ -73,7 +86,7 @@ class IngressStrategy(Strategy[networking.Ingress]):
                 errors.check(
                     f"{path}.hostname",
                     entry.hostname,
-                    lambda host: _no_address(host) or names.dns_subdomain(host),
+                    lambda host: _ip_as_host_problem(host) or names.dns_subdomain(host),
                 )
 
     def warnings(self, obj: networking.Ingress) -> Iterator[Violation]:
@@ -83,9 +96,12 @@ class IngressStrategy(Strategy[networking.Ingress]):
                 f'annotation "{CLASS_ANNOTATION}" is deprecated, '
                 "please use 'spec.ingressClassName' instead",
             )
+        # The warnings about annotations apply to both creates and updates.
         yield from self.update_warnings(obj, obj)
 
     def update_warnings(self, new: networking.Ingress, old: networking.Ingress) -> Iterator[Violation]:
+        # OWN_CLASS is the IngressClass of Orchestra's built-in controller. That controller ignores some
+        # annotations with a warning, and refuses to serve an Ingress that has certain others.
         if class_of(new) == OWN_CLASS:
             from orchestra.objects.network.ingress_annotations import settings_of
 
@@ -112,7 +128,7 @@ class IngressStrategy(Strategy[networking.Ingress]):
         paths = (path for rule in obj.spec.rules for path in rule.ingressRuleValue.http.paths)
         backends = (obj.spec.defaultBackend, *(path.backend for path in paths))
         services = sorted({backend.service.name for backend in backends} - {""})
-        if len(services) > _SERVICES_ASKED:
+        if len(services) > _SERVICE_QUERIES_MAX:
             return [RelatedQuery(SERVICE, namespace), RelatedQuery(ENDPOINT_SLICE, namespace)]
         return [
             *(RelatedQuery(SERVICE, namespace, fields=f"metadata.name={name}") for name in services),
@@ -145,68 +161,77 @@ class IngressStrategy(Strategy[networking.Ingress]):
 
 
 class _Backends:
-    """Describes backends with their endpoints."""
+    """Formats the backends of an Ingress with their endpoints, from Services and EndpointSlices."""
 
     def __init__(self, related: Sequence[ApiObject]) -> None:
         self._services = {each.metadata.name: each for each in related if isinstance(each, SERVICE.message)}
+        # By the name of their Service.
         self._slices: dict[str, list[discovery.EndpointSlice]] = {}
-        for found in related:
-            if isinstance(found, ENDPOINT_SLICE.message):
-                self._slices.setdefault(found.metadata.labels.get(SERVICE_NAME, ""), []).append(found)
+        for obj in related:
+            if isinstance(obj, ENDPOINT_SLICE.message):
+                self._slices.setdefault(obj.metadata.labels.get(SERVICE_NAME, ""), []).append(obj)
 
     def text(self, backend: networking.IngressBackend) -> str:
         if not backend.HasField("service"):
-            its = backend.resource
-            return f"APIGroup: {its.apiGroup or '<none>'}, Kind: {its.kind}, Name: {its.name}"
+            resource = backend.resource
+            return f"APIGroup: {resource.apiGroup or '<none>'}, Kind: {resource.kind}, Name: {resource.name}"
         name = backend.service.name
-        wanted = backend.service.port
+        backend_port = backend.service.port
         if name not in self._services:
-            found = f'<error: services "{name}" not found>'
+            endpoints = f'<error: services "{name}" not found>'
         elif name not in self._slices:
-            found = "<none>"
+            endpoints = "<none>"
         else:
-            numbered = (port.name for port in self._services[name].spec.ports if port.port == wanted.number)
-            found = endpoints_text(self._slices[name], wanted.name or next(numbered, ""))
-        return f"{name}:{wanted.number or wanted.name} ({found})"
+            # EndpointSlices identify a port by name, so look up the name for a port number.
+            service_ports = self._services[name].spec.ports
+            port_names = (port.name for port in service_ports if port.port == backend_port.number)
+            endpoints = endpoints_text(self._slices[name], backend_port.name or next(port_names, ""))
+        return f"{name}:{backend_port.number or backend_port.name} ({endpoints})"
 
 
 def _addresses_text(ingress: networking.Ingress) -> str:
     return ",".join(sorted({each.ip or each.hostname for each in ingress.status.loadBalancer.ingress} - {""}))
 
 
-def validate_object_reference(errors: FieldErrors, reference: Any, path: str) -> None:
-    """Checks the apiGroup, kind and name of an object of any kind."""
+def validate_object_reference(
+    errors: FieldErrors,
+    reference: "core.TypedLocalObjectReference | networking.IngressClassParametersReference",
+    path: str,
+) -> None:
+    """Checks the apiGroup, kind and name in a reference to an object of any kind."""
     errors.check_if_set(path, reference, "apiGroup", names.dns_subdomain)
     errors.check_required(f"{path}.kind", reference.kind, names.path_segment)
     errors.check_required(f"{path}.name", reference.name, names.path_segment)
 
 
 def _hosts_text(rules: Sequence[networking.IngressRule]) -> str:
+    """Returns the HOSTS column. As in kubectl, `+ N more...` counts rules, including those without a host."""
     shown = [(index, rule.host) for index, rule in enumerate(rules) if rule.host][:_HOSTS_SHOWN]
     text = ",".join(host for _, host in shown) or "*"
     has_more = len(shown) == _HOSTS_SHOWN and shown[-1][0] < len(rules) - 1
     return f"{text} + {len(rules) - _HOSTS_SHOWN} more..." if has_more else text
 
 
-def _no_address(text: str) -> str | None:
+def _ip_as_host_problem(text: str) -> str | None:
     return None if ip_problem(text) else "must be a DNS name, not an IP address"
 
 
-def _host(text: str) -> str | None:
+def _host_problem(text: str) -> str | None:
     if "*" not in text:
         return names.dns_subdomain(text)
+    # Validate the rest of the name by replacing the wildcard with an ordinary label.
     if not text.startswith("*.") or names.dns_subdomain("a" + text[1:]):
         return "a wildcard DNS-1123 subdomain must start with '*.', followed by a valid DNS subdomain"
     return None
 
 
-def _route(errors: FieldErrors, route: networking.HTTPIngressPath, path: str) -> None:
-    if not route.HasField("pathType"):
+def _validate_http_path(errors: FieldErrors, http_path: networking.HTTPIngressPath, path: str) -> None:
+    if not http_path.HasField("pathType"):
         errors.required(f"{path}.pathType", "pathType must be specified")
         return
-    text = route.path
-    is_literal = route.pathType in ("Exact", "Prefix")
-    is_known = check_supported(errors, f"{path}.pathType", route.pathType, _PATH_TYPES)
+    text = http_path.path
+    is_literal = http_path.pathType in ("Exact", "Prefix")
+    is_known = check_supported(errors, f"{path}.pathType", http_path.pathType, _PATH_TYPES)
     if is_known and (text or is_literal) and not text.startswith("/"):
         errors.invalid(f"{path}.path", text, "must be an absolute path")
     if is_literal:
@@ -216,10 +241,10 @@ def _route(errors: FieldErrors, route: networking.HTTPIngressPath, path: str) ->
         for end in ("/..", "/."):
             if text.endswith(end):
                 errors.invalid(f"{path}.path", text, f"cannot end with '{end}'")
-    _backend(errors, route.backend, f"{path}.backend")
+    _validate_backend(errors, http_path.backend, f"{path}.backend")
 
 
-def _backend(errors: FieldErrors, backend: networking.IngressBackend, path: str) -> None:
+def _validate_backend(errors: FieldErrors, backend: networking.IngressBackend, path: str) -> None:
     if backend.HasField("resource") and backend.HasField("service"):
         errors.invalid(path, "", "cannot set both resource and service backends")
     elif backend.HasField("resource"):

@@ -1,4 +1,8 @@
-"""IngressClass: names the controller that serves some Ingresses."""
+"""The API strategy for IngressClass: its rules for writes, and how it is printed.
+
+An IngressClass names the controller that serves the Ingresses of that class. The base class in `strategy.py`
+documents each attribute and hook of a strategy.
+"""
 
 from collections.abc import Sequence
 
@@ -17,7 +21,7 @@ _CONTROLLER_LENGTH_MAX = 250
 
 
 class IngressClassStrategy(Strategy[networking.IngressClass]):
-    """A class keeps its controller."""
+    """The strategy for IngressClasses. spec.controller is immutable."""
 
     columns = ("NAME", "CONTROLLER", "PARAMETERS", "AGE")
     docs = TRAFFIC_DOCS
@@ -49,21 +53,21 @@ class IngressClassStrategy(Strategy[networking.IngressClass]):
             errors.immutable("spec.controller", new.spec.controller)
 
     def table_row(self, obj: networking.IngressClass, now_ns: int) -> list[str]:
-        given = obj.spec.parameters
-        kind = f"{given.kind}.{given.apiGroup}" if given.apiGroup else given.kind
-        parameters = f"{kind}/{given.name}" if obj.spec.HasField("parameters") else "<none>"
+        reference = obj.spec.parameters
+        kind = f"{reference.kind}.{reference.apiGroup}" if reference.apiGroup else reference.kind
+        parameters = f"{kind}/{reference.name}" if obj.spec.HasField("parameters") else "<none>"
         return [obj.metadata.name, obj.spec.controller, parameters, age(obj.metadata, now_ns)]
 
     def describe(self, out: Description, obj: networking.IngressClass, related: Sequence[ApiObject]) -> None:
         out.metadata(obj.metadata)
         out.field("Controller", obj.spec.controller)
         if obj.spec.HasField("parameters"):
-            given = obj.spec.parameters
+            reference = obj.spec.parameters
             out.line("Parameters:")
-            if given.HasField("apiGroup"):
-                out.field("APIGroup", given.apiGroup, 1)
-            out.field("Kind", given.kind, 1)
-            out.field("Name", given.name, 1)
+            if reference.HasField("apiGroup"):
+                out.field("APIGroup", reference.apiGroup, 1)
+            out.field("Kind", reference.kind, 1)
+            out.field("Name", reference.name, 1)
 
 
 STRATEGY = IngressClassStrategy()

@@ -1,4 +1,8 @@
-"""IPAddress: an address that is in use. The store's writer makes one for each cluster IP."""
+"""The API strategy for IPAddress: its rules for writes, and how it is printed.
+
+An IPAddress records that an address is in use. The cluster IP allocator creates one for each cluster IP. The
+base class in `strategy.py` documents each attribute and hook of a strategy.
+"""
 
 from ipaddress import ip_address
 
@@ -8,17 +12,18 @@ from orchestra.objects.validation.addresses import ip_problem
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import networking
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "IPAddress": {
-        "": "An address that is in use, so that no other service gets it. Its name is the address.",
-        "spec": "What has the address.",
+        "": "Records that an address is in use, so that no other service gets it. Its name is the address.",
+        "spec": "The owner of the address.",
     },
-    "IPAddressSpec": {"": "What has the address.", "parentRef": "The object, usually a service."},
+    "IPAddressSpec": {"": "The owner of the address.", "parentRef": "The owning object, usually a service."},
 }
 
 
 class IPAddressStrategy(Strategy[networking.IPAddress]):
-    """The rules of IPAddresses. The name must be canonical, so that an address has one key in the store."""
+    """The strategy for IPAddresses. The name must be canonical, so that an address has only one store key."""
 
     name_syntax = "path_segment"
     has_generation = False
@@ -47,7 +52,7 @@ class IPAddressStrategy(Strategy[networking.IPAddress]):
 
 
 def parent_text(obj: networking.IPAddress) -> str:
-    """Names the object that has the address, as in `services/default/web`."""
+    """Formats the reference to the address's owner, as in `services/default/web`."""
     parent = obj.spec.parentRef
     resource = ".".join(filter(None, (parent.resource, parent.group)))
     return "/".join(filter(None, (resource, parent.namespace, parent.name)))

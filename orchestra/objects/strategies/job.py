@@ -1,4 +1,10 @@
-"""Job: runs pods until a number of them has succeeded."""
+"""The API strategy for Job: its rules for writes, and how it is printed.
+
+A Job runs pods until a given number of them have succeeded. The base class in `strategy.py` documents each
+attribute and hook of a strategy.
+
+Syntax checks return an error message, or None if the text is valid.
+"""
 
 from collections.abc import Iterator, Sequence
 from typing import cast
@@ -19,35 +25,39 @@ from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.workloads import jobs
 from orchestra.pb import batch
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "Job": {
         "": "Runs pods until a number of them has succeeded.",
         "spec": "The pods to run, how many must succeed, and when to give up.",
-        "status": "How far the job is.",
+        "status": "The progress of the job.",
     },
     **JOB_SPEC_DOCS,
     "JobStatus": {
-        "": "How far the job is.",
+        "": "The progress of the job.",
         "active": "Pods that are pending or running.",
-        "completedIndexes": "The indexes that have succeeded: 1,3-5.",
+        "completedIndexes": "The indexes that have succeeded, such as 1,3-5.",
         "completionTime": "When the job succeeded.",
-        "conditions": "Suspended; SuccessCriteriaMet and then Complete; FailureTarget and then Failed.",
+        "conditions": "Suspended, Complete (preceded by SuccessCriteriaMet) or Failed (preceded by "
+        "FailureTarget).",
         "failed": "Pods that have failed.",
-        "failedIndexes": "The indexes that have failed for good.",
+        "failedIndexes": "The indexes that have failed permanently.",
         "ready": "Active pods that are ready.",
         "startTime": "When the job was started or last resumed.",
         "succeeded": "Pods that have succeeded.",
-        "terminating": "Deleted pods that still run.",
-        "uncountedTerminatedPods": "Pods that have ended, on their way into succeeded and failed.",
+        "terminating": "Pods that are being deleted and are still running.",
+        "uncountedTerminatedPods": "Pods that have finished, but are not yet counted in succeeded or failed.",
     },
 }
+# The default backoffLimit. With backoffLimitPerIndex, the default is the largest int32 instead.
 _BACKOFF_LIMIT = 6
 _NO_LIMIT = 2**31 - 1
 
 
 class JobStrategy(WorkloadStrategy[batch.Job]):
-    """Rules of Jobs."""
+    """The strategy for Jobs."""
 
+    # A name that is not a DNS label causes a warning, because the name is used in these places.
     name_is_used_in = "Pod names and hostnames"
     orphans_by_default = True
     docs = DOCS
@@ -111,12 +121,14 @@ class JobStrategy(WorkloadStrategy[batch.Job]):
 
     def table_row(self, obj: batch.Job, now_ns: int) -> list[str]:
         spec = obj.spec
-        queue = f"1 of {spec.parallelism}" if spec.parallelism > 1 else "1"
+        # A Job without `completions` is a work queue, which is complete once one pod has succeeded.
+        work_queue_total = f"1 of {spec.parallelism}" if spec.parallelism > 1 else "1"
+        total = str(spec.completions) if spec.HasField("completions") else work_queue_total
         return [
             obj.metadata.name,
-            _state(obj),
-            f"{obj.status.succeeded}/{spec.completions if spec.HasField('completions') else queue}",
-            _duration(obj, now_ns),
+            _status_text(obj),
+            f"{obj.status.succeeded}/{total}",
+            _duration_text(obj, now_ns),
             age(obj.metadata, now_ns),
             *container_cells(spec.template.spec.containers),
             selector_text(spec.selector),
@@ -137,7 +149,7 @@ class JobStrategy(WorkloadStrategy[batch.Job]):
             out.field("Start Time", timestamp_text(status.startTime))
         if status.HasField("completionTime"):
             out.field("Completed At", timestamp_text(status.completionTime))
-            out.field("Duration", _duration(obj, out.now_ns))
+            out.field("Duration", _duration_text(obj, out.now_ns))
         ended = f"{status.succeeded} Succeeded / {status.failed} Failed"
         out.field("Pods Statuses", f"{status.active} Active ({status.ready} Ready) / {ended}")
         if jobs.is_indexed(obj.spec):
@@ -149,7 +161,7 @@ class JobStrategy(WorkloadStrategy[batch.Job]):
 
 
 def job_warnings(spec: batch.JobSpec, path: str) -> Iterator[Violation]:
-    """The warnings about a Job's spec, without those about its pods."""
+    """Returns the warnings about a Job's spec, except those about its pod template."""
     if spec.completionMode == "Indexed" and spec.completions > 100_000 and spec.parallelism > 10_000:
         message = (
             "In Indexed Jobs with a number of completions higher than 10^5 and a parallelism higher than "
@@ -158,18 +170,20 @@ def job_warnings(spec: batch.JobSpec, path: str) -> Iterator[Violation]:
         yield Violation(path, message)
     if spec.HasField("backoffLimitPerIndex") and spec.template.spec.restartPolicy == "OnFailure":
         message = (
-            "it counts failed pods, and pods with the restartPolicy OnFailure restart instead: use Never"
+            "counts failed pods, but with restartPolicy OnFailure pods restart instead of failing: use Never"
         )
         yield Violation(f"{path}.backoffLimitPerIndex", message)
 
 
 def _generate_labels(job: batch.Job) -> None:
-    """Gives a Job its generated labels and selector, unless it has manualSelector.
+    """Adds the generated labels and selector to a Job, unless it has manualSelector.
 
-    Those of another Job are replaced, so that the output of `get -o yaml` can be created again.
+    Generated labels that were copied from another Job are replaced, so that a Job can be created from the
+    output of `get -o yaml`.
     """
     labels = job.spec.template.metadata.labels
-    # A bad name is reported once, not for each label too.
+    # Skip this if the name is not a valid label value, so that validation reports it once and not for each
+    # label.
     if (
         not job.spec.manualSelector
         and job.spec.HasField("template")
@@ -183,26 +197,27 @@ def _generate_labels(job: batch.Job) -> None:
         job.metadata.labels.update(labels)
 
 
-def _state(job: batch.Job) -> str:
-    found = jobs.finished_condition(job)
-    if found is None and job.metadata.HasField("deletionTimestamp"):
+def _status_text(job: batch.Job) -> str:
+    """Returns the STATUS column."""
+    condition = jobs.finished_condition(job)  # The Complete or Failed condition, if the Job has finished.
+    if condition is None and job.metadata.HasField("deletionTimestamp"):
         return "Terminating"
-    found = found or jobs.true_condition(
+    condition = condition or jobs.true_condition(
         job.status, jobs.SUSPENDED, jobs.FAILURE_TARGET, jobs.SUCCESS_CRITERIA_MET
     )
-    return found.type if found else "Running"
+    return condition.type if condition else "Running"
 
 
-def _duration(job: batch.Job, now_ns: int) -> str:
+def _duration_text(job: batch.Job, now_ns: int) -> str:
     if not job.status.HasField("startTime"):
         return ""
-    end = jobs.finished_condition(job)
-    until = end.lastTransitionTime.seconds if end else now_ns // NS_PER_SECOND
-    return human_duration(until - job.status.startTime.seconds)
+    final_condition = jobs.finished_condition(job)
+    end_seconds = final_condition.lastTransitionTime.seconds if final_condition else now_ns // NS_PER_SECOND
+    return human_duration(end_seconds - job.status.startTime.seconds)
 
 
 def describe_job_spec(out: Description, spec: batch.JobSpec) -> None:
-    """Prints the counts and limits that a Job's spec sets."""
+    """Writes the counts and limits that are set in a Job's spec, for `describe`."""
     for title, field in (
         ("Parallelism", "parallelism"),
         ("Completions", "completions"),

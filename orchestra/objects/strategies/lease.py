@@ -1,4 +1,8 @@
-"""Lease: who holds something, such as the leadership of a group, and until when."""
+"""The API strategy for Lease: its rules for writes, and how it is printed.
+
+A Lease is a lock with a time limit, used for leader election and for heartbeats. The base class in
+`strategy.py` documents each attribute and hook of a strategy.
+"""
 
 from orchestra.objects import names
 from orchestra.objects.printers.ages import age
@@ -6,15 +10,16 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import coordination
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "Lease": {
-        "": "Who holds something, such as the leadership of a group, and for how long.",
+        "": "A lock with a time limit, used for leader election and for heartbeats.",
         "spec": "The holder, and the duration of the lease.",
     },
     "LeaseSpec": {
         "": "The holder, and the duration of the lease.",
         "acquireTime": "When the holder acquired the lease.",
-        "holderIdentity": "The holder.",
+        "holderIdentity": "The identity of the current holder.",
         "leaseDurationSeconds": "How long other candidates wait after renewTime before they take the lease.",
         "leaseTransitions": "How often the holder has changed.",
         "preferredHolder": "The holder to which the lease should pass.",
@@ -25,7 +30,7 @@ DOCS = {
 
 
 class LeaseStrategy(Strategy[coordination.Lease]):
-    """The server stores leases. Only the clients that compete for them act on their times."""
+    """The strategy for Leases. The server only stores them; the competing clients check their expiry."""
 
     allows_create_on_update = True
     update_requires_resource_version = True

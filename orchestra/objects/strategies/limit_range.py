@@ -1,4 +1,12 @@
-"""LimitRange: defaults and bounds for the resources of each container, pod and claim of a namespace."""
+"""The API strategy for LimitRange: its rules for writes, and how it is printed.
+
+A LimitRange sets defaults and bounds for the resources of each container, pod and PersistentVolumeClaim in a
+namespace. The base class in `strategy.py` documents each attribute and hook of a strategy.
+
+A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes just get
+a warning, because Orchestra 0.4.0 accepted such objects. Syntax checks return an error message, or None if
+the text is valid.
+"""
 
 from collections.abc import Sequence
 from itertools import pairwise
@@ -13,6 +21,7 @@ from orchestra.objects.times import format_time
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "LimitRange": {
         "": "Defaults and bounds for the resources of each container, pod and claim of a namespace.",
@@ -21,16 +30,18 @@ DOCS = {
     "LimitRangeSpec": {"": "The defaults and bounds.", "limits": "At most one item of each type."},
     "LimitRangeItem": {
         "": "The defaults and bounds of one type.",
-        "default": "The limits of a container that has none. Default: max.",
-        "defaultRequest": "The requests of a container that has none. Default: default, or else min.",
-        "max": "The largest limits; of a claim, the largest request.",
-        "maxLimitRequestRatio": "How many times its request a limit may be.",
-        "min": "The smallest requests.",
+        "default": "The limits for a container that specifies none. Default: the values in `max`.",
+        "defaultRequest": "The requests for a container that specifies none. Default: the values in "
+        "`default`, or else those in `min`.",
+        "max": "The largest allowed limits. For a PersistentVolumeClaim, the largest allowed request.",
+        "maxLimitRequestRatio": "The largest allowed ratio of a limit to its request.",
+        "min": "The smallest allowed requests.",
         "type": "Container, Pod or PersistentVolumeClaim.",
     },
 }
 _CLAIM = "PersistentVolumeClaim"
-_TITLES = {
+# The fields of a LimitRangeItem that hold quantities, with their column titles in `describe`.
+_FIELD_TITLES = {
     "min": "Min",
     "max": "Max",
     "defaultRequest": "Default Request",
@@ -40,7 +51,7 @@ _TITLES = {
 
 
 class LimitRangeStrategy(Strategy[core.LimitRange]):
-    """Rules of LimitRanges."""
+    """The strategy for LimitRanges."""
 
     allows_create_on_update = True
     has_generation = False
@@ -56,6 +67,7 @@ class LimitRangeStrategy(Strategy[core.LimitRange]):
                     target[name].CopyFrom(source[name])
 
     def prepare_create(self, obj: core.LimitRange, now_ns: int) -> None:
+        # As in Kubernetes, a LimitRange without a name gets a unique one.
         obj.metadata.name = obj.metadata.name or obj.metadata.uid
 
     def validate(self, errors: FieldErrors, obj: core.LimitRange) -> None:
@@ -69,9 +81,10 @@ class LimitRangeStrategy(Strategy[core.LimitRange]):
                     f"{path}.type", item.type, f"must be Container, Pod, {_CLAIM}, or have a domain"
                 )
             errors.unique(f"{path}.type", item.type, types)
-            _fields(errors, path, item)
+            _validate_quantities(errors, path, item)
+            # The quantities can be compared only if they could all be parsed.
             if all(each.lenient for each in errors.violations):
-                _order(errors, path, item)
+                _validate_ordering(errors, path, item)
 
     def table_row(self, obj: core.LimitRange, now_ns: int) -> list[str]:
         return [obj.metadata.name, format_time(obj.metadata.creationTimestamp)]
@@ -80,17 +93,18 @@ class LimitRangeStrategy(Strategy[core.LimitRange]):
         out.name_and_namespace(obj.metadata)
         rows = []
         for item in obj.spec.limits:
-            fields = [getattr(item, field) for field in _TITLES]
+            fields = [getattr(item, field) for field in _FIELD_TITLES]
             for name in sorted(set().union(*fields)):
-                rows.append((item.type, name, *(f[name].string if name in f else "-" for f in fields)))
+                cells = [amounts[name].string if name in amounts else "-" for amounts in fields]
+                rows.append((item.type, name, *cells))
         out.line("Limits:")
-        out.table(("Type", "Resource", *_TITLES.values()), rows)
+        out.table(("Type", "Resource", *_FIELD_TITLES.values()), rows)
 
 
-def _fields(errors: FieldErrors, path: str, item: core.LimitRangeItem) -> None:
+def _validate_quantities(errors: FieldErrors, path: str, item: core.LimitRangeItem) -> None:
     from orchestra.objects.validation.pod.resources import validate_resource_name
 
-    for field in _TITLES:
+    for field in _FIELD_TITLES:
         amounts = getattr(item, field)
         if item.type == "Pod" and amounts and field.startswith("default"):
             errors.forbidden(f"{path}.{field}", "only the type Container has defaults")
@@ -102,18 +116,21 @@ def _fields(errors: FieldErrors, path: str, item: core.LimitRangeItem) -> None:
         errors.required(f"{path}.max", "a minimum or a maximum of storage")
 
 
-def _order(errors: FieldErrors, path: str, item: core.LimitRangeItem) -> None:
+def _validate_ordering(errors: FieldErrors, path: str, item: core.LimitRangeItem) -> None:
+    """Checks that min <= defaultRequest <= default <= max for each resource, and that the ratios fit."""
     from orchestra.objects.validation.pod.resources import may_overcommit
 
     fields = {field: parsed(getattr(item, field)) for field in ("min", "defaultRequest", "default", "max")}
     for name in sorted(set().union(*fields.values())):
-        given = [(field, amounts[name]) for field, amounts in fields.items() if name in amounts]
-        for (field, amount), (above, most) in pairwise(given):
-            if amount > most:
-                # A default may be a mere copy of max. The message then names max, which is what the author
-                # wrote.
-                named = "max" if most == fields["max"].get(name) else above
-                errors.invalid(f"{path}.{field}[{name}]", str(amount), f"must not be above {named}, {most}")
+        present = [(field, amounts[name]) for field, amounts in fields.items() if name in amounts]
+        for (field, amount), (next_field, bound) in pairwise(present):
+            if amount > bound:
+                # Defaulting may have copied the bound from max. Name max then, because the user wrote that
+                # field.
+                bound_field = "max" if bound == fields["max"].get(name) else next_field
+                detail = f"must not be above {bound_field}, {bound}"
+                errors.invalid(f"{path}.{field}[{name}]", str(amount), detail)
+    # `nanos` is a quantity in billionths, so NANO stands for 1.
     for name, ratio in parsed(item.maxLimitRequestRatio).items():
         if ratio.nanos < NANO:
             errors.invalid(f"{path}.maxLimitRequestRatio[{name}]", str(ratio), "must be at least 1")

@@ -1,4 +1,8 @@
-"""MutatingWebhookConfiguration: servers that are asked to change objects before they are stored."""
+"""The API strategy for MutatingWebhookConfiguration: its rules for writes, and how it is printed.
+
+A MutatingWebhookConfiguration lists admission webhooks that may change objects before they are stored. The
+base class in `strategy.py` documents each attribute and hook of a strategy.
+"""
 
 from orchestra.objects.strategies.validating_webhook_configuration import WebhooksStrategy
 from orchestra.objects.validation.webhooks import default_if_unset
@@ -6,7 +10,7 @@ from orchestra.pb import admissionregistration
 
 
 class MutatingWebhooksStrategy(WebhooksStrategy[admissionregistration.MutatingWebhookConfiguration]):
-    """A mutating webhook also says whether it is called twice."""
+    """The rules that all admission webhooks share, plus the default for reinvocationPolicy."""
 
     def set_defaults(self, obj: admissionregistration.MutatingWebhookConfiguration) -> None:
         super().set_defaults(obj)

@@ -1,4 +1,12 @@
-"""Namespace: a scope for names. Deleting it deletes everything in it."""
+"""The API strategy for Namespace: its rules for writes, and how it is printed.
+
+A Namespace is a scope for object names. Deleting it deletes all objects in it. The base class in
+`strategy.py` documents each attribute and hook of a strategy.
+
+A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes just get
+a warning, because Orchestra 0.4.0 accepted such objects. `errors.with_kubernetes_*` records the field path or
+reason that Kubernetes reports, where ours differs.
+"""
 
 import re
 from collections.abc import Sequence
@@ -14,9 +22,11 @@ from orchestra.objects.validation.metadata import validate_finalizers
 from orchestra.objects.validation.violations import INVALID, FieldErrors
 from orchestra.pb import core
 
-# Stays in spec.finalizers until the namespace controller has deleted the content.
+# This finalizer stays in spec.finalizers until the namespace controller has deleted all objects in the
+# namespace.
 FINALIZER = "kubernetes"
 NAME_LABEL = "kubernetes.io/metadata.name"
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "Namespace": {
         "": "A scope for names: objects in different namespaces can have the same name. Deleting a "
@@ -32,7 +42,7 @@ _PHASES = ("Active", "Terminating")
 
 
 class Finalize(Subresource[core.Namespace]):
-    """`finalize` writes spec.finalizers."""
+    """The subresource `finalize`, which updates spec.finalizers."""
 
     writable_metadata = CLIENT_METADATA_FIELDS
     changes_generation = False
@@ -46,7 +56,11 @@ SUBRESOURCES = {"finalize": Finalize()}
 
 
 class NamespaceStrategy(Strategy[core.Namespace]):
-    """A namespace's phase follows from its deletion. Only `finalize` changes its spec."""
+    """The strategy for Namespaces.
+
+    The phase depends only on whether the namespace is being deleted. Only the subresource `finalize` changes
+    the spec.
+    """
 
     name_syntax = "dns_label"
     subresources = SUBRESOURCES
@@ -81,6 +95,8 @@ class NamespaceStrategy(Strategy[core.Namespace]):
 
     def validate(self, errors: FieldErrors, obj: core.Namespace) -> None:
         validate_finalizers(errors, list(obj.spec.finalizers), "spec.finalizers")
+        # Check the labels of Pod Security admission: a level and a version for each of enforce, audit and
+        # warn.
         for key in (LABEL_PREFIX + mode for mode in MODES):
             if key in obj.metadata.labels:
                 errors.with_kubernetes_reason(INVALID).one_of(

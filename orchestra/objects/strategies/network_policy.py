@@ -1,4 +1,8 @@
-"""NetworkPolicy: the connections that some pods may accept and open."""
+"""The API strategy for NetworkPolicy: its rules for writes, and how it is printed.
+
+A NetworkPolicy restricts the connections that the selected pods may accept and open. The base class in
+`strategy.py` documents each attribute and hook of a strategy.
+"""
 
 from collections.abc import Iterator, Sequence
 from ipaddress import ip_network
@@ -24,9 +28,11 @@ from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import meta, networking
 
-# Each rule and each peer with a selector makes rules in a node's kernel.
+# Size limits that Orchestra adds to Kubernetes' validation.
+# The number of rules plus peers with a selector, each of which becomes packet filter rules in a node's
+# kernel.
 RULES_MAX: Final = 1000
-# Ports, blocks, exceptions and the labels and values of selectors, together.
+# The total number of ports, ipBlocks, `except` ranges, and labels and values in selectors.
 ENTRIES_MAX: Final = 10_000
 
 _DIRECTIONS = ("Ingress", "Egress")
@@ -34,33 +40,33 @@ _SELECTORS = ("podSelector", "namespaceSelector")
 
 
 class NetworkPolicyStrategy(Strategy[networking.NetworkPolicy]):
-    """The rules of NetworkPolicies."""
+    """The strategy for NetworkPolicies."""
 
     columns = ("NAME", "POD-SELECTOR", "AGE")
     docs = TRAFFIC_DOCS
-    # A policy may have 10,000 blocks of addresses, and each is three values.
+    # The maximum number of JSON values in a write. A policy may have 10,000 ipBlocks, of three values each.
     values_max = 40_000
 
     def set_defaults(self, obj: networking.NetworkPolicy) -> None:
         spec = obj.spec
         if not spec.policyTypes:
             spec.policyTypes.extend(_DIRECTIONS if spec.egress else _DIRECTIONS[:1])
-        for _, rule, _ in _rules(spec):
+        for _, rule, _ in _iter_rules(spec):
             for port in rule.ports:
                 if not port.HasField("protocol"):
                     port.protocol = "TCP"
 
     def validate(self, errors: FieldErrors, obj: networking.NetworkPolicy) -> None:
         spec = obj.spec
-        if why := _why_too_large(spec):
+        if why := _size_problem(spec):
             errors.forbidden("spec", f"{why}: split it into several policies")
             return
         validate_label_selector(errors, spec.podSelector, "spec.podSelector")
-        for path, rule, peers in _rules(spec):
-            for at, port in with_paths(f"{path}.ports", rule.ports):
-                _port(errors, port, at)
-            for at, peer in with_paths(f"{path}.{peers}", getattr(rule, peers)):
-                _peer(errors, peer, at)
+        for path, rule, peers_field in _iter_rules(spec):
+            for item_path, port in with_paths(f"{path}.ports", rule.ports):
+                _validate_port(errors, port, item_path)
+            for item_path, peer in with_paths(f"{path}.{peers_field}", getattr(rule, peers_field)):
+                _validate_peer(errors, peer, item_path)
         if len(spec.policyTypes) > len(_DIRECTIONS):
             errors.invalid(
                 "spec.policyTypes", list(spec.policyTypes), "may not specify more than two policyTypes"
@@ -70,13 +76,15 @@ class NetworkPolicyStrategy(Strategy[networking.NetworkPolicy]):
             check_supported(errors, path, direction, _DIRECTIONS)
 
     def warnings(self, obj: networking.NetworkPolicy) -> Iterator[Violation]:
-        for path, rule, peers in _rules(obj.spec):
-            for at, peer in with_paths(f"{path}.{peers}", getattr(rule, peers)):
-                gaps = with_paths(f"{at}.ipBlock.except", getattr(peer.ipBlock, "except"))
-                for where, text in ((f"{at}.ipBlock.cidr", peer.ipBlock.cidr), *gaps):
-                    yield from cidr_warnings(text, where)
+        for path, rule, peers_field in _iter_rules(obj.spec):
+            for item_path, peer in with_paths(f"{path}.{peers_field}", getattr(rule, peers_field)):
+                exceptions = with_paths(f"{item_path}.ipBlock.except", getattr(peer.ipBlock, "except"))
+                for cidr_path, text in ((f"{item_path}.ipBlock.cidr", peer.ipBlock.cidr), *exceptions):
+                    yield from cidr_warnings(text, cidr_path)
                     if text.lower().startswith("::ffff:"):
-                        yield Violation(where, "a block of IPv4 addresses in IPv6 form matches no connection")
+                        yield Violation(
+                            cidr_path, "a block of IPv4 addresses in IPv6 form matches no connection"
+                        )
 
     def describe(self, out: Description, obj: networking.NetworkPolicy, related: Sequence[ApiObject]) -> None:
         out.name_and_namespace(obj.metadata)
@@ -89,25 +97,28 @@ class NetworkPolicyStrategy(Strategy[networking.NetworkPolicy]):
         return [obj.metadata.name, selector_text(obj.spec.podSelector), age(obj.metadata, now_ns)]
 
 
-def _rules(spec: networking.NetworkPolicySpec) -> Iterator[tuple[str, Any, str]]:
-    """The rules of both directions, each with its path and the name of its list of peers."""
-    for field, peers in (("ingress", "from"), ("egress", "to")):
+def _iter_rules(spec: networking.NetworkPolicySpec) -> Iterator[tuple[str, Any, str]]:
+    """Yields each ingress and egress rule as (path, rule, name of the rule's field that lists its peers)."""
+    for field, peers_field in (("ingress", "from"), ("egress", "to")):
         for path, rule in with_paths(f"spec.{field}", getattr(spec, field)):
-            yield path, rule, peers
+            yield path, rule, peers_field
 
 
-def _why_too_large(spec: networking.NetworkPolicySpec) -> str:
+def _size_problem(spec: networking.NetworkPolicySpec) -> str:
+    """Returns a message if the policy exceeds RULES_MAX or ENTRIES_MAX, or else ""."""
     rules = 0
-    entries = _entries(spec.podSelector)
-    for _, rule, peers in _rules(spec):
-        rules = rules + 1
-        entries = entries + len(rule.ports)
-        for peer in getattr(rule, peers)[: ENTRIES_MAX + 1]:
+    entries = _count_selector_entries(spec.podSelector)
+    for _, rule, peers_field in _iter_rules(spec):
+        rules += 1
+        entries += len(rule.ports)
+        for peer in getattr(rule, peers_field)[: ENTRIES_MAX + 1]:
             if peer.HasField("ipBlock"):
                 entries += 1 + len(getattr(peer.ipBlock, "except"))
             else:
                 rules += 1
-                entries += _entries(peer.podSelector) + _entries(peer.namespaceSelector)
+                entries += _count_selector_entries(peer.podSelector) + _count_selector_entries(
+                    peer.namespaceSelector
+                )
             if rules > RULES_MAX:
                 break
         if rules > RULES_MAX:
@@ -119,11 +130,11 @@ def _why_too_large(spec: networking.NetworkPolicySpec) -> str:
     return ""
 
 
-def _entries(selector: meta.LabelSelector) -> int:
+def _count_selector_entries(selector: meta.LabelSelector) -> int:
     return len(selector.matchLabels) + sum(len(each.values) or 1 for each in selector.matchExpressions)
 
 
-def _port(errors: FieldErrors, port: networking.NetworkPolicyPort, path: str) -> None:
+def _validate_port(errors: FieldErrors, port: networking.NetworkPolicyPort, path: str) -> None:
     errors.one_of_if_set(path, port, "protocol", PROTOCOLS)
     first = intstr.value_of(port.port) if port.HasField("port") else None
     if isinstance(first, str):
@@ -141,7 +152,7 @@ def _port(errors: FieldErrors, port: networking.NetworkPolicyPort, path: str) ->
         errors.invalid(f"{path}.endPort", port.endPort, f"may not be specified when `port` is {why}")
 
 
-def _peer(errors: FieldErrors, peer: Any, path: str) -> None:
+def _validate_peer(errors: FieldErrors, peer: Any, path: str) -> None:
     selectors = [field for field in _SELECTORS if peer.HasField(field)]
     for field in selectors:
         validate_label_selector(errors, getattr(peer, field), f"{path}.{field}")
@@ -152,11 +163,11 @@ def _peer(errors: FieldErrors, peer: Any, path: str) -> None:
         errors.forbidden(path, "may not specify both ipBlock and another peer")
     if errors.check_required(f"{path}.ipBlock.cidr", peer.ipBlock.cidr, cidr_problem):
         block = ip_network(peer.ipBlock.cidr, strict=False)
-        for at, text in with_paths(f"{path}.ipBlock.except", getattr(peer.ipBlock, "except")):
-            if errors.check(at, text, cidr_problem):
-                gap = ip_network(text, strict=False)
-                if gap.network_address not in block or gap.prefixlen <= block.prefixlen:
-                    errors.invalid(at, text, "must be a strict subset of `cidr`")
+        for item_path, text in with_paths(f"{path}.ipBlock.except", getattr(peer.ipBlock, "except")):
+            if errors.check(item_path, text, cidr_problem):
+                excluded = ip_network(text, strict=False)
+                if excluded.network_address not in block or excluded.prefixlen <= block.prefixlen:
+                    errors.invalid(item_path, text, "must be a strict subset of `cidr`")
 
 
 STRATEGY = NetworkPolicyStrategy()

@@ -1,4 +1,12 @@
-"""Node: a machine of the cluster, registered by its agent."""
+"""The API strategy for Node: its rules for writes, and how it is printed.
+
+A Node is a machine of the cluster. It is registered by its agent, which is Orchestra's counterpart of the
+kubelet. The base class in `strategy.py` documents each attribute and hook of a strategy.
+
+A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes just get
+a warning, because Orchestra 0.4.0 accepted such objects. `errors.with_kubernetes_*` records the field path or
+reason that Kubernetes reports, where ours differs.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
@@ -15,6 +23,7 @@ from orchestra.objects.validation.addresses import cidr_problem, cidr_warnings, 
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core, meta
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "Node": {
         "": "A machine of the cluster, registered by its agent.",
@@ -24,8 +33,8 @@ DOCS = {
     "NodeSpec": {
         "": "How pods are scheduled to the node.",
         "podCIDR": "The address range of the node's pods. The masters set it when the agent registers.",
-        "podCIDRs": "The same for each IP family. The first is podCIDR.",
-        "taints": "Keep pods without a matching toleration off the node.",
+        "podCIDRs": "The address ranges of the node's pods, one for each IP family. The first is podCIDR.",
+        "taints": "Taints keep pods without a matching toleration off the node.",
         "unschedulable": "No new pods are scheduled to the node. Set by cordon.",
     },
     "NodeStatus": {
@@ -45,11 +54,12 @@ DOCS = {
     },
 }
 _ROLE_PREFIX = "node-role.kubernetes.io/"
+# The resources that `describe` always lists under "Allocated resources".
 _RESOURCES = ("cpu", "memory", "ephemeral-storage")
 
 
 class NodeStrategy(Strategy[core.Node]):
-    """An agent creates its node with the node's status."""
+    """The strategy for Nodes. A create keeps the status, because an agent registers its node with one."""
 
     keeps_status_on_create = True
     has_generation = False
@@ -62,19 +72,22 @@ class NodeStrategy(Strategy[core.Node]):
             for name, quantity in obj.status.capacity.items():
                 obj.status.allocatable[name].CopyFrom(quantity)
         if obj.spec.podCIDR and obj.spec.podCIDRs[:1] != [obj.spec.podCIDR]:
-            # A client that knows only the older field has changed that.
+            # The two fields disagree, so a client that knows only podCIDR has changed it. podCIDR wins.
             obj.spec.podCIDRs[:] = [obj.spec.podCIDR]
         elif obj.spec.podCIDRs:
             obj.spec.podCIDR = obj.spec.podCIDRs[0]
 
     def prepare_update(self, new: core.Node, old: core.Node, now_ns: int) -> None:
-        """Keeps the pod ranges."""
+        """Keeps the pod CIDRs if the update omits them."""
         if old.spec.podCIDR and not new.spec.podCIDRs:
             new.spec.podCIDR = old.spec.podCIDR
             new.spec.podCIDRs[:] = old.spec.podCIDRs
 
     def prepare_status_update(self, new: core.Node, old: core.Node) -> None:
-        """Lets allocatable follow an extended resource whose capacity alone is written, as a kubelet does."""
+        """Makes an extended resource's allocatable amount follow its capacity, as a kubelet does.
+
+        A write that sets a new allocatable amount itself keeps that amount.
+        """
         after = new.status
         before = old.status
         for name in filter(is_extended, {*after.capacity, *before.capacity}):
@@ -104,12 +117,12 @@ class NodeStrategy(Strategy[core.Node]):
             if key in seen:
                 taint_errors.duplicate(path, f"{taint.key}:{taint.effect}")
             seen.add(key)
-        blocks = obj.spec.podCIDRs
-        for index, block in enumerate(blocks):
-            errors.check(f"spec.podCIDRs[{index}]", block, cidr_problem)
-        if len(set(map(family_of, blocks))) < len(blocks):
+        cidrs = obj.spec.podCIDRs
+        for index, cidr in enumerate(cidrs):
+            errors.check(f"spec.podCIDRs[{index}]", cidr, cidr_problem)
+        if len(set(map(family_of, cidrs))) < len(cidrs):
             why = "may specify no more than one CIDR for each IP family"
-            errors.lenient.invalid("spec.podCIDRs", list(blocks), why)
+            errors.lenient.invalid("spec.podCIDRs", list(cidrs), why)
         _validate_status(errors, obj.status)
 
     def validate_update(self, errors: FieldErrors, new: core.Node, old: core.Node) -> None:
@@ -130,15 +143,15 @@ class NodeStrategy(Strategy[core.Node]):
             yield Violation("spec.configSource", "the feature is removed")
         if obj.spec.externalID:
             yield Violation("spec.externalID", "this field is deprecated, and is unused by Kubernetes")
-        for index, block in enumerate(obj.spec.podCIDRs):
-            yield from cidr_warnings(block, f"spec.podCIDRs[{index}]")
+        for index, cidr in enumerate(obj.spec.podCIDRs):
+            yield from cidr_warnings(cidr, f"spec.podCIDRs[{index}]")
 
     def table_row(self, obj: core.Node, now_ns: int) -> list[str]:
         info = obj.status.nodeInfo
         return [
             obj.metadata.name,
             node_status(obj),
-            _roles(obj),
+            _roles_text(obj),
             age(obj.metadata, now_ns),
             info.kubeletVersion,
             _address(obj, "InternalIP"),
@@ -155,10 +168,11 @@ class NodeStrategy(Strategy[core.Node]):
         from orchestra.objects.printers.containers import describe_resources
 
         out.name_and_namespace(obj.metadata)
-        out.field("Roles", _roles(obj))
+        out.field("Roles", _roles_text(obj))
         out.labels("Labels", obj.metadata.labels)
         out.annotations(obj.metadata.annotations)
         out.field("CreationTimestamp", timestamp_text(obj.metadata.creationTimestamp))
+        # Sort by effect first, and then by key and value.
         taints = sorted(map(_taint_text, obj.spec.taints), key=lambda text: text.rsplit(":", 1)[::-1])
         out.values("Taints", taints)
         out.field("Unschedulable", str(obj.spec.unschedulable).lower())
@@ -179,9 +193,12 @@ class NodeStrategy(Strategy[core.Node]):
 
 
 def node_status(node: core.Node) -> str:
-    """`Ready`, `NotReady` or `Unknown`, with `SchedulingDisabled` if the node is cordoned."""
+    """Returns `Ready`, `NotReady` or `Unknown`, followed by `SchedulingDisabled` if the node is cordoned."""
     ready = next((each for each in node.status.conditions if each.type == "Ready"), None)
-    status = "Unknown" if ready is None else "Ready" if ready.status == "True" else "NotReady"
+    if ready is None:
+        status = "Unknown"
+    else:
+        status = "Ready" if ready.status == "True" else "NotReady"
     return status + (",SchedulingDisabled" if node.spec.unschedulable else "")
 
 
@@ -190,6 +207,7 @@ def _validate_status(errors: FieldErrors, status: core.NodeStatus) -> None:
         for name, quantity in sorted(amounts.items()):
             path = f"status.{field}[{name}]"
             amount = errors.quantity(path, quantity.string)
+            # `nanos` is the quantity in billionths. Pods and extended resources are counted in whole units.
             if amount and amount.nanos % NANO and (name == "pods" or "/" in name):
                 errors.lenient.invalid(path, quantity.string, "must be an integer")
     seen = set[tuple[str, str]]()
@@ -200,7 +218,7 @@ def _validate_status(errors: FieldErrors, status: core.NodeStatus) -> None:
         seen.add((address.type, address.address))
 
 
-def _roles(node: core.Node) -> str:
+def _roles_text(node: core.Node) -> str:
     labels = node.metadata.labels
     roles = {key.removeprefix(_ROLE_PREFIX) for key in labels if key.startswith(_ROLE_PREFIX)}
     roles.add(labels.get("kubernetes.io/role", ""))
@@ -252,14 +270,15 @@ def _describe_system(out: Description, info: core.NodeSystemInfo) -> None:
 
 
 def _describe_pods(out: Description, node: core.Node, pods: Sequence[core.Pod]) -> None:
-    have = node.status.allocatable or node.status.capacity
+    """Writes the requests and limits of each pod on the node, and then their totals."""
+    allocatable = node.status.allocatable or node.status.capacity
     out.field("Non-terminated Pods", f"({len(pods)} in total)")
     rows = []
     for pod in sorted(pods, key=lambda pod: (pod.metadata.namespace, pod.metadata.name)):
         shares = [
-            _share(pod_amount(pod, name, which), _amount(have, name))
+            _amount_with_percent(pod_amount(pod, name, section), _amount(allocatable, name))
             for name in ("cpu", "memory")
-            for which in ("requests", "limits")
+            for section in ("requests", "limits")
         ]
         created = time_since(pod.metadata.creationTimestamp, out.now_ns)
         rows.append((pod.metadata.namespace, pod.metadata.name, "", *shares, created))
@@ -269,22 +288,23 @@ def _describe_pods(out: Description, node: core.Node, pods: Sequence[core.Pod]) 
     )
     out.line("Allocated resources:")
     out.line("(Total limits may be over 100 percent, i.e., overcommitted.)", 1)
-    totals = (
-        [name]
-        + [
-            _share(_sum(pod_amount(pod, name, which) for pod in pods), _amount(have, name))
-            for which in ("requests", "limits")
+    totals = []
+    for name in (*_RESOURCES, *sorted(filter(is_extended, allocatable))):
+        shares = [
+            _amount_with_percent(
+                _sum(pod_amount(pod, name, section) for pod in pods), _amount(allocatable, name)
+            )
+            for section in ("requests", "limits")
         ]
-        for name in (*_RESOURCES, *sorted(filter(is_extended, have)))
-    )
+        totals.append((name, *shares))
     out.table(("Resource", "Requests", "Limits"), totals)
 
 
-def pod_amount(pod: core.Pod, name: str, which: str) -> Quantity:
+def pod_amount(pod: core.Pod, name: str, section: str) -> Quantity:
     """A pod's requests or limits of a resource: the sum of its containers, or its largest init container."""
 
     def amounts(containers: Iterable[core.Container]) -> list[Quantity]:
-        return [_amount(getattr(container.resources, which), name) for container in containers]
+        return [_amount(getattr(container.resources, section), name) for container in containers]
 
     sidecars = [each for each in pod.spec.initContainers if each.restartPolicy == "Always"]
     running = _sum(amounts((*pod.spec.containers, *sidecars)))
@@ -303,7 +323,7 @@ def _sum(amounts: Iterable[Quantity]) -> Quantity:
     return total
 
 
-def _share(amount: Quantity, total: Quantity) -> str:
+def _amount_with_percent(amount: Quantity, total: Quantity) -> str:
     return f"{amount} ({amount.nanos * 100 // total.nanos if total.nanos else 0}%)"
 
 

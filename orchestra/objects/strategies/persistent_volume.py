@@ -1,4 +1,12 @@
-"""PersistentVolume: storage that outlives the pods that use it."""
+"""The API strategy for PersistentVolume: its rules for writes, and how it is printed.
+
+A PersistentVolume is storage that outlives the pods that use it. The base class in `strategy.py` documents
+each attribute and hook of a strategy.
+
+A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes just get
+a warning, because Orchestra 0.4.0 accepted such objects. `errors.with_kubernetes_*` records the field path or
+reason that Kubernetes reports, where ours differs.
+"""
 
 from collections.abc import Iterator, Sequence
 
@@ -16,6 +24,7 @@ from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.volumes import class_of, node_of
 from orchestra.pb import storage
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "PersistentVolume": {
         "": "Storage with a lifetime independent of pods.",
@@ -26,8 +35,8 @@ DOCS = {
         "": "The volume's size, location and claim.",
         "accessModes": "How the volume can be mounted: ReadWriteOnce, ReadOnlyMany, ReadWriteMany, "
         "ReadWriteOncePod.",
-        "capacity": "The volume's size, as storage.",
-        "claimRef": "The claim that the volume is bound to, also after the claim is deleted.",
+        "capacity": "The volume's size, under the key `storage`.",
+        "claimRef": "The claim that the volume is bound to. It stays set after the claim is deleted.",
         "csi": "A volume of a CSI driver.",
         "hostPath": "A directory of the node, for tests on a single node.",
         "local": "A disk or directory of one node. Requires nodeAffinity.",
@@ -36,7 +45,7 @@ DOCS = {
         "nodeAffinity": "The nodes that can access the volume.",
         "persistentVolumeReclaimPolicy": "What happens to the volume when its claim is deleted: Retain "
         "(the default for volumes created by hand), Delete or Recycle. Only Delete erases data, and only "
-        "that of provisioned volumes.",
+        "for dynamically provisioned volumes.",
         "storageClassName": "The volume's storage class. Only claims of this class are bound to it.",
         "volumeAttributesClassName": "The class of the volume's attributes.",
         "volumeMode": "Filesystem (the default) or Block.",
@@ -44,18 +53,19 @@ DOCS = {
     "PersistentVolumeStatus": {
         "": "Whether the volume is available, bound or released.",
         "lastPhaseTransitionTime": "When the phase last changed.",
-        "message": "A description of the state, for humans.",
+        "message": "A human-readable description of the state.",
         "phase": "Pending, Available, Bound, Released or Failed.",
-        "reason": "The reason of a failure, in one word for programs.",
+        "reason": "The reason for a failure, as a machine-readable word in CamelCase.",
     },
 }
 _UNSET = "<unset>"
 _MOUNT_OPTIONS = "volume.beta.kubernetes.io/mount-options"
-_MOUNTED = ("hostPath", "local", "nfs")
+# The types of volume that Orchestra's nodes can mount.
+_MOUNTABLE_TYPES = ("hostPath", "local", "nfs")
 
 
 class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
-    """The rules of PersistentVolumes.
+    """The strategy for PersistentVolumes.
 
     Source: Kubernetes' ValidatePersistentVolume and ValidatePersistentVolumeUpdate.
     """
@@ -129,12 +139,13 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
     def validate_update(
         self, errors: FieldErrors, new: storage.PersistentVolume, old: storage.PersistentVolume
     ) -> None:
-        changed = storage.PersistentVolumeSource()
-        before = old.spec.persistentVolumeSource
-        changed.CopyFrom(new.spec.persistentVolumeSource)
-        if before.HasField("csi") and not before.csi.HasField("controllerExpandSecretRef"):
-            changed.csi.ClearField("controllerExpandSecretRef")
-        if changed != before:
+        # The source is immutable, except that a CSI volume may gain a controllerExpandSecretRef.
+        new_source = storage.PersistentVolumeSource()
+        old_source = old.spec.persistentVolumeSource
+        new_source.CopyFrom(new.spec.persistentVolumeSource)
+        if old_source.HasField("csi") and not old_source.csi.HasField("controllerExpandSecretRef"):
+            new_source.csi.ClearField("controllerExpandSecretRef")
+        if new_source != old_source:
             errors.forbidden(
                 "spec.persistentvolumesource", "spec.persistentvolumesource is immutable after creation"
             )
@@ -142,6 +153,7 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
             errors.with_kubernetes_path("spec.volumeMode", "volumeMode").immutable(
                 "spec.volumeMode", new.spec.volumeMode
             )
+        # Unlike in Kubernetes, a volume that Orchestra has provisioned on one node may move to another node.
         may_move = node_of(old) and node_of(new)
         if (
             old.spec.HasField("nodeAffinity")
@@ -169,7 +181,7 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
             yield Violation(f"metadata.annotations[{_MOUNT_OPTIONS}]", message)
         yield from node_selector_warnings(obj.spec.nodeAffinity.required, "spec.nodeAffinity.required")
         for field, _ in obj.spec.persistentVolumeSource.ListFields():
-            if field.name not in _MOUNTED:
+            if field.name not in _MOUNTABLE_TYPES:
                 yield unavailable_volume_warning("spec", field.name)
         if obj.spec.persistentVolumeReclaimPolicy == "Recycle":
             path = "spec.persistentVolumeReclaimPolicy"
@@ -222,6 +234,7 @@ def _validate_source(errors: FieldErrors, spec: storage.PersistentVolumeSpec) ->
     from orchestra.objects.validation.volume_sources import validate_source
 
     source = spec.persistentVolumeSource
+    # Orchestra 0.4.0 could mount such volumes, so the checks that were added since then are lenient.
     if validate_source(errors, source, "spec", ran_in_0_4=True) == "csi":
         errors.require_fields("spec.csi", source.csi, "volumeHandle")
     if source.HasField("local") and not spec.nodeAffinity.required.nodeSelectorTerms:

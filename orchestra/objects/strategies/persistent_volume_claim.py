@@ -1,4 +1,12 @@
-"""PersistentVolumeClaim: a request for storage, which pods name in their volumes."""
+"""The API strategy for PersistentVolumeClaim: its rules for writes, and how it is printed.
+
+A PersistentVolumeClaim is a request for storage, which pods refer to in their volumes. The base class in
+`strategy.py` documents each attribute and hook of a strategy.
+
+A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes just get
+a warning, because Orchestra 0.4.0 accepted such objects. `errors.with_kubernetes_*` records the field path or
+reason that Kubernetes reports, where ours differs.
+"""
 
 from collections.abc import Iterator, Sequence
 
@@ -14,6 +22,7 @@ from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.volumes import CLASS_ANNOTATION, claim_names, class_of, storage_bytes
 from orchestra.pb import core, storage
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "PersistentVolumeClaim": {
         "": "A request for storage, which pods name in their volumes.",
@@ -37,7 +46,7 @@ _IMMUTABLE = (
 
 
 class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
-    """The rules of PersistentVolumeClaims.
+    """The strategy for PersistentVolumeClaims.
 
     Source: Kubernetes' ValidatePersistentVolumeClaim and ValidatePersistentVolumeClaimUpdate.
     """
@@ -59,7 +68,7 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
     def prepare_update(
         self, new: storage.PersistentVolumeClaim, old: storage.PersistentVolumeClaim, now_ns: int
     ) -> None:
-        """A manifest need not repeat the class and the volume that the cluster has chosen."""
+        """Keeps volumeName and storageClassName if the update omits them. The cluster may have set them."""
         for field in ("volumeName", "storageClassName"):
             if old.spec.HasField(field) and not new.spec.HasField(field):
                 setattr(new.spec, field, getattr(old.spec, field))
@@ -84,8 +93,12 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
     def validate_update(
         self, errors: FieldErrors, new: storage.PersistentVolumeClaim, old: storage.PersistentVolumeClaim
     ) -> None:
-        """A volume and a class are set once. A bound claim can ask for more, and for other attributes."""
-        # The new spec without the changes that are allowed. It has to equal the old one.
+        """Checks that the spec is unchanged, with a few exceptions.
+
+        volumeName and storageClassName can be set once. A bound claim can change its requested size and its
+        volumeAttributesClassName.
+        """
+        # The new spec with the allowed changes undone. It must equal the old spec.
         reverted = core.PersistentVolumeClaimSpec()
         reverted.CopyFrom(new.spec)
         for field in ("volumeName", "storageClassName"):
@@ -101,13 +114,14 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
                 reverted.resources.requests["storage"].CopyFrom(old.spec.resources.requests["storage"])
         if reverted != old.spec:
             errors.forbidden("spec", _IMMUTABLE)
-        named, before = (each.metadata.annotations.get(CLASS_ANNOTATION, "") for each in (new, old))
-        # The class may move from the annotation to the field.
-        if named != before and (named or new.spec.storageClassName != before):
-            errors.lenient.immutable(f"metadata.annotations[{CLASS_ANNOTATION}]", named)
-        asked = storage_bytes(new.spec.resources.requests)
-        had = storage_bytes(old.spec.resources.requests)
-        if asked < had and asked <= storage_bytes(old.status.capacity):
+        new_class = new.metadata.annotations.get(CLASS_ANNOTATION, "")
+        old_class = old.metadata.annotations.get(CLASS_ANNOTATION, "")
+        # The deprecated annotation may only be removed, and only if storageClassName takes over its value.
+        if new_class != old_class and (new_class or new.spec.storageClassName != old_class):
+            errors.lenient.immutable(f"metadata.annotations[{CLASS_ANNOTATION}]", new_class)
+        new_bytes = storage_bytes(new.spec.resources.requests)
+        old_bytes = storage_bytes(old.spec.resources.requests)
+        if new_bytes < old_bytes and new_bytes <= storage_bytes(old.status.capacity):
             errors.forbidden("spec.resources.requests.storage", "field can not be less than status.capacity")
 
     def validate_status_update(
@@ -170,16 +184,21 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
             out.line("Conditions:")
             out.table(
                 ("Type", "Status", "Reason", "Message"),
-                ((f"{c.type} ", f"{c.status} ", c.reason, c.message) for c in obj.status.conditions),
+                (
+                    (f"{condition.type} ", f"{condition.status} ", condition.reason, condition.message)
+                    for condition in obj.status.conditions
+                ),
             )
 
 
 def _copy_data_source(spec: core.PersistentVolumeClaimSpec) -> None:
-    """dataSource and dataSourceRef are two forms of one reference. Fills in the one that is missing."""
-    has_old = spec.HasField("dataSource")
-    if has_old != spec.HasField("dataSourceRef") and not spec.dataSourceRef.namespace:
+    """Fills in dataSource from dataSourceRef or the reverse. They are two forms of the same reference."""
+    has_data_source = spec.HasField("dataSource")
+    if has_data_source != spec.HasField("dataSourceRef") and not spec.dataSourceRef.namespace:
         target, source = (
-            (spec.dataSourceRef, spec.dataSource) if has_old else (spec.dataSource, spec.dataSourceRef)
+            (spec.dataSourceRef, spec.dataSource)
+            if has_data_source
+            else (spec.dataSource, spec.dataSourceRef)
         )
         for field in ("apiGroup", "kind", "name"):
             copy_field(field, target, source)

@@ -1,7 +1,15 @@
-"""Pod: containers that run together on one node."""
+"""The API strategy for Pod: its rules for writes, and how it is printed.
+
+A Pod is a group of containers that run together on one node. The base class in `strategy.py` documents each
+attribute and hook of a strategy.
+
+A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes just get
+a warning, because Orchestra 0.4.0 accepted such objects. `errors.with_kubernetes_*` records the field path or
+reason that Kubernetes reports, where ours differs.
+"""
 
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods.fencing import default_grace_seconds
@@ -11,12 +19,14 @@ from orchestra.objects.printers.ages import age, time_ns, time_since, time_since
 from orchestra.objects.strategies.strategy import Strategy, Subresource
 from orchestra.pb import core, meta
 
-# The rules of pods and the description load when they are used, since `get pods` needs neither.
+# The modules for validation and for `describe` are imported inside the methods, so that `get pods` loads
+# neither.
 if TYPE_CHECKING:
     from orchestra.base.errors import Violation
     from orchestra.objects.printers.description import Description
     from orchestra.objects.validation.violations import FieldErrors
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "Pod": {
         "": "Containers that run together on one node and share its network and their volumes.",
@@ -29,14 +39,14 @@ GRACE_SECONDS_MAX = 2**31 - 1
 
 
 class Resize(Subresource[core.Pod]):
-    """`resize` writes the resources and resize policies of containers."""
+    """The subresource `resize`, which updates the resources and resize policies of containers."""
 
     def copy(self, target: core.Pod, source: core.Pod) -> None:
         for field in ("containers", "initContainers"):
             stored = getattr(target.spec, field)
             written = getattr(source.spec, field)
             if [each.name for each in stored] != [each.name for each in written]:
-                # Validation refuses this, and needs the written list to say why.
+                # The containers differ, which validation rejects. It needs the client's list to explain why.
                 del stored[:]
                 stored.extend(written)
                 continue
@@ -54,7 +64,7 @@ class Resize(Subresource[core.Pod]):
 
 
 class EphemeralContainers(Subresource[core.Pod]):
-    """`ephemeralcontainers` writes the containers that `debug` adds to a running pod."""
+    """The subresource `ephemeralcontainers`, through which `debug` adds containers to a running pod."""
 
     def copy(self, target: core.Pod, source: core.Pod) -> None:
         del target.spec.ephemeralContainers[:]
@@ -70,8 +80,13 @@ SUBRESOURCES = {"resize": Resize(), "ephemeralcontainers": EphemeralContainers()
 
 
 class PodStrategy(Strategy[core.Pod]):
-    """Pod specs are also part of templates: their defaults, rules and docs are in modules of their own."""
+    """The strategy for Pods.
 
+    Pod templates share the defaults, validation and field documentation of a pod's spec, so those are in
+    other modules.
+    """
+
+    # A name that is not a DNS label causes a warning, because the name is used in these places.
     name_is_used_in = "the Pod's hostname"
     metadata_writable_via_status = ("labels", "annotations", "finalizers")
     subresources = SUBRESOURCES
@@ -85,7 +100,7 @@ class PodStrategy(Strategy[core.Pod]):
         set_pod_defaults(obj)
         status = obj.status
         if status.podIP and [each.ip for each in status.podIPs[:1]] != [status.podIP]:
-            # A client that knows only the older field has changed that.
+            # The two fields disagree, so a client that knows only podIP has changed it. podIP wins.
             del status.podIPs[:]
             status.podIPs.add(ip=status.podIP)
         elif status.podIPs:
@@ -99,6 +114,7 @@ class PodStrategy(Strategy[core.Pod]):
         if obj.spec.topologySpreadConstraints or obj.spec.HasField("affinity"):
             from orchestra.objects.pods.label_keys import add_label_keys
 
+            # Merge the matchLabelKeys of these rules into their label selectors.
             add_label_keys(obj)
         if obj.spec.schedulingGates:
             from orchestra.objects.times import time_from_ns
@@ -112,6 +128,8 @@ class PodStrategy(Strategy[core.Pod]):
             )
 
     def prepare_update(self, new: core.Pod, old: core.Pod, now_ns: int) -> None:
+        # Admission adds this annotation to pods in a namespace that enforces Pod Security. An update cannot
+        # remove it.
         if is_confined(old):
             new.metadata.annotations[CONFINED] = old.metadata.annotations[CONFINED]
         if new.spec != old.spec:
@@ -126,7 +144,7 @@ class PodStrategy(Strategy[core.Pod]):
             new.status.qosClass = old.status.qosClass
         if old.status.observedGeneration and not new.status.observedGeneration:
             new.status.observedGeneration = old.status.observedGeneration
-        # A client that does not know the field must not clear it.
+        # An older client that does not know a condition's observedGeneration must not clear it.
         for condition in new.status.conditions[:]:
             if not condition.observedGeneration:
                 known = next((each for each in old.status.conditions if each.type == condition.type), None)
@@ -134,7 +152,7 @@ class PodStrategy(Strategy[core.Pod]):
                     condition.observedGeneration = known.observedGeneration
 
     def grace_seconds(self, obj: core.Pod, options: meta.DeleteOptions) -> int:
-        """Only a pod that may run on a node needs time to stop."""
+        """Returns the grace period. It is 0 for a pod that is unscheduled or has finished."""
         if not obj.spec.nodeName or obj.status.phase in FINISHED:
             return 0
         grace = (
@@ -142,6 +160,7 @@ class PodStrategy(Strategy[core.Pod]):
             if options.HasField("gracePeriodSeconds")
             else default_grace_seconds(obj)
         )
+        # Kubernetes treats a negative grace period as one second.
         return 1 if grace < 0 else min(int(grace), GRACE_SECONDS_MAX)
 
     def validate_before_defaults(self, errors: "FieldErrors", obj: core.Pod, old: core.Pod | None) -> None:
@@ -187,7 +206,7 @@ class PodStrategy(Strategy[core.Pod]):
         return template_warnings(obj, "")
 
     def update_warnings(self, new: core.Pod, old: core.Pod) -> "Iterable[Violation]":
-        # Hardly anything that a warning is about can still be changed.
+        # An update can change almost none of the fields that cause warnings.
         return ()
 
     def status_warnings(self, obj: core.Pod) -> "Iterable[Violation]":
@@ -198,21 +217,21 @@ class PodStrategy(Strategy[core.Pod]):
                 yield from ip_warnings(address.ip, f"status.{field}[{index}].ip")
 
     def table_row(self, obj: core.Pod, now_ns: int) -> list[str]:
-        status, ready, restarts, last = summary_of(obj)
+        summary = summary_of(obj)
         total = len(obj.spec.containers) + sum(map(_is_sidecar, obj.spec.initContainers))
-        restarted = str(restarts)
-        if restarts and last:
-            restarted = f"{restarts} ({time_since_ns(last, now_ns)} ago)"
+        restarted = str(summary.restarts)
+        if summary.restarts and summary.last_restart_ns:
+            restarted = f"{summary.restarts} ({time_since_ns(summary.last_restart_ns, now_ns)} ago)"
         gates = "<none>"
         if obj.spec.readinessGates:
-            met = {each.type for each in obj.status.conditions if each.status == "True"}
-            passed = sum(gate.conditionType in met for gate in obj.spec.readinessGates)
+            true_conditions = {each.type for each in obj.status.conditions if each.status == "True"}
+            passed = sum(gate.conditionType in true_conditions for gate in obj.spec.readinessGates)
             gates = f"{passed}/{len(obj.spec.readinessGates)}"
         ip = obj.status.podIPs[0].ip if obj.status.podIPs else obj.status.podIP
         return [
             obj.metadata.name,
-            f"{ready}/{total}",
-            status,
+            f"{summary.ready_containers}/{total}",
+            summary.status,
             restarted,
             age(obj.metadata, now_ns),
             ip or "<none>",
@@ -254,7 +273,7 @@ class PodStrategy(Strategy[core.Pod]):
             )
         describe_containers(out, "Containers", spec.containers, status.containerStatuses, pod=obj)
         if spec.ephemeralContainers:
-            # Both messages have the same fields under the same numbers.
+            # Convert to Container, which has the same fields and field numbers as EphemeralContainerCommon.
             encoded = [each.ephemeralContainerCommon.SerializeToString() for each in spec.ephemeralContainers]
             added = [core.Container.FromString(data) for data in encoded]
             describe_containers(
@@ -268,11 +287,15 @@ class PodStrategy(Strategy[core.Pod]):
 
 
 def _keep_resize_policy(new: core.Container, old: core.Container) -> None:
-    """0.4.0 has stored NotRequired for each resource without a policy. A manifest need not repeat that."""
+    """Restores the default resize policies that an update omits.
+
+    Orchestra 0.4.0 stored NotRequired for each resource without a policy, and a manifest need not repeat
+    those entries.
+    """
     count = len(new.resizePolicy)
     added = old.resizePolicy[count:]
     if new.resizePolicy[:] == old.resizePolicy[:count] and all(
-        p.restartPolicy == "NotRequired" for p in added
+        policy.restartPolicy == "NotRequired" for policy in added
     ):
         new.resizePolicy.extend(added)
 
@@ -312,8 +335,18 @@ def _describe_conditions(out: "Description", pod: core.Pod) -> None:
             out.line(f"{condition.type} \t{condition.status} ", 1)
 
 
-def summary_of(pod: core.Pod) -> tuple[str, int, int, int]:
-    """STATUS, ready containers, restarts, and the time of the last restart.
+class PodSummary(NamedTuple):
+    """The values behind the STATUS, READY and RESTARTS columns of `get pods`."""
+
+    status: str
+    ready_containers: int
+    restarts: int
+    # The time of the latest restart in nanoseconds since the Unix epoch, or 0 if it is unknown.
+    last_restart_ns: int
+
+
+def summary_of(pod: core.Pod) -> PodSummary:
+    """Summarizes the states of a pod's containers.
 
     Source: Kubernetes' printPod (pkg/printers/internalversion).
     """
@@ -322,36 +355,38 @@ def summary_of(pod: core.Pod) -> tuple[str, int, int, int]:
     if scheduled is not None and scheduled.reason == "SchedulingGated":
         reason = "SchedulingGated"
     specs = {container.name: container for container in pod.spec.initContainers}
-    ready = restarts = last = sidecar_restarts = sidecar_last = 0
+    ready = restarts = last_restart_ns = sidecar_restarts = sidecar_last_restart_ns = 0
     initializing = False
-    for index, found in enumerate(pod.status.initContainerStatuses):
-        restarts += found.restartCount
-        last = max(last, _last_restart_ns(found))
-        sidecar = _is_sidecar(specs.get(found.name))
+    for index, container_status in enumerate(pod.status.initContainerStatuses):
+        restarts += container_status.restartCount
+        last_restart_ns = max(last_restart_ns, _last_restart_ns(container_status))
+        sidecar = _is_sidecar(specs.get(container_status.name))
         if sidecar:
-            sidecar_restarts += found.restartCount
-            sidecar_last = max(sidecar_last, _last_restart_ns(found))
-        if found.state.HasField("terminated") and found.state.terminated.exitCode == 0:
+            sidecar_restarts += container_status.restartCount
+            sidecar_last_restart_ns = max(sidecar_last_restart_ns, _last_restart_ns(container_status))
+        if container_status.state.HasField("terminated") and container_status.state.terminated.exitCode == 0:
             continue
-        if sidecar and found.started:
-            ready += found.ready
+        if sidecar and container_status.started:
+            if container_status.ready:
+                ready += 1
             continue
-        reason = _init_reason(pod, index, found)
+        reason = _init_reason(pod, index, container_status)
         initializing = True
         break
     initialized = _condition(pod, "Initialized")
     if not initializing or (initialized is not None and initialized.status == "True"):
+        # After initialization, the restarts of init containers no longer count, except those of sidecars.
         restarts = sidecar_restarts
-        last = sidecar_last
+        last_restart_ns = sidecar_last_restart_ns
         running = False
-        for found in reversed(pod.status.containerStatuses):
-            restarts += found.restartCount
-            last = max(last, _last_restart_ns(found))
-            if found.state.waiting.reason:
-                reason = found.state.waiting.reason
-            elif found.state.HasField("terminated"):
-                reason = _terminated(found.state.terminated)
-            elif found.ready and found.state.HasField("running"):
+        for container_status in reversed(pod.status.containerStatuses):
+            restarts += container_status.restartCount
+            last_restart_ns = max(last_restart_ns, _last_restart_ns(container_status))
+            if container_status.state.waiting.reason:
+                reason = container_status.state.waiting.reason
+            elif container_status.state.HasField("terminated"):
+                reason = _termination_reason(container_status.state.terminated)
+            elif container_status.ready and container_status.state.HasField("running"):
                 running = True
                 ready += 1
         if reason == "Completed" and running:
@@ -362,20 +397,20 @@ def summary_of(pod: core.Pod) -> tuple[str, int, int, int]:
             reason = "Unknown"
         elif pod.status.phase not in FINISHED:
             reason = "Terminating"
-    return reason, ready, restarts, last
+    return PodSummary(reason, ready, restarts, last_restart_ns)
 
 
-def _init_reason(pod: core.Pod, index: int, found: core.ContainerStatus) -> str:
-    """The STATUS while an init container has not finished."""
-    state = found.state
+def _init_reason(pod: core.Pod, index: int, container_status: core.ContainerStatus) -> str:
+    """Returns the STATUS column for a pod whose init container at `index` has not finished."""
+    state = container_status.state
     if state.HasField("terminated"):
-        return "Init:" + _terminated(state.terminated)
+        return "Init:" + _termination_reason(state.terminated)
     if state.waiting.reason and state.waiting.reason != "PodInitializing":
         return "Init:" + state.waiting.reason
     return f"Init:{index}/{len(pod.spec.initContainers)}"
 
 
-def _terminated(state: core.ContainerStateTerminated) -> str:
+def _termination_reason(state: core.ContainerStateTerminated) -> str:
     if state.reason:
         return state.reason
     return f"Signal:{state.signal}" if state.signal else f"ExitCode:{state.exitCode}"
@@ -389,8 +424,12 @@ def _condition(pod: core.Pod, type_: str) -> core.PodCondition | None:
     return next((each for each in pod.status.conditions if each.type == type_), None)
 
 
-def _last_restart_ns(found: core.ContainerStatus) -> int:
-    return time_ns(found.lastState.terminated.finishedAt) if found.lastState.HasField("terminated") else 0
+def _last_restart_ns(container_status: core.ContainerStatus) -> int:
+    return (
+        time_ns(container_status.lastState.terminated.finishedAt)
+        if container_status.lastState.HasField("terminated")
+        else 0
+    )
 
 
 STRATEGY = PodStrategy()

@@ -1,4 +1,11 @@
-"""PodDisruptionBudget: limits how many of a set of pods may be evicted at a time."""
+"""The API strategy for PodDisruptionBudget: its rules for writes, and how it is printed.
+
+A PodDisruptionBudget limits how many of the selected pods may be evicted at a time. The base class in
+`strategy.py` documents each attribute and hook of a strategy.
+
+A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes just get
+a warning, because Orchestra 0.4.0 accepted such objects.
+"""
 
 from collections.abc import Sequence
 from typing import cast
@@ -15,17 +22,18 @@ from orchestra.objects.validation.metadata import validate_conditions, validate_
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import meta, policy
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "PodDisruptionBudget": {
-        "": "Limits how many of a set of pods may be evicted at a time, as by a drain.",
-        "spec": "The pods, and how many of them have to stay.",
+        "": "Limits how many of a set of pods may be evicted at a time, for example by a drain.",
+        "spec": "The pods, and how many of them must stay available.",
         "status": "How many pods are healthy, and how many may be evicted.",
     },
     "PodDisruptionBudgetSpec": {
-        "": "The pods, and how many of them have to stay.",
-        "maxUnavailable": "How many replicas may be missing: a number, or a percentage that is rounded up.",
-        "minAvailable": "How many pods stay ready: a number, or a percentage that is rounded up.",
-        "selector": "Selects the pods. An empty one selects all pods of the namespace.",
+        "": "The pods, and how many of them must stay available.",
+        "maxUnavailable": "How many pods may be unavailable: a number, or a percentage that is rounded up.",
+        "minAvailable": "How many pods must stay ready: a number, or a percentage that is rounded up.",
+        "selector": "Selects the pods. An empty selector selects all pods of the namespace.",
         "unhealthyPodEvictionPolicy": "When a running pod that is not ready may be evicted: IfHealthyBudget "
         "(the default) or AlwaysAllow.",
     },
@@ -33,15 +41,16 @@ DOCS = {
         "": "How many pods are healthy, and how many may be evicted.",
         "conditions": "DisruptionAllowed, with the reason SufficientPods, InsufficientPods or SyncFailed.",
         "currentHealthy": "Pods that are ready and not being deleted.",
-        "desiredHealthy": "Healthy pods that have to stay.",
+        "desiredHealthy": "The minimum number of healthy pods.",
         "disruptedPods": "Pods that a client is about to delete. They count as unhealthy for two minutes.",
         "disruptionsAllowed": "Healthy pods that may be evicted.",
-        "expectedPods": "The pods that there should be.",
+        "expectedPods": "The total number of pods that should exist.",
         "observedGeneration": "The generation that the status describes.",
     },
 }
-_BOUNDS = {"minAvailable": "Min available", "maxUnavailable": "Max unavailable"}
-_COUNTS = {
+# Fields of the spec and of the status, with their titles in `describe`.
+_BOUND_TITLES = {"minAvailable": "Min available", "maxUnavailable": "Max unavailable"}
+_COUNT_TITLES = {
     "disruptionsAllowed": "Allowed disruptions",
     "currentHealthy": "Current",
     "desiredHealthy": "Desired",
@@ -50,7 +59,7 @@ _COUNTS = {
 
 
 class PodDisruptionBudgetStrategy(Strategy[policy.PodDisruptionBudget]):
-    """Rules of PodDisruptionBudgets."""
+    """The strategy for PodDisruptionBudgets."""
 
     update_requires_resource_version = True
     name_syntax = "path_segment"
@@ -68,7 +77,9 @@ class PodDisruptionBudgetStrategy(Strategy[policy.PodDisruptionBudget]):
         for field, value in bounds.items():
             if not intstr.is_string(value):
                 errors.at_least(f"spec.{field}", value.intVal, 0)
-            elif (share := intstr.percent(value)) is None or share > 100:
+                continue
+            percent = intstr.percent(value)
+            if percent is None or percent > 100:
                 errors.invalid(f"spec.{field}", value.strVal, "must be a number, or a percentage up to 100%")
         validate_label_selector(errors, obj.spec.selector, "spec.selector")
         errors.one_of_if_set(
@@ -78,14 +89,14 @@ class PodDisruptionBudgetStrategy(Strategy[policy.PodDisruptionBudget]):
     def validate_status_update(
         self, errors: FieldErrors, new: policy.PodDisruptionBudget, old: policy.PodDisruptionBudget
     ) -> None:
-        for field in _COUNTS:
+        for field in _COUNT_TITLES:
             errors.at_least(f"status.{field}", getattr(new.status, field), 0)
         if new.status.conditions != old.status.conditions:
             validate_conditions(errors.lenient, new.status.conditions, "status.conditions")
 
     def table_row(self, obj: policy.PodDisruptionBudget, now_ns: int) -> list[str]:
         bounds = _bounds(obj)
-        cells = (str(intstr.value_of(bounds[field])) if field in bounds else "N/A" for field in _BOUNDS)
+        cells = (str(intstr.value_of(bounds[field])) if field in bounds else "N/A" for field in _BOUND_TITLES)
         return [obj.metadata.name, *cells, str(obj.status.disruptionsAllowed), age(obj.metadata, now_ns)]
 
     def describe(
@@ -93,17 +104,22 @@ class PodDisruptionBudgetStrategy(Strategy[policy.PodDisruptionBudget]):
     ) -> None:
         out.name_and_namespace(obj.metadata)
         for field, value in _bounds(obj).items():
-            out.field(_BOUNDS[field], str(intstr.value_of(value)))
+            out.field(_BOUND_TITLES[field], str(intstr.value_of(value)))
         out.field(
             "Selector", selector_text(obj.spec.selector) if obj.spec.HasField("selector") else "<unset>"
         )
         out.line("Status:")
-        for field, title in _COUNTS.items():
+        for field, title in _COUNT_TITLES.items():
             out.field(title, str(getattr(obj.status, field)), 1)
 
 
 def _bounds(obj: policy.PodDisruptionBudget) -> dict[str, meta.IntOrString]:
-    return {field: getattr(obj.spec, field) for field in _BOUNDS if cast("Message", obj.spec).HasField(field)}
+    """Returns those of minAvailable and maxUnavailable that are set, by field name."""
+    return {
+        field: getattr(obj.spec, field)
+        for field in _BOUND_TITLES
+        if cast("Message", obj.spec).HasField(field)
+    }
 
 
 STRATEGY = PodDisruptionBudgetStrategy()

@@ -1,4 +1,8 @@
-"""PodTemplate: a stored template for pods. No controller acts on it."""
+"""The API strategy for PodTemplate: its rules for writes, and how it is printed.
+
+A PodTemplate is a stored template for pods. No controller acts on it. The base class in `strategy.py`
+documents each attribute and hook of a strategy.
+"""
 
 from collections.abc import Iterable
 
@@ -9,6 +13,7 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "PodTemplate": {
         "": "A stored template for pods.",
@@ -18,7 +23,7 @@ DOCS = {
 
 
 class PodTemplateStrategy(Strategy[core.PodTemplate]):
-    """Has a generation, though its template is not in a spec."""
+    """The strategy for PodTemplates. They have a generation, although they have no spec."""
 
     has_generation = True
     columns = ("NAME", "CONTAINERS", "IMAGES", "POD LABELS")

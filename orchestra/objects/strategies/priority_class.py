@@ -1,4 +1,8 @@
-"""PriorityClass: which pods are scheduled first, and evicted last."""
+"""The API strategy for PriorityClass: its rules for writes, and how it is printed.
+
+A PriorityClass gives pods a priority. Pods with a higher priority are scheduled first and evicted last. The
+base class in `strategy.py` documents each attribute and hook of a strategy.
+"""
 
 from orchestra.objects.defaults import default_text
 from orchestra.objects.pods.admission import priorities
@@ -7,11 +11,12 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import scheduling
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "PriorityClass": {
         "": "The priority of pods that name the class in spec.priorityClassName. Pods with a higher "
         "priority are scheduled first and evicted last.",
-        "description": "When to use the class, for humans.",
+        "description": "A human-readable note on when to use the class.",
         "globalDefault": "Whether pods without a class get this one. Only one class can be the default.",
         "preemptionPolicy": "Whether pods of the class can preempt others: PreemptLowerPriority or Never.",
         "value": "The priority, up to 1000000000. It cannot change.",
@@ -20,7 +25,7 @@ DOCS = {
 
 
 class PriorityClassStrategy(Strategy[scheduling.PriorityClass]):
-    """A pod gets its priority when it is created, so a class never changes its value."""
+    """The strategy for PriorityClasses. The value is immutable, because each new pod copies it."""
 
     has_generation = True
     columns = ("NAME", "VALUE", "GLOBAL-DEFAULT", "AGE", "PREEMPTIONPOLICY")

@@ -1,4 +1,8 @@
-"""PriorityLevelConfiguration: a share of the requests that an API server works on at once."""
+"""The API strategy for PriorityLevelConfiguration: its rules for writes, and how it is printed.
+
+A PriorityLevelConfiguration is a share of an API server's concurrent requests (API Priority and Fairness).
+The base class in `strategy.py` documents each attribute and hook of a strategy.
+"""
 
 import math
 from typing import Any
@@ -18,14 +22,16 @@ from orchestra.pb import flowcontrol
 
 Level = flowcontrol.PriorityLevelConfiguration
 
-_QUEUING = {"queues": 64, "handSize": 8, "queueLengthLimit": 50}
+# The fields of a QueuingConfiguration, with their defaults.
+_QUEUING_DEFAULTS = {"queues": 64, "handSize": 8, "queueLengthLimit": 50}
 _QUEUES_MAX = 10**7
-# A flow's queues are dealt from one hash.
+# Shuffle sharding chooses a flow's `handSize` queues (its "hand") from one hash value, and uses at most this
+# many of its bits.
 _HASH_BITS = 60
 
 
 class PriorityLevelStrategy(Strategy[Level]):
-    """The rules of priority levels."""
+    """The strategy for PriorityLevelConfigurations."""
 
     metadata_writable_via_status = ()
     columns = ("NAME", "TYPE", "NOMINALCONCURRENCYSHARES", "QUEUES", "HANDSIZE", "QUEUELENGTHLIMIT", "AGE")
@@ -39,7 +45,7 @@ class PriorityLevelStrategy(Strategy[Level]):
                 default_number(getattr(spec, field), "lendablePercent", 0)
         response = spec.limited.limitResponse
         if response.HasField("queuing"):
-            for field, value in _QUEUING.items():
+            for field, value in _QUEUING_DEFAULTS.items():
                 setattr(response.queuing, field, getattr(response.queuing, field) or value)
 
     def validate(self, errors: FieldErrors, obj: Level) -> None:
@@ -55,16 +61,16 @@ class PriorityLevelStrategy(Strategy[Level]):
         if spec.type == "Exempt":
             if spec.HasField("limited"):
                 errors.forbidden("spec.limited", "must be nil if the type is not Limited")
-            _share(errors, spec.exempt, "spec.exempt")
+            _validate_concurrency_share(errors, spec.exempt, "spec.exempt")
             return
         if spec.HasField("exempt"):
             errors.forbidden("spec.exempt", "must be nil if the type is Limited")
         if check_not_empty(
             errors, "spec.limited", spec.HasField("limited"), "must not be empty when type is Limited"
         ):
-            _share(errors, spec.limited, "spec.limited")
+            _validate_concurrency_share(errors, spec.limited, "spec.limited")
             errors.at_least("spec.limited.borrowingLimitPercent", spec.limited.borrowingLimitPercent, 0)
-            _response(errors, spec.limited.limitResponse, "spec.limited.limitResponse")
+            _validate_limit_response(errors, spec.limited.limitResponse, "spec.limited.limitResponse")
 
     def validate_status_update(self, errors: FieldErrors, new: Level, old: Level) -> None:
         validate_condition_types(errors, new.status.conditions)
@@ -78,13 +84,17 @@ class PriorityLevelStrategy(Strategy[Level]):
             str(limited.nominalConcurrencyShares) if obj.spec.HasField("limited") else "<none>",
             *(
                 str(getattr(response.queuing, field)) if response.HasField("queuing") else "<none>"
-                for field in _QUEUING
+                for field in _QUEUING_DEFAULTS
             ),
             age(obj.metadata, now_ns),
         ]
 
 
-def _share(errors: FieldErrors, share: Any, path: str) -> None:
+def _validate_concurrency_share(
+    errors: FieldErrors,
+    share: flowcontrol.LimitedPriorityLevelConfiguration | flowcontrol.ExemptPriorityLevelConfiguration,
+    path: str,
+) -> None:
     errors.at_least(f"{path}.nominalConcurrencyShares", share.nominalConcurrencyShares, 0)
     if not 0 <= share.lendablePercent <= 100:
         errors.invalid(
@@ -92,7 +102,7 @@ def _share(errors: FieldErrors, share: Any, path: str) -> None:
         )
 
 
-def _response(errors: FieldErrors, response: flowcontrol.LimitResponse, path: str) -> None:
+def _validate_limit_response(errors: FieldErrors, response: flowcontrol.LimitResponse, path: str) -> None:
     if not check_supported(errors, f"{path}.type", response.type, ("Queue", "Reject")):
         return
     path = f"{path}.queuing"
@@ -105,7 +115,7 @@ def _response(errors: FieldErrors, response: flowcontrol.LimitResponse, path: st
         errors, path, response.HasField("queuing"), "must not be empty if limited.limitResponse.type is Queue"
     ):
         return
-    for field in _QUEUING:
+    for field in _QUEUING_DEFAULTS:
         if getattr(queuing, field) <= 0:
             errors.invalid(f"{path}.{field}", getattr(queuing, field), "must be positive")
     if queuing.queues > _QUEUES_MAX:

@@ -1,4 +1,8 @@
-"""ReplicaSet: keeps a number of equal pods running. Most are created by Deployments."""
+"""The API strategy for ReplicaSet: its rules for writes, and how it is printed.
+
+A ReplicaSet keeps a number of identical pods running. Most are created by Deployments. The base class in
+`strategy.py` documents each attribute and hook of a strategy.
+"""
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, TypeVar, cast
@@ -17,6 +21,7 @@ if TYPE_CHECKING:
     from orchestra.objects.kinds.families import ReplicaSetLike
     from orchestra.pb import meta
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "ReplicaSet": {
         "": "Keeps a number of identical pods running. Most are created by Deployments.",
@@ -47,8 +52,9 @@ ReplicasT = TypeVar("ReplicasT", bound="ReplicaSetLike")
 
 
 class ReplicasStrategy(WorkloadStrategy[ReplicasT]):
-    """The table and description of ReplicaSets and ReplicationControllers."""
+    """The base class with what the strategies for ReplicaSets and ReplicationControllers share."""
 
+    # A name that is not a DNS label causes a warning, because the name is used in these places.
     name_is_used_in = "Pod names and hostnames"
     columns = ("NAME", "DESIRED", "CURRENT", "READY", "AGE")
     wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")
@@ -85,17 +91,22 @@ class ReplicasStrategy(WorkloadStrategy[ReplicasT]):
         out.annotations(obj.metadata.annotations)
         out.controlled_by(obj.metadata)
         out.field("Replicas", f"{obj.status.replicas} current / {obj.spec.replicas} desired")
+        # A workload that uses Orchestra's scale-to-zero feature shows whether it is scaled down.
         if state := sleep_text(obj):
             out.field("State", state)
         uid = obj.metadata.uid
-        own = [p for p in related if any(o.controller and o.uid == uid for o in p.metadata.ownerReferences)]
-        describe_pods(out, own)
+        owned = [
+            pod
+            for pod in related
+            if any(owner.controller and owner.uid == uid for owner in pod.metadata.ownerReferences)
+        ]
+        describe_pods(out, owned)
         describe_template(out, obj.spec.template)
         out.conditions((each.type, each.status, each.reason) for each in obj.status.conditions)
 
 
 class ReplicaSetStrategy(ReplicasStrategy[apps.ReplicaSet]):
-    """Rules of ReplicaSets."""
+    """The strategy for ReplicaSets."""
 
     docs = DOCS
 
@@ -119,6 +130,7 @@ class ReplicaSetStrategy(ReplicasStrategy[apps.ReplicaSet]):
 
 
 def describe_pods(out: Description, pods: Sequence[core.Pod]) -> None:
+    """Writes the line `Pods Status` of `describe`, which counts a workload's pods by phase."""
     phases = [pod.status.phase for pod in pods]
     counts = (
         ("Running", "Running"),

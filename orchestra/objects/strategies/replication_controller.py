@@ -1,4 +1,8 @@
-"""ReplicationController: the older form of a ReplicaSet, with plain labels as its selector."""
+"""The API strategy for ReplicationController: its rules for writes, and how it is printed.
+
+A ReplicationController is the predecessor of a ReplicaSet. Its selector is a plain map of labels. The base
+class in `strategy.py` documents each attribute and hook of a strategy.
+"""
 
 from orchestra.objects.defaults import default_number, set_pod_spec_defaults
 from orchestra.objects.printers.labels import labels_text
@@ -6,6 +10,7 @@ from orchestra.objects.strategies.replica_set import ReplicasStrategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "ReplicationController": {
         "": "Keeps a number of identical pods running. ReplicaSet is its successor.",
@@ -23,7 +28,7 @@ DOCS = {
 
 
 class ReplicationControllerStrategy(ReplicasStrategy[core.ReplicationController]):
-    """Selector and labels default to the template's labels."""
+    """The strategy for ReplicationControllers. The selector and labels default to the template's labels."""
 
     orphans_by_default = True
     docs = DOCS

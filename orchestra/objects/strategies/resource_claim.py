@@ -1,4 +1,8 @@
-"""ResourceClaim: a request for devices, which pods name in spec.resourceClaims."""
+"""The API strategy for ResourceClaim: its rules for writes, and how it is printed.
+
+A ResourceClaim is a request for devices, which pods refer to in spec.resourceClaims (dynamic resource
+allocation). The base class in `strategy.py` documents each attribute and hook of a strategy.
+"""
 
 from orchestra.objects.defaults import set_device_claim_defaults
 from orchestra.objects.printers.ages import age
@@ -6,6 +10,7 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import resource
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "ResourceClaim": {
         "": "A request for devices, which pods name in spec.resourceClaims.",
@@ -23,7 +28,7 @@ _RESERVED_MAX = 256
 
 
 class ResourceClaimStrategy(Strategy[resource.ResourceClaim]):
-    """The rules of ResourceClaims.
+    """The strategy for ResourceClaims.
 
     Source: Kubernetes' ValidateResourceClaim and ValidateResourceClaimStatusUpdate.
     """
@@ -50,22 +55,22 @@ class ResourceClaimStrategy(Strategy[resource.ResourceClaim]):
     def validate_status_update(
         self, errors: FieldErrors, new: resource.ResourceClaim, old: resource.ResourceClaim
     ) -> None:
-        """An allocation can be removed, and not replaced in one step."""
+        """Checks the status. An allocation can be added or removed, but not replaced in one write."""
         status = new.status
         if len(status.reservedFor) > _RESERVED_MAX:
             errors.too_many("status.reservedFor", len(status.reservedFor), _RESERVED_MAX)
         seen = set[str]()
-        for index, user in enumerate(status.reservedFor):
+        for index, consumer in enumerate(status.reservedFor):
             path = f"status.reservedFor[{index}]"
             for field in ("resource", "name", "uid"):
-                if not getattr(user, field):
+                if not getattr(consumer, field):
                     errors.required(f"{path}.{field}")
-            errors.unique(f"{path}.uid", user.uid, seen)
+            errors.unique(f"{path}.uid", consumer.uid, seen)
         if status.reservedFor and not status.HasField("allocation"):
             errors.forbidden("status.reservedFor", "may not be specified when `allocated` is not set")
-        had = old.status.HasField("allocation")
-        has = status.HasField("allocation")
-        if had and has and status.allocation != old.status.allocation:
+        was_allocated = old.status.HasField("allocation")
+        is_allocated = status.HasField("allocation")
+        if was_allocated and is_allocated and status.allocation != old.status.allocation:
             errors.immutable("status.allocation", status.allocation)
         allocated = {(each.driver, each.pool, each.device) for each in status.allocation.devices.results}
         for index, device in enumerate(status.devices):

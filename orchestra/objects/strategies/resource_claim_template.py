@@ -1,10 +1,18 @@
-"""ResourceClaimTemplate: makes a ResourceClaim for each pod that names it."""
+"""The API strategy for ResourceClaimTemplate: its rules for writes, and how it is printed.
+
+A ResourceClaimTemplate describes the ResourceClaim to create for each pod that refers to it. The base class
+in `strategy.py` documents each attribute and hook of a strategy.
+
+A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes just get
+a warning, because Orchestra 0.4.0 accepted such objects.
+"""
 
 from orchestra.objects.defaults import set_device_claim_defaults
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import resource
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "ResourceClaimTemplate": {
         "": "The template of a ResourceClaim that is created for each pod.",
@@ -14,7 +22,7 @@ DOCS = {
 
 
 class ResourceClaimTemplateStrategy(Strategy[resource.ResourceClaimTemplate]):
-    """A template never changes."""
+    """The strategy for ResourceClaimTemplates. The spec is immutable."""
 
     has_generation = False
     docs = DOCS

@@ -1,4 +1,10 @@
-"""ResourceQuota: bounds what the objects of a namespace use together."""
+"""The API strategy for ResourceQuota: its rules for writes, and how it is printed.
+
+A ResourceQuota limits the total resource usage and the number of objects in a namespace. The base class in
+`strategy.py` documents each attribute and hook of a strategy.
+
+`errors.with_kubernetes_*` records the field path or reason that Kubernetes reports, where ours differs.
+"""
 
 from collections.abc import Iterable, Sequence
 
@@ -14,36 +20,42 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import INVALID, REQUIRED, FieldErrors
 from orchestra.pb import core
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "ResourceQuota": {
-        "": "Bounds what the objects of a namespace use together.",
-        "spec": "The bounds, and the objects that count.",
-        "status": "The bounds and their use.",
+        "": "Limits the total resource usage and the number of objects in a namespace.",
+        "spec": "The limits, and which objects count towards them.",
+        "status": "The enforced limits and the current usage.",
     },
     "ResourceQuotaSpec": {
-        "": "The bounds, and the objects that count.",
-        "hard": "The most of each resource, such as pods, requests.cpu or count/deployments.apps.",
-        "scopeSelector": "Like scopes, with operators and names of classes.",
+        "": "The limits, and which objects count towards them.",
+        "hard": "The limit for each resource, such as pods, requests.cpu or count/deployments.apps.",
+        "scopeSelector": "Like scopes, but with operators, and with names of PriorityClasses or "
+        "VolumeAttributesClasses.",
         "scopes": f"Only objects in all these scopes count: {', '.join(SCOPES)}. They cannot change.",
     },
     "ResourceQuotaStatus": {
-        "": "The bounds and their use.",
-        "hard": "The bounds at the last count.",
-        "used": "What the namespace uses of each resource.",
+        "": "The enforced limits and the current usage.",
+        "hard": "The limits at the time when the usage was last computed.",
+        "used": "The namespace's current usage of each resource.",
     },
-    "ScopeSelector": {"": "Selects objects by scopes.", "matchExpressions": "All of them have to hold."},
+    "ScopeSelector": {
+        "": "Selects objects by scopes.",
+        "matchExpressions": "An object must match all of them.",
+    },
     "ScopedResourceSelectorRequirement": {
         "": "A condition on one scope.",
-        "operator": "Exists; for classes also DoesNotExist, In and NotIn.",
+        "operator": "Exists. The scopes PriorityClass and VolumeAttributesClass also allow DoesNotExist, In "
+        "and NotIn.",
         "scopeName": "The scope, as in spec.scopes.",
-        "values": "Names of classes, for In and NotIn.",
+        "values": "Names of PriorityClasses or VolumeAttributesClasses, for In and NotIn.",
     },
 }
 _EXAMPLES = "pods, requests.cpu, limits.memory, requests.example.com/gpu or count/deployments.apps"
 
 
 class ResourceQuotaStrategy(Strategy[core.ResourceQuota]):
-    """Rules of ResourceQuotas."""
+    """The strategy for ResourceQuotas."""
 
     has_generation = False
     columns = ("NAME", "REQUEST", "LIMIT", "AGE")
@@ -51,16 +63,17 @@ class ResourceQuotaStrategy(Strategy[core.ResourceQuota]):
     docs = DOCS
 
     def prepare_update(self, new: core.ResourceQuota, old: core.ResourceQuota, now_ns: int) -> None:
-        """Drops the recorded use of resources that have lost their bound, since it would become stale."""
+        """Drops the recorded usage of resources that are no longer limited, since it would become stale."""
         for name in set(new.status.used) - set(new.spec.hard):
             del new.status.used[name]
 
     def validate(self, errors: FieldErrors, obj: core.ResourceQuota) -> None:
         for name, quantity in sorted(obj.spec.hard.items()):
-            _bound(errors, name, quantity.string)
+            _validate_hard_limit(errors, name, quantity.string)
         requirements = requirements_of(obj)
         scopes = {each.scopeName for each in requirements}
-        # The requirements begin with those of spec.scopes. Kubernetes leaves their indexes out of its paths.
+        # `requirements` has the entries of spec.scopes first, and then those of spec.scopeSelector.
+        # Kubernetes reports errors in both without the index in the path.
         for index, each in enumerate(requirements):
             if index < len(obj.spec.scopes):
                 list_path = kubernetes_name_path = "spec.scopes"
@@ -69,12 +82,14 @@ class ResourceQuotaStrategy(Strategy[core.ResourceQuota]):
                 list_path = "spec.scopeSelector.matchExpressions"
                 kubernetes_name_path = f"{list_path}.scopeName"
                 path = f"{list_path}[{index - len(obj.spec.scopes)}]"
-            at_list = errors.with_kubernetes_path(path, list_path)
-            at_name = errors.with_kubernetes_path(path, kubernetes_name_path).with_kubernetes_reason(INVALID)
-            if at_name.one_of(path, each.scopeName, SCOPES, optional=False):
-                _scope(at_list, path, each, sorted(obj.spec.hard))
+            list_errors = errors.with_kubernetes_path(path, list_path)
+            name_errors = errors.with_kubernetes_path(path, kubernetes_name_path).with_kubernetes_reason(
+                INVALID
+            )
+            if name_errors.one_of(path, each.scopeName, SCOPES, optional=False):
+                _validate_scope(list_errors, path, each, sorted(obj.spec.hard))
             if f"Not{each.scopeName}" in scopes:
-                at_list.invalid(path, each.scopeName, f"conflicts with the scope Not{each.scopeName}")
+                list_errors.invalid(path, each.scopeName, f"conflicts with the scope Not{each.scopeName}")
 
     def validate_update(self, errors: FieldErrors, new: core.ResourceQuota, old: core.ResourceQuota) -> None:
         if set(new.spec.scopes) != set(old.spec.scopes):
@@ -89,40 +104,46 @@ class ResourceQuotaStrategy(Strategy[core.ResourceQuota]):
 
     def warnings(self, obj: core.ResourceQuota) -> Iterable[Violation]:
         for name in sorted(obj.spec.hard):
-            # The group of a custom kind has a dot, and the kind need not be defined yet.
+            # `count/widgets.example.com` may refer to a custom kind that is not defined yet. `kind_using`
+            # returns the kind whose objects consume a quota resource, or None for an unknown resource.
             may_be_custom = name.startswith("count/") and name.count(".") > 1
             if "/" in name and kind_using(name) is None and not may_be_custom:
-                yield Violation(f"spec.hard[{name}]", f"bounds nothing: resources are named like {_EXAMPLES}")
+                yield Violation(
+                    f"spec.hard[{name}]", f"limits nothing: resources have names like {_EXAMPLES}"
+                )
 
     def table_row(self, obj: core.ResourceQuota, now_ns: int) -> list[str]:
-        cells = [f"{name}: {used}/{hard}" for name, used, hard in _rows(obj)]
+        cells = [f"{name}: {used}/{hard}" for name, used, hard in _usage_rows(obj)]
         requests = ", ".join(cell for cell in cells if not cell.startswith("limits."))
         limits = ", ".join(cell for cell in cells if cell.startswith("limits."))
         return [obj.metadata.name, requests, limits, age(obj.metadata, now_ns)]
 
     def describe(self, out: Description, obj: core.ResourceQuota, related: Sequence[ApiObject]) -> None:
         out.name_and_namespace(obj.metadata)
-        if scopes := [" ".join((r.scopeName, r.operator, *r.values)) for r in requirements_of(obj)]:
+        scopes = [" ".join((each.scopeName, each.operator, *each.values)) for each in requirements_of(obj)]
+        if scopes:
             out.field("Scopes", ", ".join(each.removesuffix(" Exists") for each in scopes))
         out.line("Resources:")
-        out.table(("Resource", "Used", "Hard"), _rows(obj))
+        out.table(("Resource", "Used", "Hard"), _usage_rows(obj))
 
 
-def _rows(quota: core.ResourceQuota) -> list[tuple[str, str, str]]:
-    used = {name: each.string for name, each in quota.status.used.items()}
-    return [(name, used.get(name, "?"), most.string) for name, most in sorted(quota.spec.hard.items())]
+def _usage_rows(quota: core.ResourceQuota) -> list[tuple[str, str, str]]:
+    """Returns (resource, usage, limit) for each limited resource."""
+    used = {name: quantity.string for name, quantity in quota.status.used.items()}
+    return [(name, used.get(name, "?"), limit.string) for name, limit in sorted(quota.spec.hard.items())]
 
 
-def _bound(errors: FieldErrors, name: str, text: str) -> None:
+def _validate_hard_limit(errors: FieldErrors, name: str, text: str) -> None:
     path = f"spec.hard[{name}]"
     if errors.check(path, name, names.qualified_name) and "/" not in name and kind_using(name) is None:
         errors.invalid(path, name, f"must be a resource of quotas, such as {_EXAMPLES}")
     amount = errors.quantity(path, text)
+    # `nanos` is the quantity in billionths, so a remainder means that it is fractional.
     if amount is not None and amount.nanos % NANO and not name.endswith(("cpu", "memory", "storage")):
         errors.invalid(path, text, "must be an integer")
 
 
-def _scope(
+def _validate_scope(
     errors: FieldErrors,
     path: str,
     requirement: core.ScopedResourceSelectorRequirement,
@@ -131,6 +152,7 @@ def _scope(
     name = requirement.scopeName
     operator = requirement.operator
     scope = SCOPES[name]
+    # Only the scopes that select by the name of a class take values.
     operators = ("DoesNotExist", "Exists", "In", "NotIn") if scope.has_names else ("Exists",)
     errors.with_kubernetes_reason(INVALID).one_of(f"{path}.operator", operator, operators, optional=False)
     if bool(requirement.values) != (operator in ("In", "NotIn")):
@@ -140,7 +162,8 @@ def _scope(
         )
     for resource in resources:
         is_never_used = name == "BestEffort" and resource.endswith(("cpu", "memory"))
-        # A count of other objects stays 0.
+        # Reject a standard resource that objects in this scope never consume, because its usage would always
+        # be 0.
         if "/" not in resource and (is_never_used or kind_using(resource) not in (scope.kind, None)):
             errors.invalid(path, name, f"the scope does not apply to {resource}")
 

@@ -1,4 +1,11 @@
-"""ResourceSlice: devices that a driver offers, on one node or for several."""
+"""The API strategy for ResourceSlice: its rules for writes, and how it is printed.
+
+A ResourceSlice lists devices that a driver offers on one node or on several (dynamic resource allocation).
+The base class in `strategy.py` documents each attribute and hook of a strategy.
+
+A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes just get
+a warning, because Orchestra 0.4.0 accepted such objects.
+"""
 
 from orchestra.objects import names
 from orchestra.objects.printers.ages import age
@@ -6,9 +13,10 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import resource
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "ResourceSlice": {
-        "": "Devices that a driver publishes, of one node or of several.",
+        "": "Devices that a driver publishes, which are available on one node or on several.",
         "spec": "The devices and their location.",
     },
     "ResourceSliceSpec": {
@@ -22,11 +30,12 @@ DOCS = {
     },
 }
 _DEVICES_MAX = 128
-_PLACES = ("nodeName", "nodeSelector", "allNodes", "perDeviceNodeSelection")
+# The fields that specify which nodes can access the devices. Exactly one must be set.
+_NODE_SELECTION_FIELDS = ("nodeName", "nodeSelector", "allNodes", "perDeviceNodeSelection")
 
 
 class ResourceSliceStrategy(Strategy[resource.ResourceSlice]):
-    """A slice belongs to one driver, one pool and one node."""
+    """The strategy for ResourceSlices. The driver, the pool's name and nodeName are immutable."""
 
     columns = ("NAME", "NODE", "DRIVER", "POOL", "AGE")
     docs = DOCS
@@ -46,13 +55,16 @@ class ResourceSliceStrategy(Strategy[resource.ResourceSlice]):
             errors.invalid(
                 "spec.pool.resourceSliceCount", spec.pool.resourceSliceCount, "must be greater than zero"
             )
-        given = [field.name for field, value in spec.ListFields() if field.name in _PLACES and value]
-        if not given:
+        set_fields = [
+            field.name for field, value in spec.ListFields() if field.name in _NODE_SELECTION_FIELDS and value
+        ]
+        if not set_fields:
             errors.required(
-                "spec", f"exactly one of {', '.join(f'`{name}`' for name in _PLACES)} is required"
+                "spec",
+                f"exactly one of {', '.join(f'`{name}`' for name in _NODE_SELECTION_FIELDS)} is required",
             )
-        elif len(given) > 1:
-            errors.invalid("spec", given, "exactly one of them is required, but multiple fields are set")
+        elif len(set_fields) > 1:
+            errors.invalid("spec", set_fields, "exactly one of them is required, but multiple fields are set")
         if spec.HasField("nodeSelector"):
             validate_node_selector(errors, spec.nodeSelector, "spec.nodeSelector")
             if (count := len(spec.nodeSelector.nodeSelectorTerms)) > 1:

@@ -1,4 +1,8 @@
-"""Role: rights in one namespace."""
+"""The API strategy for Role: its rules for writes, and how it is printed.
+
+A Role is a set of RBAC permissions in one namespace. The base class in `strategy.py` documents each attribute
+and hook of a strategy.
+"""
 
 from collections.abc import Iterable, Sequence
 from typing import TypeVar
@@ -12,33 +16,36 @@ from orchestra.pb import rbac
 
 RULE_COLUMNS = ("Resources", "Non-Resource URLs", "Resource Names", "Verbs")
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "Role": {
-        "": "Rights in one namespace. A RoleBinding grants them.",
-        "rules": "What the role allows. Nothing forbids: rights add up.",
+        "": "A set of permissions in one namespace. A RoleBinding grants them.",
+        "rules": "What the role allows. Permissions are purely additive: there are no deny rules.",
     },
     "PolicyRule": {
         "": "Allows each of its verbs on each of its resources.",
         "apiGroups": 'The API groups of the resources: "" for the core group, * for all.',
-        "nonResourceURLs": "Paths such as /version, in place of resources. They may end in *.",
-        "resourceNames": "Only objects with these names; empty for all.",
-        "resources": "In the plural, or subresources such as pods/log; * for all.",
+        "nonResourceURLs": "URL paths such as /version, instead of resources. They may end in *.",
+        "resourceNames": "Restricts the rule to objects with these names. Empty means all objects.",
+        "resources": "Plural resource names such as pods, or subresources such as pods/log; * for all.",
         "verbs": "get, list, watch, create, update, patch, delete, deletecollection; * for all.",
     },
 }
 
 
 def rule_rows(rules: Iterable[rbac.PolicyRule]) -> list[list[str]]:
-    """A row of RULE_COLUMNS for each resource and path, with all its verbs."""
+    """Returns the rows of a table with RULE_COLUMNS: one for each resource or URL, with all its verbs."""
+    # The key is the first three cells of a row.
     verbs: dict[tuple[str, str, str], set[str]] = {}
     for rule in rules:
         keys = [("", f"[{path}]", "[]") for path in rule.nonResourceURLs]
         for group in rule.apiGroups:
-            for resource, slash, part in (each.partition("/") for each in rule.resources):
-                name = f"{resource}{'.' if group else ''}{group}{slash}{part}"
+            for resource, slash, subresource in (each.partition("/") for each in rule.resources):
+                name = f"{resource}{'.' if group else ''}{group}{slash}{subresource}"
                 keys.append((name, "[]", f"[{' '.join(rule.resourceNames)}]"))
         for key in keys:
             verbs.setdefault(key, set()).update(rule.verbs)
+    # Rows for resources come before rows for non-resource URLs.
     ordered = sorted(verbs, key=lambda key: (not key[0], key))
     return [[*key, f"[{' '.join(sorted(verbs[key]))}]"] for key in ordered]
 
@@ -47,7 +54,7 @@ RoleT = TypeVar("RoleT", bound=rbac.Role | rbac.ClusterRole)
 
 
 class RoleStrategy(Strategy[RoleT]):
-    """Also the base of ClusterRole's."""
+    """The strategy for Roles, and the base class of the strategy for ClusterRoles."""
 
     allows_create_on_update = True
     name_syntax = "path_segment"

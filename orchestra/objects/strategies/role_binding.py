@@ -1,4 +1,8 @@
-"""RoleBinding: gives users, groups and ServiceAccounts a role in one namespace."""
+"""The API strategy for RoleBinding: its rules for writes, and how it is printed.
+
+A RoleBinding grants a Role or a ClusterRole to users, groups and ServiceAccounts in one namespace. The base
+class in `strategy.py` documents each attribute and hook of a strategy.
+"""
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
@@ -15,13 +19,14 @@ from orchestra.pb import rbac
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import RoleBindingLike
 
-_SUBJECTS = ("User", "Group", "ServiceAccount")
+_SUBJECT_KINDS = ("User", "Group", "ServiceAccount")
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "RoleBinding": {
         "": "Gives a Role or a ClusterRole to its subjects, in its own namespace.",
         "roleRef": "The role. It cannot change.",
-        "subjects": "Who gets the role.",
+        "subjects": "The users, groups and service accounts that get the role.",
     },
     "RoleRef": {
         "apiGroup": "Always rbac.authorization.k8s.io.",
@@ -32,13 +37,13 @@ DOCS = {
         "apiGroup": "Empty for a ServiceAccount, otherwise rbac.authorization.k8s.io.",
         "kind": "User, Group or ServiceAccount.",
         "name": "The subject's name.",
-        "namespace": "Of a ServiceAccount; by default the binding's.",
+        "namespace": "The namespace of a ServiceAccount. Default: the binding's namespace.",
     },
 }
 
 
 class RoleBindingStrategy(Strategy["RoleBindingLike"]):
-    """Also the base of ClusterRoleBinding's."""
+    """The strategy for RoleBindings, and the base class of the strategy for ClusterRoleBindings."""
 
     allows_create_on_update = True
     name_syntax = "path_segment"
@@ -63,10 +68,10 @@ class RoleBindingStrategy(Strategy["RoleBindingLike"]):
         for index, subject in enumerate(obj.subjects):
             path = f"subjects[{index}]"
             is_account = subject.kind == "ServiceAccount"
-            if subject.kind in _SUBJECTS:
+            if subject.kind in _SUBJECT_KINDS:
                 errors.one_of(f"{path}.apiGroup", subject.apiGroup, ("" if is_account else ROLE.group,))
             else:
-                errors.not_supported(f"{path}.kind", subject.kind, _SUBJECTS)
+                errors.not_supported(f"{path}.kind", subject.kind, _SUBJECT_KINDS)
             if not subject.name:
                 errors.required(f"{path}.name")
             elif is_account:
@@ -80,7 +85,8 @@ class RoleBindingStrategy(Strategy["RoleBindingLike"]):
 
     def table_row(self, obj: "RoleBindingLike", now_ns: int) -> list[str]:
         subjects = [
-            ", ".join(_name(each) for each in obj.subjects if each.kind == kind) for kind in _SUBJECTS
+            ", ".join(_subject_text(each) for each in obj.subjects if each.kind == kind)
+            for kind in _SUBJECT_KINDS
         ]
         return [
             obj.metadata.name,
@@ -100,7 +106,7 @@ class RoleBindingStrategy(Strategy["RoleBindingLike"]):
         )
 
 
-def _name(subject: rbac.Subject) -> str:
+def _subject_text(subject: rbac.Subject) -> str:
     return f"{subject.namespace}/{subject.name}" if subject.kind == "ServiceAccount" else subject.name
 
 

@@ -1,4 +1,12 @@
-"""RuntimeClass: a way to run pods, which a pod names in spec.runtimeClassName."""
+"""The API strategy for RuntimeClass: its rules for writes, and how it is printed.
+
+A RuntimeClass is a container runtime configuration, which a pod selects in spec.runtimeClassName. The base
+class in `strategy.py` documents each attribute and hook of a strategy.
+
+A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes just get
+a warning, because Orchestra 0.4.0 accepted such objects. `errors.with_kubernetes_*` records the field path or
+reason that Kubernetes reports, where ours differs.
+"""
 
 from collections.abc import Iterator
 
@@ -10,16 +18,18 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import node
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "RuntimeClass": {
         "": "A configuration of the runtime, which pods select with spec.runtimeClassName.",
-        "handler": "The node's runtime. It cannot change. Nodes have only their own, which runc stands for: "
-        "pods of a sandbox such as runsc or kata are refused.",
-        "overhead": "The resources of each pod beyond those of its containers.",
+        "handler": "The container runtime to use. It cannot change. Nodes have only Orchestra's built-in "
+        "runtime, which the name runc selects. Pods that ask for a sandbox runtime such as runsc or kata are "
+        "rejected.",
+        "overhead": "The resources that each pod needs in addition to those of its containers.",
         "scheduling": "The nodes that support the class.",
     },
     "Overhead": {
-        "": "The resources of each pod beyond those of its containers.",
+        "": "The resources that each pod needs in addition to those of its containers.",
         "podFixed": "Amounts of cpu, memory and other resources.",
     },
     "Scheduling": {
@@ -31,7 +41,7 @@ DOCS = {
 
 
 class RuntimeClassStrategy(Strategy[node.RuntimeClass]):
-    """A class keeps its handler."""
+    """The strategy for RuntimeClasses. The handler is immutable."""
 
     allows_create_on_update = True
     update_requires_resource_version = True

@@ -1,4 +1,10 @@
-"""Secret: passwords, keys and certificates for pods."""
+"""The API strategy for Secret: its rules for writes, and how it is printed.
+
+A Secret holds passwords, keys or certificates for pods. The base class in `strategy.py` documents each
+attribute and hook of a strategy.
+
+Syntax checks return an error message, or None if the text is valid.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -13,6 +19,7 @@ from orchestra.objects.validation.config_data import BYTES_MAX, check_immutable,
 from orchestra.objects.validation.violations import FieldErrors, WarningWithoutPath
 from orchestra.pb import core
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "Secret": {
         "": "Confidential data for pods: passwords, keys, certificates.",
@@ -26,11 +33,11 @@ DOCS = {
 _TLS = "kubernetes.io/tls"
 _SSH_KEY = "ssh-privatekey"
 _BASIC_AUTH = "kubernetes.io/basic-auth"
-_ACCOUNT_TOKEN = "kubernetes.io/service-account-token"
-_ACCOUNT = "kubernetes.io/service-account.name"
+_SERVICE_ACCOUNT_TOKEN = "kubernetes.io/service-account-token"
+_SERVICE_ACCOUNT_ANNOTATION = "kubernetes.io/service-account.name"
 _JSON_KEYS = (".dockercfg", ".dockerconfigjson")
 # The keys that a type requires; basic-auth requires one of the two.
-_KEYS_OF_TYPE: Mapping[str, tuple[str, ...]] = {
+_REQUIRED_KEYS: Mapping[str, tuple[str, ...]] = {
     _TLS: ("tls.crt", "tls.key"),
     "kubernetes.io/dockercfg": (".dockercfg",),
     "kubernetes.io/dockerconfigjson": (".dockerconfigjson",),
@@ -40,7 +47,7 @@ _KEYS_OF_TYPE: Mapping[str, tuple[str, ...]] = {
 
 
 class SecretStrategy(Strategy[core.Secret]):
-    """Tables, descriptions and errors never contain a value.
+    """The strategy for Secrets. Tables, descriptions and error messages never contain a secret value.
 
     Source: Kubernetes' ValidateSecret and ValidateSecretUpdate.
     """
@@ -57,7 +64,7 @@ class SecretStrategy(Strategy[core.Secret]):
         check_keys(errors, "data", obj.data)
         if sum(map(len, obj.data.values())) > BYTES_MAX:
             errors.too_long("data", BYTES_MAX)
-        _keys_of_type(errors, obj)
+        _validate_required_keys(errors, obj)
 
     def validate_update(self, errors: FieldErrors, new: core.Secret, old: core.Secret) -> None:
         if new.type != old.type:
@@ -69,12 +76,13 @@ class SecretStrategy(Strategy[core.Secret]):
             return
         from orchestra.objects.validation.tls_key_pairs import key_pair_problem
 
-        # The command line asks before stringData is moved.
+        # Look in stringData too: the command line computes warnings before defaulting has moved it to `data`.
         chain, key = (
             obj.stringData[name].encode() if name in obj.stringData else obj.data.get(name, b"")
-            for name in _KEYS_OF_TYPE[_TLS]
+            for name in _REQUIRED_KEYS[_TLS]
         )
         if problem := key_pair_problem(chain, key):
+            # The message has Go's wording, which reveals whether the certificate or the key is at fault.
             is_certificate = "certificate input" in problem or problem.startswith("x509")
             yield WarningWithoutPath("data[tls.crt]" if is_certificate else "data[tls.key]", problem)
 
@@ -91,27 +99,29 @@ class SecretStrategy(Strategy[core.Secret]):
 
 
 def fold_string_data(secret: core.Secret) -> None:
-    """Moves the values written as plain text to `data`."""
+    """Moves the values of `stringData` to `data`."""
     for key, value in secret.stringData.items():
         secret.data[key] = value.encode()
     secret.ClearField("stringData")
 
 
-def _keys_of_type(errors: FieldErrors, secret: core.Secret) -> None:
-    needed = _KEYS_OF_TYPE.get(secret.type, ())
+def _validate_required_keys(errors: FieldErrors, secret: core.Secret) -> None:
+    needed = _REQUIRED_KEYS.get(secret.type, ())
     if secret.type == _BASIC_AUTH and any(key in secret.data for key in needed):
         needed = ()
     for key in needed:
         value = secret.data.get(key)
         if value is None or (key == _SSH_KEY and not value):
             errors.required(f"data[{key}]")
-        elif key in _JSON_KEYS and not _is_json(value):
+        elif key in _JSON_KEYS and not _is_json_object_or_null(value):
             errors.invalid(f"data[{key}]", "<secret contents redacted>", "must be a JSON object")
-    if secret.type == _ACCOUNT_TOKEN and not secret.metadata.annotations.get(_ACCOUNT):
-        errors.required(f"metadata.annotations[{_ACCOUNT}]")
+    if secret.type == _SERVICE_ACCOUNT_TOKEN and not secret.metadata.annotations.get(
+        _SERVICE_ACCOUNT_ANNOTATION
+    ):
+        errors.required(f"metadata.annotations[{_SERVICE_ACCOUNT_ANNOTATION}]")
 
 
-def _is_json(value: bytes) -> bool:
+def _is_json_object_or_null(value: bytes) -> bool:
     try:
         return isinstance(large_json.loads(value), dict | None)
     except (ValueError, RecursionError):

@@ -1,4 +1,8 @@
-"""Service: one stable address for a changing set of pods."""
+"""The API strategy for Service: its rules for writes, and how it is printed.
+
+A Service is one stable address for a changing set of pods. The base class in `strategy.py` documents each
+attribute and hook of a strategy.
+"""
 
 from collections.abc import Iterable, Iterator, Sequence
 
@@ -11,7 +15,7 @@ from orchestra.objects.kinds import ENDPOINT_SLICE
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.labels import labels_text
-from orchestra.objects.strategies.endpoint_slice import first_few
+from orchestra.objects.strategies.endpoint_slice import truncated_list_text
 from orchestra.objects.strategies.strategy import RelatedQuery, Strategy
 from orchestra.objects.validation.addresses import ip_warnings
 from orchestra.objects.validation.service_addresses import (
@@ -31,6 +35,7 @@ from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.workloads.scale_to_zero import are_connections_held
 from orchestra.pb import core, discovery
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "Service": {
         "": "A stable address for a changing set of pods. Connections are balanced over the ready ones.",
@@ -41,19 +46,22 @@ DOCS = {
         "": "The pods and ports of the service.",
         "allocateLoadBalancerNodePorts": "Whether a LoadBalancer service also gets node ports. Default true.",
         "clusterIP": "The service's address inside the cluster, or None for a headless service, whose DNS "
-        "name leads to its pods. Default: a free address of the service range.",
+        "name resolves to its pods. Default: a free address of the service range.",
         "clusterIPs": "The service's address in each of its IP families. The first is clusterIP.",
         "externalIPs": "Additional addresses of the service.",
         "externalName": "The DNS name that a service of type ExternalName is an alias for.",
         "externalTrafficPolicy": "Cluster routes external traffic to pods of all nodes, Local only to pods "
         "of the receiving node.",
         "healthCheckNodePort": "For type LoadBalancer with externalTrafficPolicy Local: the port on which a "
-        "node says whether it has ready pods. Default: a free one.",
-        "internalTrafficPolicy": "The same for traffic from inside the cluster.",
-        "ipFamilies": "IPv4, IPv6 or both. Default: as ipFamilyPolicy says, the cluster's primary one first.",
+        "node reports whether it has ready pods. Default: a free port.",
+        "internalTrafficPolicy": "Like externalTrafficPolicy, for traffic from inside the cluster.",
+        "ipFamilies": "IPv4, IPv6 or both. The default depends on ipFamilyPolicy, and begins with the "
+        "cluster's primary family.",
         "ipFamilyPolicy": "SingleStack (the default), PreferDualStack or RequireDualStack.",
-        "loadBalancerClass": "Leaves a LoadBalancer service to another program: it gets no pool address.",
-        "loadBalancerIP": "The address that a LoadBalancer service wants of the cluster's pool.",
+        "loadBalancerClass": "Assigns a LoadBalancer service to another controller. Orchestra then allocates "
+        "no address from its load balancer pool.",
+        "loadBalancerIP": "The address that a LoadBalancer service requests from the cluster's load balancer "
+        "pool.",
         "ports": "The service's ports.",
         "publishNotReadyAddresses": "Also publish pods that are not ready.",
         "selector": "The labels of the service's pods. Without it, no controller creates EndpointSlices.",
@@ -65,7 +73,7 @@ DOCS = {
         "": "A port of a service.",
         "appProtocol": "The application protocol.",
         "name": "The port's name. Required if the service has several ports.",
-        "nodePort": "The port on every node, for type NodePort. Default: a free one.",
+        "nodePort": "The port on every node, for type NodePort. Default: a free port.",
         "port": "The port that clients use.",
         "protocol": "TCP (the default), UDP or SCTP.",
         "targetPort": "The pods' port: a number, or the name of a container's port. Default: port.",
@@ -75,7 +83,11 @@ _AFFINITY_SECONDS_DEFAULT = 10_800
 
 
 class ServiceStrategy(Strategy[core.Service]):
-    """The store's writer allocates addresses and node ports. An update that leaves them out keeps them."""
+    """The strategy for Services.
+
+    Cluster IPs and node ports are allocated later in the write, by `orchestra.store.objects.allocators`. An
+    update that omits them keeps the allocated values.
+    """
 
     allows_create_on_update = True
     name_syntax = "dns_1035_label"
@@ -108,7 +120,7 @@ class ServiceStrategy(Strategy[core.Service]):
         normalize_addresses(obj.spec)
 
     def prepare_update(self, new: core.Service, old: core.Service, now_ns: int) -> None:
-        """Keeps the allocated values that an update leaves out, and drops those that its type cannot have.
+        """Keeps the allocated values that an update omits, and drops those that the new type cannot have.
 
         Source: Kubernetes' patchAllocatedValues and dropTypeDependentFields.
         """
@@ -125,7 +137,9 @@ class ServiceStrategy(Strategy[core.Service]):
         self, errors: FieldErrors, obj: core.Service, old: core.Service | None
     ) -> None:
         errors.not_empty_if_set("spec", obj.spec, "internalTrafficPolicy")
-        for field in ("ipFamilies", "ipFamilyPolicy") if obj.spec.type == "ExternalName" else ():
+        if obj.spec.type != "ExternalName":
+            return
+        for field in ("ipFamilies", "ipFamilyPolicy"):
             value = getattr(obj.spec, field)
             if value and (old is None or value != getattr(old.spec, field)):
                 errors.forbidden(f"spec.{field}", "may not be set for ExternalName services")
@@ -142,8 +156,8 @@ class ServiceStrategy(Strategy[core.Service]):
             and old.spec.healthCheckNodePort not in (0, port)
         ):
             errors.forbidden("spec.healthCheckNodePort", "field is immutable")
-        both = new.spec.type == old.spec.type == "LoadBalancer"
-        if both and new.spec.loadBalancerClass != old.spec.loadBalancerClass:
+        stays_load_balancer = new.spec.type == old.spec.type == "LoadBalancer"
+        if stays_load_balancer and new.spec.loadBalancerClass != old.spec.loadBalancerClass:
             errors.immutable("spec.loadBalancerClass", new.spec.loadBalancerClass)
 
     def validate_status_update(self, errors: FieldErrors, new: core.Service, old: core.Service) -> None:
@@ -219,36 +233,38 @@ class ServiceStrategy(Strategy[core.Service]):
 
 
 def allocates_node_ports(spec: core.ServiceSpec) -> bool:
-    """Whether each port that names no node port gets one."""
+    """Whether a node port is allocated for each port that does not specify one."""
     if spec.type == "LoadBalancer" and spec.HasField("allocateLoadBalancerNodePorts"):
         return spec.allocateLoadBalancerNodePorts
     return spec.type in NODE_PORT_TYPES
 
 
 def _keep_load_balancer(new: core.Service, old: core.Service) -> None:
+    """Keeps healthCheckNodePort while it is needed, and clears the fields of a former LoadBalancer."""
     spec = new.spec
     if has_health_check(old.spec) and spec.healthCheckNodePort in (0, old.spec.healthCheckNodePort):
         copy_field("healthCheckNodePort", spec, old.spec)
         if not has_health_check(spec):
             spec.ClearField("healthCheckNodePort")
-    if old.spec.type == "LoadBalancer" != spec.type:
+    if old.spec.type == "LoadBalancer" and spec.type != "LoadBalancer":
         spec.ClearField("allocateLoadBalancerNodePorts")
         spec.ClearField("loadBalancerClass")
         new.status.ClearField("loadBalancer")
 
 
 def _keep_node_ports(new: core.ServiceSpec, old: core.ServiceSpec) -> None:
-    had = old.type in NODE_PORT_TYPES
-    wants = new.type in NODE_PORT_TYPES
-    given = {port.nodePort for port in new.ports if port.nodePort}
-    before = {port.name: port.nodePort for port in old.ports if port.nodePort}
-    # Without allocation, leaving a node port out is the way to give it back.
-    if had and wants:
+    """Keeps the node ports that an update omits, and clears them if the new type has no node ports."""
+    had_node_ports = old.type in NODE_PORT_TYPES
+    has_node_ports = new.type in NODE_PORT_TYPES
+    requested = {port.nodePort for port in new.ports if port.nodePort}
+    old_by_name = {port.name: port.nodePort for port in old.ports if port.nodePort}
+    if had_node_ports and has_node_ports:
         for port in new.ports:
-            kept = before.get(port.name, 0)
-            if not port.nodePort and kept and kept not in given and allocates_node_ports(new):
-                port.nodePort = kept
-    elif had and given <= set(before.values()):
+            old_port = old_by_name.get(port.name, 0)
+            # With allocateLoadBalancerNodePorts false, omitting a node port releases it.
+            if not port.nodePort and old_port and old_port not in requested and allocates_node_ports(new):
+                port.nodePort = old_port
+    elif had_node_ports and requested <= set(old_by_name.values()):
         for port in new.ports:
             port.ClearField("nodePort")
     if is_external(old) and not is_external(new) and new.externalTrafficPolicy == old.externalTrafficPolicy:
@@ -267,7 +283,7 @@ def _external_addresses(service: core.Service) -> str:
 
 
 def _ports_text(ports: Sequence[core.ServicePort]) -> str:
-    """`80/TCP,443:30443/TCP`: the port, and the node port if there is one."""
+    """Formats ports as `80/TCP,443:30443/TCP`: each port, followed by its node port if it has one."""
     texts = (
         f"{port.port}{f':{port.nodePort}' if port.nodePort else ''}/{port.protocol or 'TCP'}"
         for port in ports
@@ -276,18 +292,21 @@ def _ports_text(ports: Sequence[core.ServicePort]) -> str:
 
 
 def endpoints_text(slices: Sequence[discovery.EndpointSlice], port_name: str) -> str:
-    """The first few ready addresses behind a port."""
+    """Formats the first few ready addresses behind the Service's port with this name."""
     addresses = [
         host_port(address, port.port)
-        for part in slices
-        for port in part.ports
+        for endpoint_slice in slices
+        for port in endpoint_slice.ports
         if port.name == port_name
-        for endpoint in part.endpoints
+        for endpoint in endpoint_slice.endpoints
         if not endpoint.conditions.HasField("ready") or endpoint.conditions.ready
         for address in endpoint.addresses
     ]
+    # Orchestra's scale-to-zero feature holds new connections until the workload has a ready pod again.
     return (
-        "<asleep or waking: connections are held>" if are_connections_held(slices) else first_few(addresses)
+        "<asleep or waking: connections are held>"
+        if are_connections_held(slices)
+        else truncated_list_text(addresses)
     )
 
 

@@ -1,4 +1,8 @@
-"""ServiceAccount: the user that a pod's programs are to the API."""
+"""The API strategy for ServiceAccount: its rules for writes, and how it is printed.
+
+A ServiceAccount is the identity with which a pod's processes call the API. The base class in `strategy.py`
+documents each attribute and hook of a strategy.
+"""
 
 from collections.abc import Iterator
 
@@ -7,18 +11,23 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.pb import core
 
 _ENFORCE_MOUNTABLE = "kubernetes.io/enforce-mountable-secrets"
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "ServiceAccount": {
-        "": "The user of pods that name it in spec.serviceAccountName. RoleBindings give it rights.",
-        "automountServiceAccountToken": "Whether its pods get a token, unless they decide that themselves.",
-        "imagePullSecrets": "Secrets for image registries. Its new pods get them if they name none.",
-        "secrets": "Secrets that its pods may use. Stored, and not enforced.",
+        "": "The API identity of the pods that name it in spec.serviceAccountName. RoleBindings grant it "
+        "permissions.",
+        "automountServiceAccountToken": "Whether its pods get a token, unless a pod sets this field itself.",
+        "imagePullSecrets": "Secrets for image registries. New pods get them if they list none themselves.",
+        "secrets": "Secrets that its pods may use. The list is stored, but not enforced.",
     },
 }
 
 
 class ServiceAccountStrategy(Strategy[core.ServiceAccount]):
-    """Its tokens are not stored: they name its uid, and end with it."""
+    """The strategy for ServiceAccounts.
+
+    Tokens are not stored. They contain the account's uid, so they become invalid when the account is deleted.
+    """
 
     wide_columns = ("SECRETS",)
     docs = DOCS

@@ -1,4 +1,8 @@
-"""ServiceCIDR: a range that Services get their cluster IPs from."""
+"""The API strategy for ServiceCIDR: its rules for writes, and how it is printed.
+
+A ServiceCIDR is an address range from which Services get their cluster IPs. The base class in `strategy.py`
+documents each attribute and hook of a strategy.
+"""
 
 from collections.abc import Callable
 
@@ -9,18 +13,24 @@ from orchestra.objects.times import time_from_ns
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import networking
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "ServiceCIDR": {
-        "": "A range that services get their cluster IPs from. The one named kubernetes also has the pod "
-        "range, the DNS domain and the load balancer pool, in annotations.",
+        "": "An address range from which services get their cluster IPs. The default ServiceCIDR, named "
+        "kubernetes, also holds the pod range, the DNS domain and the load balancer pool in its annotations.",
         "spec": "The range.",
         "status": "Whether the range is in use.",
     },
     "ServiceCIDRSpec": {"": "The range.", "cidrs": "One range, or an IPv4 and an IPv6 range."},
 }
+# The default ServiceCIDR, whose name is `ranges.KUBERNETES`, holds the cluster's other network settings in
+# these annotations. Each has a parser that raises ValueError. POOL is the address pool for LoadBalancer
+# Services.
 _ANNOTATIONS: dict[str, Callable[[str], object]] = {
     ranges.POD_CIDRS: lambda text: ranges.parse_pod_cidrs(ranges.split(text)),
-    ranges.POD_CIDR_LIMITS: lambda text: ranges.split(text) and ranges.parse_pod_cidrs(ranges.split(text)),
+    ranges.POD_CIDR_LIMITS: lambda text: (
+        ranges.parse_pod_cidrs(ranges.split(text)) if ranges.split(text) else None
+    ),
     ranges.DOMAIN: ranges.parse_domain,
     ranges.POOL: ranges.parse_pool,
     ranges.FORMER_POOL: ranges.parse_pool,
@@ -28,7 +38,11 @@ _ANNOTATIONS: dict[str, Callable[[str], object]] = {
 
 
 class ServiceCIDRStrategy(Strategy[networking.ServiceCIDR]):
-    """The rules of ServiceCIDRs. Only the default one may change its ranges, since it cannot be deleted."""
+    """The strategy for ServiceCIDRs.
+
+    Existing ranges are immutable, except in the default ServiceCIDR, because that one cannot be deleted and
+    recreated.
+    """
 
     metadata_writable_via_status = ()
     has_generation = False
@@ -45,6 +59,10 @@ class ServiceCIDRStrategy(Strategy[networking.ServiceCIDR]):
         )
 
     def prepare_update(self, new: networking.ServiceCIDR, old: networking.ServiceCIDR, now_ns: int) -> None:
+        """Keeps the default ServiceCIDR's pod ranges and DNS domain, and records a replaced pool.
+
+        FORMER_POOL identifies the addresses that Services still hold from an earlier load balancer pool.
+        """
         for key in (ranges.POD_CIDRS, ranges.DOMAIN):
             if old.metadata.name == ranges.KUBERNETES and key not in new.metadata.annotations:
                 new.metadata.annotations[key] = old.metadata.annotations.get(key, "")

@@ -1,4 +1,10 @@
-"""StatefulSet: numbered pods that keep their names and their volumes."""
+"""The API strategy for StatefulSet: its rules for writes, and how it is printed.
+
+A StatefulSet runs numbered pods that keep their names and their volumes. The base class in `strategy.py`
+documents each attribute and hook of a strategy.
+
+`errors.with_kubernetes_*` records the field path or reason that Kubernetes reports, where ours differs.
+"""
 
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
@@ -20,9 +26,11 @@ from orchestra.pb import apps, storage
 if TYPE_CHECKING:
     from orchestra.pb import core
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "StatefulSet": {
-        "": "Runs numbered pods that keep their names and their volumes. No number runs twice at a time.",
+        "": "Runs numbered pods that keep their names and their volumes. At most one pod with each number "
+        "runs at a time.",
         "spec": "The pods, their claims, and the order of changes.",
         "status": "The pods that exist, and their revisions.",
     },
@@ -39,14 +47,15 @@ DOCS = {
         "serviceName": "The headless Service that gives each pod the name POD.SERVICE. It cannot change.",
         "template": "The template of the pods. Changing it starts a rollout.",
         "updateStrategy": "How new pods replace old ones.",
-        "volumeClaimTemplates": "Each pod gets a claim of each, as a volume with the template's name. They "
-        "cannot change.",
+        "volumeClaimTemplates": "Each pod gets one claim from each template, as a volume with the template's "
+        "name. The templates cannot change.",
     },
     "StatefulSetOrdinals": {"": "How the pods are numbered.", "start": "The first pod's number. Default 0."},
     "StatefulSetPersistentVolumeClaimRetentionPolicy": {
         "": "Whether claims outlive their pods.",
-        "whenDeleted": "Retain (the default) or Delete: the claims of a set that is deleted.",
-        "whenScaled": "Retain (the default) or Delete: the claims of pods that scaling removes.",
+        "whenDeleted": "What happens to the claims when the set is deleted: Retain (the default) or Delete.",
+        "whenScaled": "What happens to the claims of pods that scaling removes: Retain (the default) or "
+        "Delete.",
     },
     "StatefulSetUpdateStrategy": {
         "": "How new pods replace old ones.",
@@ -56,33 +65,33 @@ DOCS = {
     },
     "RollingUpdateStatefulSetStrategy": {
         "": "The limits of a rolling update.",
-        "maxUnavailable": "How many pods may be unavailable: a number, or a percentage, rounded down to no "
-        "less than 1. Default 1.",
-        "partition": "So many pods, from the first on, keep the old template. Default 0.",
+        "maxUnavailable": "How many pods may be unavailable: a number, or a percentage that is rounded down, "
+        "but is at least 1. Default 1.",
+        "partition": "This many pods, counted from the first, keep the old template. Default 0.",
     },
     "StatefulSetStatus": {
         "": "The pods that exist, and their revisions.",
         "availableReplicas": "Pods that have been ready for minReadySeconds.",
         "conditions": "ReplicaFailure, if pods cannot be created or deleted.",
-        "currentReplicas": "Pods of currentRevision.",
+        "currentReplicas": "Pods that use currentRevision.",
         "currentRevision": "The ControllerRevision of the last complete rollout.",
         "observedGeneration": "The latest generation that the controller has processed.",
         "readyReplicas": "Ready pods.",
         "replicas": "Existing pods, terminating ones included.",
-        "updateRevision": "The ControllerRevision of the template.",
-        "updatedReplicas": "Pods of updateRevision.",
+        "updateRevision": "The ControllerRevision of the current template.",
+        "updatedReplicas": "Pods that use updateRevision.",
     },
 }
-_ONLY = (
+_FORBIDDEN_UPDATE_MESSAGE = (
     "updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', 'updateStrategy', "
     "'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds' are forbidden"
 )
-# A pod's label holds the name of its revision, which is 11 characters longer than the set's.
+# A pod's revision label holds the set's name plus up to 11 characters, and a label value has at most 63.
 _NAME_LENGTH_MAX = 52
 
 
 class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
-    """Rules of StatefulSets."""
+    """The strategy for StatefulSets."""
 
     name_syntax = "dns_label"
     columns = ("NAME", "READY", "AGE")
@@ -108,7 +117,8 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
         set_pod_spec_defaults(spec.template.spec)
 
     def prepare_update(self, new: apps.StatefulSet, old: apps.StatefulSet, now_ns: int) -> None:
-        # A patch of the type alone leaves the defaults of the old type behind.
+        # A patch that only changes the type to OnDelete leaves the old rollingUpdate behind, which would be
+        # invalid.
         update = new.spec.updateStrategy
         if update.type == "OnDelete" and update.rollingUpdate == old.spec.updateStrategy.rollingUpdate:
             update.ClearField("rollingUpdate")
@@ -130,7 +140,7 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
         for field in ("selector", "serviceName", "podManagementPolicy"):
             if getattr(new.spec, field) != getattr(old.spec, field):
                 errors.with_kubernetes_path(f"spec.{field}", "spec").forbidden(
-                    f"spec.{field}", f"field is immutable: {_ONLY}"
+                    f"spec.{field}", f"field is immutable: {_FORBIDDEN_UPDATE_MESSAGE}"
                 )
         # The templates are compared as JSON, where equal quantities such as 1024Mi and 1Gi are spelt alike.
         if list(map(to_json, new.spec.volumeClaimTemplates)) != list(
@@ -139,7 +149,7 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
             errors.with_kubernetes_path("spec.volumeClaimTemplates", "spec").forbidden(
                 "spec.volumeClaimTemplates",
                 "field is immutable: change the claims themselves, or delete the set with --cascade=orphan "
-                f"and create it again; {_ONLY}",
+                f"and create it again; {_FORBIDDEN_UPDATE_MESSAGE}",
             )
 
     def validate_status_update(
@@ -159,7 +169,7 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
     def update_warnings(self, new: apps.StatefulSet, old: apps.StatefulSet) -> Iterator[Violation]:
         if new.spec != old.spec:
             yield from super().warnings(new)
-        # Kubernetes spells the path differently at an update.
+        # In an update, Kubernetes reports this warning at a different path, with a capital S.
         yield from self._claim_and_history_warnings(new, "Spec.resources")
 
     def _claim_and_history_warnings(self, obj: apps.StatefulSet, resources_path: str) -> Iterator[Violation]:
@@ -194,6 +204,7 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
         out.labels("Labels", obj.metadata.labels)
         out.annotations(obj.metadata.annotations)
         out.field("Replicas", f"{spec.replicas} desired | {obj.status.replicas} total")
+        # A workload that uses Orchestra's scale-to-zero feature shows whether it is scaled down.
         if state := sleep_text(obj):
             out.field("State", state)
         out.field("Update Strategy", update.type)

@@ -1,4 +1,12 @@
-"""StorageClass: a way to make volumes. Claims name it."""
+"""The API strategy for StorageClass: its rules for writes, and how it is printed.
+
+A StorageClass describes how volumes are provisioned. PersistentVolumeClaims select one by name. The base
+class in `strategy.py` documents each attribute and hook of a strategy.
+
+A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes just get
+a warning, because Orchestra 0.4.0 accepted such objects. Syntax checks return an error message, or None if
+the text is valid.
+"""
 
 from collections.abc import Iterator, Sequence
 
@@ -20,6 +28,7 @@ from orchestra.objects.volumes import (
 )
 from orchestra.pb import storage
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "StorageClass": {
         "": "A way to provision volumes, which claims select by name.",
@@ -38,7 +47,7 @@ _BINDING_MODES = ("Immediate", "WaitForFirstConsumer")
 
 
 class StorageClassStrategy(Strategy[storage.StorageClass]):
-    """A class keeps what volumes have been made with."""
+    """The strategy for StorageClasses. The settings with which volumes were provisioned are immutable."""
 
     columns = ("NAME", "PROVISIONER", "RECLAIMPOLICY", "VOLUMEBINDINGMODE", "ALLOWVOLUMEEXPANSION", "AGE")
     docs = DOCS
@@ -57,9 +66,12 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
 
         errors.check_required("provisioner", obj.provisioner, lambda text: names.qualified_name(text.lower()))
         validate_parameters(errors, obj.parameters)
+        # PROVISIONER is Orchestra's built-in provisioner. The parameter is the directory for its volumes on
+        # the nodes.
         folder = obj.parameters.get(FOLDER_PARAMETER, "/")
         if obj.provisioner == PROVISIONER and (not folder.startswith("/") or ".." in folder.split("/")):
             errors.invalid(f"parameters[{FOLDER_PARAMETER}]", folder, "must be an absolute path without '..'")
+        # This annotation selects how the size of a claim is checked against the free space on a node's disk.
         errors.one_of(f"metadata.annotations[{SPACE}]", space_rule(obj), SPACE_RULES, optional=False)
         errors.one_of("reclaimPolicy", obj.reclaimPolicy, ("Delete", "Retain"))
         errors.one_of("volumeBindingMode", obj.volumeBindingMode, _BINDING_MODES, optional=False)
@@ -108,23 +120,23 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
 
 
 def _validate_topologies(errors: FieldErrors, obj: storage.StorageClass) -> None:
-    # Kubernetes takes an empty term for a repeated one.
+    # The terms seen so far, in a form that ignores order. Kubernetes reports an empty term as a duplicate.
     terms: set[frozenset[object]] = {frozenset()}
     for index, term in enumerate(obj.allowedTopologies):
-        at = f"allowedTopologies[{index}].matchLabelExpressions"
+        term_path = f"allowedTopologies[{index}].matchLabelExpressions"
         keys = set[str]()
         for number, expression in enumerate(term.matchLabelExpressions):
-            path = f"{at}[{number}]"
+            path = f"{term_path}[{number}]"
             values = set[str]()
             errors.check(f"{path}.key", expression.key, names.qualified_name)
             errors.require_fields(path, expression, "values")
             errors.lenient.unique(f"{path}.key", expression.key, keys)
-            for place, value in enumerate(expression.values):
-                errors.lenient.unique(f"{path}.values[{place}]", value, values)
-        meaning = frozenset((each.key, frozenset(each.values)) for each in term.matchLabelExpressions)
-        if meaning in terms:
-            errors.lenient.duplicate(at, term)
-        terms.add(meaning)
+            for value_index, value in enumerate(expression.values):
+                errors.lenient.unique(f"{path}.values[{value_index}]", value, values)
+        canonical_term = frozenset((each.key, frozenset(each.values)) for each in term.matchLabelExpressions)
+        if canonical_term in terms:
+            errors.lenient.duplicate(term_path, term)
+        terms.add(canonical_term)
 
 
 STRATEGY = StorageClassStrategy()

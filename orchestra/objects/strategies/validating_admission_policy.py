@@ -1,4 +1,10 @@
-"""ValidatingAdmissionPolicy: rules in CEL that writes have to meet."""
+"""The API strategy for ValidatingAdmissionPolicy: its rules for writes, and how it is printed.
+
+A ValidatingAdmissionPolicy holds CEL rules that API writes must satisfy. The base class in `strategy.py`
+documents each attribute and hook of a strategy.
+
+Syntax checks return an error message, or None if the text is valid.
+"""
 
 import re
 
@@ -21,7 +27,7 @@ Policy = admission.ValidatingAdmissionPolicy
 _AUDIT_ANNOTATIONS_MAX = 20
 _AUDIT_VALUE_BYTES_MAX = 5 * 1024
 _REASONS = ("Forbidden", "Invalid", "RequestEntityTooLarge")
-_CEL_WORDS = [
+_CEL_RESERVED_WORDS = [
     "true",
     "false",
     "null",
@@ -47,7 +53,7 @@ _CEL_WORDS = [
 
 
 class PolicyStrategy(Strategy[Policy]):
-    """The rules of policies."""
+    """The strategy for ValidatingAdmissionPolicies."""
 
     update_requires_resource_version = True
     metadata_writable_via_status = ()
@@ -63,7 +69,9 @@ class PolicyStrategy(Strategy[Policy]):
         spec = obj.spec
         errors.one_of_if_set("spec", spec, "failurePolicy", webhooks.FAILURE_POLICIES)
         if spec.HasField("paramKind"):
-            errors.check_required("spec.paramKind.apiVersion", spec.paramKind.apiVersion, _api_version)
+            errors.check_required(
+                "spec.paramKind.apiVersion", spec.paramKind.apiVersion, _api_version_problem
+            )
             errors.check_required("spec.paramKind.kind", spec.paramKind.kind, kind_name_problem)
         if check_not_empty(errors, "spec.matchConstraints", spec.HasField("matchConstraints")):
             webhooks.validate_match_resources(errors, spec.matchConstraints, "spec.matchConstraints")
@@ -72,7 +80,7 @@ class PolicyStrategy(Strategy[Policy]):
             )
         webhooks.validate_match_conditions(errors, spec.matchConditions, "spec.matchConditions")
         for path, variable in with_paths("spec.variables", spec.variables):
-            errors.check_required(f"{path}.name", variable.name, _identifier, "name is not specified")
+            errors.check_required(f"{path}.name", variable.name, _identifier_problem, "name is not specified")
             check_not_empty(
                 errors, f"{path}.expression", variable.expression.strip(), "expression is not specified"
             )
@@ -80,8 +88,8 @@ class PolicyStrategy(Strategy[Policy]):
             detail = "validations or auditAnnotations must contain at least one item"
             check_not_empty(errors, f"spec.{field}", spec.validations or spec.auditAnnotations, detail)
         for path, validation in with_paths("spec.validations", spec.validations):
-            _validation(errors, validation, path)
-        _audit_annotations(errors, obj)
+            _validate_validation(errors, validation, path)
+        _validate_audit_annotations(errors, obj)
         webhooks.validate_expressions(errors, obj)
 
     def validate_status_update(self, errors: FieldErrors, new: Policy, old: Policy) -> None:
@@ -97,17 +105,17 @@ class PolicyStrategy(Strategy[Policy]):
         return [obj.metadata.name, str(len(obj.spec.validations)), parameters, age(obj.metadata, now_ns)]
 
 
-def _api_version(text: str) -> str | None:
+def _api_version_problem(text: str) -> str | None:
     group, _, version = text.rpartition("/")
     return (names.dns_subdomain(group) if group else None) or names.dns_1035_label(version)
 
 
-def _identifier(text: str) -> str | None:
-    is_valid = re.fullmatch("[_a-zA-Z][_a-zA-Z0-9]*", text) and text not in _CEL_WORDS
+def _identifier_problem(text: str) -> str | None:
+    is_valid = re.fullmatch("[_a-zA-Z][_a-zA-Z0-9]*", text) and text not in _CEL_RESERVED_WORDS
     return None if is_valid else "must be a valid CEL identifier"
 
 
-def _validation(errors: FieldErrors, validation: admission.Validation, path: str) -> None:
+def _validate_validation(errors: FieldErrors, validation: admission.Validation, path: str) -> None:
     check_not_empty(
         errors, f"{path}.expression", validation.expression.strip(), "expression is not specified"
     )
@@ -119,7 +127,7 @@ def _validation(errors: FieldErrors, validation: admission.Validation, path: str
     errors.one_of_if_set(path, validation, "reason", _REASONS)
 
 
-def _audit_annotations(errors: FieldErrors, policy: Policy) -> None:
+def _validate_audit_annotations(errors: FieldErrors, policy: Policy) -> None:
     annotations = policy.spec.auditAnnotations
     if len(annotations) > _AUDIT_ANNOTATIONS_MAX:
         errors.too_many("spec.auditAnnotations", len(annotations), _AUDIT_ANNOTATIONS_MAX)

@@ -1,4 +1,8 @@
-"""ValidatingAdmissionPolicyBinding: puts a policy into force, with parameters, for some writes."""
+"""The API strategy for ValidatingAdmissionPolicyBinding: its rules for writes, and how it is printed.
+
+A ValidatingAdmissionPolicyBinding activates a policy for a set of requests, and supplies its parameters. The
+base class in `strategy.py` documents each attribute and hook of a strategy.
+"""
 
 from orchestra.objects import names
 from orchestra.objects.docs.admission import ADMISSION_DOCS
@@ -19,7 +23,7 @@ Binding = admission.ValidatingAdmissionPolicyBinding
 
 
 class PolicyBindingStrategy(Strategy[Binding]):
-    """The rules of policies' bindings."""
+    """The strategy for ValidatingAdmissionPolicyBindings."""
 
     update_requires_resource_version = True
     columns = ("NAME", "POLICYNAME", "PARAMREF", "AGE")
@@ -33,14 +37,14 @@ class PolicyBindingStrategy(Strategy[Binding]):
         spec = obj.spec
         errors.check_required("spec.policyName", spec.policyName, names.dns_subdomain)
         if spec.HasField("paramRef"):
-            _parameters(errors, spec.paramRef, "spec.paramRef")
+            _validate_param_ref(errors, spec.paramRef, "spec.paramRef")
         webhooks.validate_match_resources(errors, spec.matchResources, "spec.matchResources")
         path = "spec.validationActions"
         actions = set[str]()
         check_not_empty(errors, path, spec.validationActions, "at least one validation action is required")
-        for at, action in with_paths(path, spec.validationActions):
-            check_supported(errors, at, action, ("Audit", "Deny", "Warn"))
-            errors.unique(at, action, actions)
+        for action_path, action in with_paths(path, spec.validationActions):
+            check_supported(errors, action_path, action, ("Audit", "Deny", "Warn"))
+            errors.unique(action_path, action, actions)
         if {"Deny", "Warn"} <= actions:
             errors.invalid(path, list(spec.validationActions), "must not contain both Deny and Warn")
 
@@ -52,15 +56,15 @@ class PolicyBindingStrategy(Strategy[Binding]):
         return [obj.metadata.name, obj.spec.policyName, parameters, age(obj.metadata, now_ns)]
 
 
-def _parameters(errors: FieldErrors, reference: admission.ParamRef, path: str) -> None:
-    selects = reference.HasField("selector")
+def _validate_param_ref(errors: FieldErrors, reference: admission.ParamRef, path: str) -> None:
+    has_selector = reference.HasField("selector")
     if reference.name:
         errors.check(f"{path}.name", reference.name, names.path_segment)
     validate_label_selector(errors, reference.selector, f"{path}.selector")
-    if reference.name and selects:
+    if reference.name and has_selector:
         for field in ("name", "selector"):
             errors.forbidden(f"{path}.{field}", "name and selector are mutually exclusive")
-    check_not_empty(errors, path, reference.name or selects, "one of name or selector must be specified")
+    check_not_empty(errors, path, reference.name or has_selector, "one of name or selector must be specified")
     errors.one_of(
         f"{path}.parameterNotFoundAction",
         reference.parameterNotFoundAction,

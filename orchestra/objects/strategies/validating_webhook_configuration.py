@@ -1,4 +1,8 @@
-"""ValidatingWebhookConfiguration: servers that are asked whether a write is allowed."""
+"""The API strategy for ValidatingWebhookConfiguration: its rules for writes, and how it is printed.
+
+A ValidatingWebhookConfiguration lists admission webhooks that decide whether a write is allowed. The base
+class in `strategy.py` documents each attribute and hook of a strategy.
+"""
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, TypeVar

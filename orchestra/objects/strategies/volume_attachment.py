@@ -1,6 +1,8 @@
-"""VolumeAttachment: asks a CSI driver to attach a volume to a node."""
+"""The API strategy for VolumeAttachment: its rules for writes, and how it is printed.
 
-from typing import Any
+A VolumeAttachment asks a CSI driver to attach a volume to a node. The base class in `strategy.py` documents
+each attribute and hook of a strategy.
+"""
 
 from orchestra.objects import names
 from orchestra.objects.docs.csi import CSI_DOCS
@@ -14,13 +16,13 @@ _METADATA_BYTES_MAX = 256 * 1024
 _MESSAGE_BYTES_MAX = 1024
 
 
-class AttachmentStrategy(Strategy[storage.VolumeAttachment]):
-    """The spec cannot change."""
+class VolumeAttachmentStrategy(Strategy[storage.VolumeAttachment]):
+    """The strategy for VolumeAttachments. The spec is immutable."""
 
     update_requires_resource_version = True
     metadata_writable_via_status = ()
     has_generation = False
-    no_effect_warning = "Orchestra stores VolumeAttachments, and attaches no volume by them"
+    no_effect_warning = "Orchestra stores VolumeAttachments, but does not attach any volumes"
     columns = ("NAME", "ATTACHER", "PV", "NODE", "ATTACHED", "AGE")
     docs = CSI_DOCS
 
@@ -29,16 +31,16 @@ class AttachmentStrategy(Strategy[storage.VolumeAttachment]):
         source = obj.spec.source
         errors.check_required("spec.attacher", spec.attacher, names.driver_name)
         errors.check("spec.nodeName", spec.nodeName, names.dns_subdomain)
-        either = "must specify exactly one of inlineVolumeSpec and persistentVolumeName"
+        exactly_one = "must specify exactly one of inlineVolumeSpec and persistentVolumeName"
         if not source.HasField("inlineVolumeSpec"):
-            if check_not_empty(errors, "spec.source", source.HasField("persistentVolumeName"), either):
+            if check_not_empty(errors, "spec.source", source.HasField("persistentVolumeName"), exactly_one):
                 errors.check_required(
                     "spec.source.persistentVolumeName", source.persistentVolumeName, names.dns_subdomain
                 )
         elif source.HasField("persistentVolumeName"):
-            errors.forbidden("spec.source", either)
+            errors.forbidden("spec.source", exactly_one)
         else:
-            _inline_volume(errors, source.inlineVolumeSpec, "spec.source.inlineVolumeSpec")
+            _validate_inline_volume(errors, source.inlineVolumeSpec, "spec.source.inlineVolumeSpec")
 
     def validate_update(
         self, errors: FieldErrors, new: storage.VolumeAttachment, old: storage.VolumeAttachment
@@ -62,11 +64,11 @@ class AttachmentStrategy(Strategy[storage.VolumeAttachment]):
 
     def table_row(self, obj: storage.VolumeAttachment, now_ns: int) -> list[str]:
         spec = obj.spec
-        about = spec.attacher, spec.source.persistentVolumeName, spec.nodeName
-        return [obj.metadata.name, *about, str(obj.status.attached).lower(), age(obj.metadata, now_ns)]
+        cells = spec.attacher, spec.source.persistentVolumeName, spec.nodeName
+        return [obj.metadata.name, *cells, str(obj.status.attached).lower(), age(obj.metadata, now_ns)]
 
 
-def _inline_volume(errors: FieldErrors, spec: Any, path: str) -> None:
+def _validate_inline_volume(errors: FieldErrors, spec: storage.PersistentVolumeSpec, path: str) -> None:
     from orchestra.objects.validation.storage import validate_access_modes
 
     validate_access_modes(errors, spec.accessModes, f"{path}.accessModes", "")
@@ -81,4 +83,4 @@ def _inline_volume(errors: FieldErrors, spec: Any, path: str) -> None:
             errors.forbidden(f"{path}.{field.name}", "may not be specified in the context of inline volumes")
 
 
-STRATEGY = AttachmentStrategy()
+STRATEGY = VolumeAttachmentStrategy()

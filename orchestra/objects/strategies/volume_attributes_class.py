@@ -1,4 +1,10 @@
-"""VolumeAttributesClass: attributes of volumes that can change while they are used, such as their speed."""
+"""The API strategy for VolumeAttributesClass: its rules for writes, and how it is printed.
+
+A VolumeAttributesClass holds attributes, such as throughput, that can change while a volume is in use. The
+base class in `strategy.py` documents each attribute and hook of a strategy.
+
+Syntax checks return an error message, or None if the text is valid.
+"""
 
 from orchestra.objects import names
 from orchestra.objects.printers.ages import age
@@ -6,6 +12,7 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import storage
 
+# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "VolumeAttributesClass": {
         "": "Attributes of volumes that can change while they are in use, such as their throughput.",
@@ -16,7 +23,7 @@ DOCS = {
 
 
 class VolumeAttributesClassStrategy(Strategy[storage.VolumeAttributesClass]):
-    """A class never changes."""
+    """The strategy for VolumeAttributesClasses. driverName and parameters are immutable."""
 
     columns = ("NAME", "DRIVERNAME", "AGE")
     docs = DOCS

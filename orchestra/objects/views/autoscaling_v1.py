@@ -13,7 +13,7 @@ from orchestra.base import large_json
 from orchestra.objects.codec import decode, to_json
 from orchestra.objects.docs.autoscalers import AUTOSCALER_V1_DOCS
 from orchestra.objects.kinds.resources import View
-from orchestra.objects.strategies.horizontal_pod_autoscaler import ROUND_TRIP, cpu_target
+from orchestra.objects.strategies.horizontal_pod_autoscaler import ROUND_TRIP_ANNOTATIONS, cpu_target
 from orchestra.pb import autoscaling as v1
 from orchestra.pb import autoscaling_v2 as v2
 
@@ -79,7 +79,7 @@ _STATUS_PATHS: Final[_FieldPaths] = {
 # The fields of the scaling rules for one direction of `spec.behavior`.
 _RULES: Final = ("stabilizationWindowSeconds", "selectPolicy", "policies", "tolerance")
 # The keys of the annotations for other metrics, current metrics, conditions and behavior.
-_METRICS, _CURRENT, _CONDITIONS, _BEHAVIOR = ROUND_TRIP[:4]
+_METRICS, _CURRENT, _CONDITIONS, _BEHAVIOR = ROUND_TRIP_ANNOTATIONS[:4]
 _SAME_IN_STATUS: Final = ("observedGeneration", "lastScaleTime", "currentReplicas", "desiredReplicas")
 
 
@@ -114,7 +114,7 @@ class AutoscalersView(View[v2.HorizontalPodAutoscaler, v1.HorizontalPodAutoscale
     def to_stored(self, obj: v1.HorizontalPodAutoscaler) -> v2.HorizontalPodAutoscaler:
         converted = v2.HorizontalPodAutoscaler(**_common_fields(obj))
         annotations = obj.metadata.annotations
-        for key in ROUND_TRIP:
+        for key in ROUND_TRIP_ANNOTATIONS:
             if key in annotations:
                 del converted.metadata.annotations[key]
         if others := _decode_annotation(

@@ -20,7 +20,7 @@ from orchestra.control.controllers.plans.pods import (
 from orchestra.control.controllers.workloads.plans.replica_sets import next_available_at, ready_in_future
 from orchestra.objects.pods.placement import pin_to_node, pinned_node, selects_node
 from orchestra.objects.pods.readiness import is_marked_node_lost
-from orchestra.objects.strategies.daemon_set import GENERATION_LABEL, surges
+from orchestra.objects.strategies.daemon_set import GENERATION_LABEL, uses_surge
 from orchestra.objects.times import ns_of
 from orchestra.objects.workloads.controller_revisions import REVISION_LABEL
 from orchestra.pb import apps, core
@@ -43,7 +43,7 @@ class Daemon:
         # The hash of the DaemonSet's template.
         self.revision = revision
         self.rolls = owner.spec.updateStrategy.type == "RollingUpdate"
-        self.surges = surges(owner)
+        self.surges = uses_surge(owner)
         self._generation = str(owner.metadata.generation)
         self._pod = pod_from_template(owner)
         self._pod.metadata.labels.update({REVISION_LABEL: revision, GENERATION_LABEL: self._generation})
