@@ -268,7 +268,7 @@ class WriteChain:
                 if not await self._store.holds(request.precondition_comparisons):
                     return WriteConflict(kv)
             return Written(request.existing)
-        # `quickly` limits the cost of validation, and raises NeedsTime if it has to be repeated in a thread.
+        # `run_inline` limits the cost of validation, and raises TooSlowForInline if it needs a thread.
         try:
             if is_large:
                 await run_pure_for_kind(request.kind, True, partial(run_inline, _validate, request))
