@@ -5,7 +5,7 @@ the events after it. Keys that do not change take no space here.
 
     revision 5: put a=1      events [5 put a=1 (previous: none)]
     revision 6: delete a     events [5 put a=1, 6 delete a (previous: a=1)]
-    read a index 5              the first event of a after 5 is that of 6; its previous state is a=1
+    read a at 5              the first event of a after 5 is that of 6; its previous state is a=1
     compact 6                events [6 delete a] without the previous state: 5 can no longer be read
 
 `revision_index.py` indexes the events for such reads.

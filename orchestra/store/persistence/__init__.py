@@ -1,7 +1,8 @@
-"""The write-ahead log and the snapshots in a data directory.
+"""The files in a master's data directory: the Raft write-ahead log and the snapshots.
 
-It handles files, checksums, syncing and recovery after a crash; the content of records is bytes to it. All
-access to the disk goes through the Disk protocol, so that simulations can inject faults.
+This package handles file formats, checksums, syncing and recovery after a crash. It treats the contents of
+records as opaque bytes; `store/replication/storage` gives them their meaning. The log and the snapshots are
+accessed through the `Disk` protocol, so that simulations can inject faults.
 
-Apart from that, `workplace` is the cache of commands that build images and bundles.
+Start with `records.py` (the file format), then read `wal.py` and `snapshots.py`.
 """

@@ -1,10 +1,13 @@
-"""The annex of a backup: the pieces of images and the data of volumes, which follow the store in its file.
+"""Reads and writes the "annex" of a cluster backup, which holds container images and the data of volumes.
 
-The annex is a ZIP archive, so `unzip -l` lists it. The archive's comment ends the file: it says where the
-store ends, and has a checksum of the list. An item that could not be read stays in the list, with the reason
-as its comment.
+A backup file consists of a snapshot of the key-value store, optionally followed by the annex. The annex is a
+ZIP archive, so `unzip -l` lists it. Each item in it is an image's blob or manifest, or one volume's data.
 
-Everything here blocks.
+The archive's comment is the last thing in the file. It contains the offset at which the snapshot ends, and a
+CRC-32 of the items' names and comments. An item that could not be read while the backup was taken is still
+listed, with the reason as its comment.
+
+All functions here do blocking I/O.
 """
 
 import contextlib
@@ -28,28 +31,30 @@ _PROBLEM_BYTES_MAX: Final = 1000
 
 
 class Item(NamedTuple):
-    """A piece of an image, or the data of a volume."""
+    """A blob or manifest of an image, or the data of a volume."""
 
     name: str
     size: int
-    # Why the backup lacks the item, or "" if it holds it.
+    # Why the item could not be backed up, or "" if it is complete.
     problem: str = ""
 
 
 def store_bytes(disk: Disk, path: Path) -> int | None:
-    """Returns the length of the store in a backup with an annex, and None for one without."""
-    found = _COMMENT_FORM.fullmatch(disk.read(path, max(0, disk.size(path) - len(_COMMENT % (0, 0)))))
-    return int(found[1]) if found else None
+    """Returns the length of the store's snapshot in a backup, or None if the backup has no annex."""
+    comment_length = len(_COMMENT % (0, 0))
+    match = _COMMENT_FORM.fullmatch(disk.read(path, max(0, disk.size(path) - comment_length)))
+    return int(match[1]) if match else None
 
 
 def _comment(archive: zipfile.ZipFile) -> bytes:
-    listed = archive.infolist()
-    texts = b"\0".join(info.filename.encode() + b"\0" + info.comment for info in listed)
-    return _COMMENT % (listed[0].header_offset if listed else 0, zlib.crc32(texts))
+    """Computes the archive's comment from its list of items."""
+    entries = archive.infolist()
+    texts = b"\0".join(info.filename.encode() + b"\0" + info.comment for info in entries)
+    return _COMMENT % (entries[0].header_offset if entries else 0, zlib.crc32(texts))
 
 
 class AnnexWriter:
-    """Appends items to a backup, which is durable after `close`. Without an item the file stays as it is.
+    """Appends an annex to a backup, which is durable after `close`. Without items, the file is not changed.
 
     Its methods raise DiskFull and DiskFailed.
     """
@@ -58,13 +63,18 @@ class AnnexWriter:
         self._path = path
         self._stack = contextlib.ExitStack()
         self._archive: zipfile.ZipFile | None = None
+        # The item that is being written, and its open stream.
         self._item: tuple[zipfile.ZipInfo, IO[bytes]] | None = None
 
     def write(self, name: str, data: bytes, problem: str = "") -> None:
-        """Appends data to an item, or records why it cannot be read. Another name begins the next item."""
+        """Appends data to an item. A name that differs from the previous call's starts the next item.
+
+        problem: why the item's source cannot be read.
+        """
         with self._failing():
             if self._item is None or self._item[0].filename != name:
                 self._end_item()
+                # ZIP cannot represent times before 1980.
                 info = zipfile.ZipInfo(name, max(time.gmtime()[:6], (1980, 1, 1, 0, 0, 0)))
                 self._item = info, self._opened().open(info, "w", force_zip64=True)
             info, writer = self._item
@@ -73,7 +83,8 @@ class AnnexWriter:
 
     def _opened(self) -> zipfile.ZipFile:
         if self._archive is None:
-            # The mode "a" of ZipFile would take an archive among the store's last values for its own.
+            # Not ZipFile's mode "a": it would mistake a ZIP file among the store's last values for the annex.
+            # `close` runs the callbacks in reverse: end the item, set the comment, close the archive, sync.
             file = self._stack.enter_context(self._path.open("r+b"))
             self._stack.callback(os.fsync, file.fileno())
             file.seek(0, os.SEEK_END)
@@ -83,12 +94,14 @@ class AnnexWriter:
         return self._archive
 
     def _end_item(self) -> None:
-        item, self._item = self._item, None
+        item = self._item
+        self._item = None
         if item is not None:
-            item[1].close()
+            _, writer = item
+            writer.close()
 
     def close(self) -> None:
-        """Writes the list of items, and syncs the file."""
+        """Writes the archive's directory and comment, and syncs the file."""
         with self._failing():
             self._stack.close()
 
@@ -101,7 +114,7 @@ class AnnexWriter:
 
 
 class Annex:
-    """Reads the items of a backup. One without an annex has none. Its methods raise StorageError."""
+    """Reads the items of a backup, which has none if it has no annex. Its methods raise StorageError."""
 
     def __init__(self, disk: Disk, path: Path) -> None:
         self._path = path
@@ -115,14 +128,16 @@ class Annex:
 
     def items(self, prefix: str = "") -> list[Item]:
         """Returns the items whose names begin with `prefix`."""
+        if self._archive is None:
+            return []
         return [
             Item(info.filename, info.file_size, info.comment.decode(errors="replace"))
-            for info in (self._archive.infolist() if self._archive else ())
+            for info in self._archive.infolist()
             if info.filename.startswith(prefix)
         ]
 
     def chunks(self, name: str) -> Iterator[bytes]:
-        """Yields the bytes of an item, and raises before the last of them if its checksum is wrong."""
+        """Yields an item's bytes in chunks. If its checksum is wrong, it raises before the last chunk."""
         assert self._archive is not None
         with self._failing(name), self._archive.open(name) as reader:
             while chunk := reader.read(CHUNK_BYTES):

@@ -1,6 +1,7 @@
-"""The Disk protocol: the file operations that the log and the snapshots need, and their implementation.
+"""`Disk`, the file operations that the Raft log and the snapshots need, and its real implementation.
 
-They block, so callers run them on a thread. They raise OSError.
+It is a protocol so that tests can simulate crashes and failing disks. Agents and commands use `replace_file`
+too. All operations block, so asynchronous callers run them in a thread. They raise OSError.
 """
 
 import errno
@@ -10,6 +11,7 @@ from typing import Protocol
 
 from orchestra.base.system import portability
 
+# The errno values that mean that a disk, a quota or a limit on a file's size is exhausted.
 NO_SPACE = frozenset((errno.ENOSPC, errno.EDQUOT, errno.EFBIG))
 
 
@@ -29,7 +31,7 @@ class File(Protocol):
         ...
 
     def truncate(self, size: int) -> None:
-        """Truncates the file, and continues to write there."""
+        """Truncates the file, and moves the write position to its new end."""
         ...
 
     def close(self) -> None:
@@ -38,7 +40,7 @@ class File(Protocol):
 
 
 class Lock(Protocol):
-    """A held file lock. It also ends with the process."""
+    """A held file lock. It is also released when the process exits."""
 
     def release(self) -> None:
         """Releases the lock."""
@@ -78,7 +80,7 @@ class Disk(Protocol):
         ...
 
     def rename(self, old: Path, new: Path) -> None:
-        """Renames a file, replacing one of the new name."""
+        """Renames a file. An existing file with the new name is replaced."""
         ...
 
     def remove(self, path: Path) -> None:
@@ -90,12 +92,12 @@ class Disk(Protocol):
         ...
 
     def lock(self, path: Path) -> Lock | None:
-        """Locks a file, which then contains this process's id; None if another process holds the lock."""
+        """Locks a file, and writes this process's id to it. Returns None if another process has the lock."""
         ...
 
 
 class SystemDisk:
-    """The operating system's file systems."""
+    """The `Disk` of the operating system's file systems."""
 
     def __init__(self) -> None:
         self.bytes_written = 0
@@ -187,10 +189,10 @@ class _SystemLock:
         os.close(self._descriptor)
 
 
-def replace_file(disk: Disk, path: Path, data: bytes, *, is_last: bool = True) -> None:
-    """Writes a file atomically and durably: after a crash it has the old content or the new one.
+def replace_file(disk: Disk, path: Path, data: bytes, *, sync_directory: bool = True) -> None:
+    """Writes a file atomically and durably: after a crash it has either the old content or the new.
 
-    Without `is_last` the caller replaces more files there, and then syncs their directory itself.
+    A caller that replaces several files in one directory may pass `sync_directory=False`, and sync it once.
     """
     unfinished = path.with_name(path.name + ".tmp")
     file = disk.create(unfinished)
@@ -200,5 +202,5 @@ def replace_file(disk: Disk, path: Path, data: bytes, *, is_last: bool = True) -
     finally:
         file.close()
     disk.rename(unfinished, path)
-    if is_last:
+    if sync_directory:
         disk.sync_directory(path.parent)

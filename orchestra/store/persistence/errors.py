@@ -1,4 +1,4 @@
-"""Errors of a data directory and its disk. Each message names the file and what to do."""
+"""Errors of a master's data directory and its disk. Each message names the file, and says what to do."""
 
 from pathlib import Path
 
@@ -14,14 +14,14 @@ class DirectoryInUse(StorageError):
 
 
 class WrongIdentity(StorageError):
-    """A file belongs to another member, cluster or version."""
+    """A file belongs to another Raft member or another cluster, or is in another version's format."""
 
 
 class Damaged(StorageError):
     """Durable data on disk differs from what was written."""
 
-    def __init__(self, path: Path, offset: int, found: str, remedy: str) -> None:
-        super().__init__(f"{path}: damaged at offset {offset}: {found}. {remedy}")
+    def __init__(self, path: Path, offset: int, problem: str, remedy: str) -> None:
+        super().__init__(f"{path}: damaged at offset {offset}: {problem}. {remedy}")
         self.path = path
         self.offset = offset
 
@@ -35,4 +35,4 @@ class DiskFull(StorageError):
 
 
 class AnnexDamaged(StorageError):
-    """The images or the volumes in a backup have changed since it was written."""
+    """The ZIP archive of images and volumes at the end of a backup (its "annex") is corrupt."""

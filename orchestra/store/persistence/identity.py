@@ -1,4 +1,8 @@
-"""The identity of a data directory's member: written once, checked at every start and in every file."""
+"""`identity.json`, which records the cluster and the Raft member that a master's data directory belongs to.
+
+The file is written once, when the directory is created. The header of every log segment and snapshot repeats
+the two ids, so that a file from another member is detected.
+"""
 
 import json
 from pathlib import Path
@@ -13,18 +17,17 @@ NAME = "identity.json"
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """A member of a cluster. cluster_id: 16 bytes, member_id: 8 bytes, both in hexadecimal digits.
+    """A member of a cluster's Raft group."""
 
-    beginning: the position in the group's log at which the member's own log begins, encoded by the caller.
-    """
-
+    # 16 and 8 bytes, both in hexadecimal digits.
     cluster_id: str
     member_id: str
     name: str
+    # The position in the group's Raft log at which this member's own log begins. The caller encodes it.
     beginning: bytes = b""
 
     def header(self, magic: bytes, first_index: int) -> FileHeader:
-        """The header of a file of this member."""
+        """Returns the header for a file of this member. `magic` identifies the type of file."""
         return FileHeader(magic, bytes.fromhex(self.cluster_id), bytes.fromhex(self.member_id), first_index)
 
     def check(self, path: Path, header: FileHeader, magic: bytes) -> None:
@@ -39,11 +42,11 @@ class Identity:
             )
 
 
-def check_format(path: Path, written: int) -> None:
+def check_format(path: Path, file_format: int) -> None:
     """Raises WrongIdentity unless this version can read the file's format."""
-    if written != FORMAT:
+    if file_format != FORMAT:
         raise WrongIdentity(
-            f"{path}: written in format {written}, this version reads format {FORMAT}; "
+            f"{path}: written in format {file_format}, this version reads format {FORMAT}; "
             "start the version that wrote it"
         )
 
@@ -56,7 +59,7 @@ def load_identity(disk: Disk, directory: Path) -> Identity | None:
     try:
         fields = json.loads(disk.read(path))
         # Format 1 has no such field.
-        written = int(fields.get("format", 1))
+        file_format = int(fields.get("format", 1))
         identity = Identity(
             fields["cluster_id"],
             fields["member_id"],
@@ -67,7 +70,7 @@ def load_identity(disk: Disk, directory: Path) -> Identity | None:
             raise ValueError("identifiers of the wrong length")
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise Damaged(path, 0, f"not an identity ({error})", "Restore this file from a backup.") from error
-    check_format(path, written)
+    check_format(path, file_format)
     return identity
 
 

@@ -1,5 +1,6 @@
-"""OverlayDisk: opens a data directory without changing it, to make a backup from a stopped member's."""
+"""A `Disk` that never writes, for taking a backup from the data directory of a stopped master."""
 
+import errno
 import os
 from pathlib import Path
 
@@ -8,16 +9,17 @@ from orchestra.store.persistence.disk import File, Lock, SystemDisk
 
 
 class OverlayDisk(SystemDisk):
-    """A Disk that reads the file systems and keeps all changes in memory, like an overlay file system.
+    """Reads the real file systems but keeps all changes in memory, like an overlay file system.
 
-    The member's own code can then open and repair a data directory, even one that is mounted read-only.
-    Bound: the changed files are in memory.
+    The normal start-up code can then open and repair a data directory without changing it, even if it is
+    mounted read-only. Each changed file is held in memory completely.
     """
 
     def __init__(self) -> None:
         super().__init__()
-        # Changed files; None: removed.
+        # The contents of the changed files. None marks a removed file.
         self._files: dict[Path, bytearray | None] = {}
+        # The directories that exist only in memory.
         self._directories: set[Path] = set()
 
     def make_directory(self, path: Path) -> None:
@@ -27,8 +29,12 @@ class OverlayDisk(SystemDisk):
     def names(self, path: Path) -> list[str]:
         names = set() if path in self._directories else set(super().names(path))
         for file, content in self._files.items():
-            if file.parent == path:
-                (names.discard if content is None else names.add)(file.name)
+            if file.parent != path:
+                continue
+            if content is None:
+                names.discard(file.name)
+            else:
+                names.add(file.name)
         return sorted(names)
 
     def create(self, path: Path) -> File:
@@ -57,6 +63,7 @@ class OverlayDisk(SystemDisk):
         self._files[new] = content
 
     def remove(self, path: Path) -> None:
+        # Raises if the file does not exist.
         self.size(path)
         self._files[path] = None
 
@@ -64,7 +71,7 @@ class OverlayDisk(SystemDisk):
         """Does nothing: changes are in memory."""
 
     def lock(self, path: Path) -> Lock | None:
-        """Takes a shared lock, which excludes the owner's exclusive one. A missing file needs none."""
+        """Takes a shared lock, which conflicts with a running master's. A missing lock file needs none."""
         try:
             descriptor = os.open(path, os.O_RDONLY)
         except FileNotFoundError:
@@ -81,7 +88,7 @@ class OverlayDisk(SystemDisk):
     def _content(self, path: Path) -> bytearray:
         content = self._files[path]
         if content is None:
-            raise FileNotFoundError(2, "No such file or directory", str(path))
+            raise FileNotFoundError(errno.ENOENT, "No such file or directory", str(path))
         return content
 
 

@@ -1,15 +1,25 @@
-"""The file format of the log and of snapshots: records with checksums.
+"""The file format that the Raft write-ahead log and the snapshots share: a sequence of checksummed records.
 
-    file    header, record, record, …
-    header  magic 8s · format u32 · cluster 16s · member 8s · first index u64 · CRC32C of these u32
-    record  payload length u32 · payload CRC32C u32 · type u8 · index u64 · batch u64
-            · CRC32C of these u32 · payload · an end mark that is not 0
-    zeros   to the end of the file, where space was allocated for more records
+A file is a header, then records, and then possibly zeros where space was preallocated. All numbers are
+little-endian. The sizes below are in bytes.
 
-All little-endian. After a crash the reader must tell a torn write, which it may cut off, from damage to
-durable data. So a record's head has its own checksum: if it is right and the end is missing, the record was
-being written. And `batch` is the index of the first record that was written and synced together with this
-one: a valid record of a later batch proves that everything before that batch had been durable.
+    file header                             record
+      8  magic: the type of the file          4  length of the payload        -+
+      4  format version                       4  CRC32C of the payload         |
+     16  cluster id                           1  type                          | the record's
+      8  member id                            8  index                         | "head"
+      8  first index                          8  batch                         |
+      4  CRC32C of the fields above           4  CRC32C of the fields above   -+
+                                              n  payload
+                                              1  end mark, 0xa5
+
+Records have consecutive indexes. `batch` is the index of the first record that was written and synced
+together with this one.
+
+After a crash, the reader must distinguish a torn (interrupted) write, which may be cut off, from damage to
+durable data, which must not be ignored. Two features allow that. The head has its own checksum: if it matches
+but the end mark is missing, the record was still being written. And a valid record of a later batch proves
+that everything before that batch was already durable.
 """
 
 import re
@@ -27,20 +37,24 @@ _CRC = struct.Struct("<I")
 _END_MARK = b"\xa5"
 HEADER_BYTES = _HEADER.size + _CRC.size
 HEAD_BYTES = _HEAD.size + _CRC.size
+# The size of a record without its payload.
 RECORD_BYTES = HEAD_BYTES + len(_END_MARK)
+# The current format version.
 FORMAT = 2
+# The unit that a disk writes atomically. After a crash, any sector of an unsynced write may be all zeros.
 SECTOR_BYTES = 512
-# Shorter runs of zeros may be data.
+# The shortest run of zeros that counts as an unwritten sector. Shorter runs may be real data.
 _TORN_BYTES = 4
 
 
 @dataclass(frozen=True, slots=True)
 class FileHeader:
-    """The file's type and owner, and the index of its first record."""
+    """The type of a file, and the Raft member that it belongs to."""
 
     magic: bytes
     cluster_id: bytes
     member_id: bytes
+    # In a log segment, the index of its first record. In a snapshot, the Raft index that it was taken at.
     first_index: int
     format: int = FORMAT
 
@@ -56,7 +70,7 @@ class Record:
 
 
 def encode_header(header: FileHeader) -> bytes:
-    """Encodes a header, in HEADER_BYTES."""
+    """Encodes a file's header. The result is HEADER_BYTES long."""
     data = _HEADER.pack(header.magic, header.format, header.cluster_id, header.member_id, header.first_index)
     return data + _CRC.pack(crc32c(data))
 
@@ -79,7 +93,7 @@ def encode_records(first_index: int, records: Sequence[tuple[int, bytes]]) -> by
 
 
 def bytes_after_head(head: bytes) -> int | None:
-    """How many bytes follow a record's head; None if its checksum does not match."""
+    """Returns how many bytes of a record follow its head, or None if the head's checksum does not match."""
     if len(head) < HEAD_BYTES or _CRC.unpack_from(head, _HEAD.size)[0] != crc32c(head[: _HEAD.size]):
         return None
     return int(_HEAD.unpack_from(head)[0]) + len(_END_MARK)
@@ -87,19 +101,22 @@ def bytes_after_head(head: bytes) -> int | None:
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """Where and why reading stopped. torn: it is an interrupted write, and no durable data is lost."""
+    """Where and why reading stopped before the end of the records."""
 
     offset: int
-    found: str
+    problem: str
+    # True for an interrupted write, which loses no durable data. False for damage.
     torn: bool
 
 
 class RecordReader:
-    """Reads the records of one file's bytes up to its end or its first fault."""
+    """Iterates over the records in a file's bytes, up to their end or to the first invalid record."""
 
     def __init__(self, data: bytes, offset: int, first_index: int) -> None:
         self._data = data
+        # The offset after the last valid record that was read.
         self.offset = offset
+        # Set if the iteration has ended at an invalid record.
         self.fault: Fault | None = None
         self._next_index = first_index
 
@@ -111,19 +128,20 @@ class RecordReader:
         offset = self.offset
         if offset == len(data):
             raise StopIteration
-        found = self._read_at(offset)
-        if isinstance(found, str):
+        result = self._read_at(offset)
+        if isinstance(result, str):
             if self._is_zeroed(offset):
+                # Only preallocated space follows.
                 raise StopIteration
-            self.fault = Fault(offset, found, self._is_torn(offset))
+            self.fault = Fault(offset, result, self._is_torn(offset))
             raise StopIteration
-        record, _ = found
+        record, _ = result
         self.offset = offset + RECORD_BYTES + len(record.payload)
         self._next_index = record.index + 1
         return record
 
     def _read_at(self, offset: int) -> tuple[Record, int] | str:
-        """The record at an offset and its batch, or what is wrong with it."""
+        """Returns the record at an offset and its batch, or a description of why the record is invalid."""
         data = self._data
         start = offset + HEAD_BYTES
         if start > len(data):
@@ -140,10 +158,10 @@ class RecordReader:
         return Record(type_, index, payload, offset), batch
 
     def _is_torn(self, offset: int) -> bool:
-        """Whether the fault is an interrupted write.
+        """Whether the invalid record at an offset is the result of an interrupted write.
 
-        Such a write leaves a short file, zeros to its end, or zeros in place of whole sectors, and no later
-        batch follows it.
+        Such a write leaves a file that ends too early, zeros up to the end of the file, or zeros in place of
+        whole sectors. No later batch can follow it.
         """
         data = self._data
         if self._was_synced(offset):
@@ -153,17 +171,18 @@ class RecordReader:
             return True
         rest = bytes_after_head(data[offset:start])
         end = start if rest is None else start + rest
-        # A complete record ends with _END_MARK, which is not 0, and its head with a checksum that hardly ever
-        # is.
+        # The last byte of a complete record is _END_MARK, which is not zero. That of a complete head belongs
+        # to a checksum, and is rarely zero.
         if end > len(data) or self._is_zeroed(end - 1) or self._has_zeroed_sector(offset, end):
             return True
         return rest is None and self._has_lost_its_start(offset)
 
     def _is_zeroed(self, offset: int) -> bool:
+        """Whether all bytes from an offset to the end of the file are zero."""
         return self._data.count(0, offset) == len(self._data) - offset
 
     def _has_zeroed_sector(self, offset: int, end: int) -> bool:
-        """Whether a sector of the record was not written."""
+        """Whether any sector that overlaps the bytes from `offset` to `end` is all zeros from `offset` on."""
         while offset < end:
             piece = self._data[offset : offset - offset % SECTOR_BYTES + SECTOR_BYTES]
             if len(piece) >= _TORN_BYTES and not any(piece):
@@ -172,33 +191,33 @@ class RecordReader:
         return False
 
     def _has_lost_its_start(self, offset: int) -> bool:
-        """Whether only the first few bytes of a head are missing, at the end of a sector that was not
-        written.
+        """Whether a head's first one to three bytes lie at the end of a sector that was not written.
 
-        So few zeros may be data. The proof is a length that, in their place, makes the head's checksum match.
+        So few zeros could also be real data. They are the low bytes of the payload's length, so this tries
+        each possible length. If one makes the head's checksum match, only those bytes were lost.
         """
         data = self._data
-        missing = -offset % SECTOR_BYTES
-        if not 0 < missing < _TORN_BYTES or any(data[offset : offset + missing]):
+        bytes_in_sector = -offset % SECTOR_BYTES
+        if not 0 < bytes_in_sector < _TORN_BYTES or any(data[offset : offset + bytes_in_sector]):
             return False
         head = data[offset : offset + HEAD_BYTES]
-        known = int.from_bytes(head[: _LENGTH.size], "little")
-        longest = min(known + (1 << 8 * missing), len(data.rstrip(b"\0")) - offset)
+        shortest = int.from_bytes(head[: _LENGTH.size], "little")
+        limit = min(shortest + (1 << 8 * bytes_in_sector), len(data.rstrip(b"\0")) - offset)
         return any(
-            bytes_after_head(_LENGTH.pack(length) + head[_LENGTH.size :]) for length in range(known, longest)
+            bytes_after_head(_LENGTH.pack(length) + head[_LENGTH.size :]) for length in range(shortest, limit)
         )
 
     def _was_synced(self, offset: int) -> bool:
-        """Whether a valid record of a later batch follows anywhere."""
-        missing = self._next_index
-        # Search for heads by the upper four bytes of index and batch, which are those of this index or one
-        # more.
-        high = b"|".join(re.escape(struct.pack("<I", (missing >> 32) + step)) for step in (0, 1))
-        likely = re.compile(b"(?=.{8}[\x00-\xff].{4}(?:%b).{4}(?:%b))" % (high, high), re.DOTALL)
-        for match in likely.finditer(self._data.rstrip(b"\0"), offset + 1):
-            found = self._read_at(match.start())
-            if not isinstance(found, str):
-                record, batch = found
-                if record.index >= batch > missing:
+        """Whether the invalid record at an offset was durable: a valid record of a later batch follows it."""
+        invalid_index = self._next_index
+        # The offsets of later records are unknown, so search for candidates. In a later head, the upper four
+        # bytes of both `index` and `batch` equal those of the invalid record's index, or are one greater.
+        high = b"|".join(re.escape(struct.pack("<I", (invalid_index >> 32) + step)) for step in (0, 1))
+        candidate = re.compile(b"(?=.{8}[\x00-\xff].{4}(?:%b).{4}(?:%b))" % (high, high), re.DOTALL)
+        for match in candidate.finditer(self._data.rstrip(b"\0"), offset + 1):
+            result = self._read_at(match.start())
+            if not isinstance(result, str):
+                record, batch = result
+                if record.index >= batch > invalid_index:
                     return True
         return False

@@ -1,11 +1,13 @@
-"""Snapshots of the state at an index of the log, so that older log segments can be removed.
+"""The files of Raft snapshots, which save the state at a log index so that older log segments can be removed.
 
-    header, chunk, chunk, …, end
+    file header, CHUNK record, CHUNK record, …, END record
 
-Each part is a record (see records); the end has a digest of the whole file. A snapshot file is named by the
-index of the last log entry in it. It is written under a temporary name and renamed once it is durable. If the
-newest file is damaged, the one before it is used; the newest two are kept for that. A backup has the same
-format.
+`records.py` defines the header and the records, whose indexes start at 1. The chunks are opaque here. The END
+record contains a BLAKE2b digest of everything before it. A backup begins with the same format.
+
+A snapshot's file name is the index of the last log entry that it includes, in hexadecimal. The file is
+written under a temporary name, and renamed once it is durable. The two newest snapshots are kept, so that the
+older one can be used if the newer one is damaged.
 """
 
 from collections import Counter
@@ -30,12 +32,18 @@ from orchestra.store.persistence.records import (
 )
 
 MAGIC = b"ORCHSNP\n"
+# How many snapshots are kept.
 KEEP = 2
+# The types of records.
 CHUNK = 1
 END = 2
 DIGEST_BYTES = 32
+# A snapshot is synced after each so many bytes, because one large sync at the end would delay those of the
+# log.
 _SYNC_BYTES = 4 * 1024 * 1024
+# The most zero bytes that may follow the END record in a backup.
 _PADDING_BYTES_MAX = 4096
+# The advice at the end of the message of a Damaged error.
 _REMEDY = "Remove the file to start from the previous snapshot, if the log still reaches back that far."
 
 T = TypeVar("T")
@@ -105,7 +113,6 @@ class SnapshotWriter:
             self._written += len(data)
             self._unsynced += len(data)
             if self._unsynced >= _SYNC_BYTES:
-                # In steps: one large sync at the end would delay those of the log.
                 self._file.sync()
                 self._unsynced = 0
         except OSError as error:
@@ -127,7 +134,7 @@ class SnapshotWriter:
         return read_chunks(self._disk, self._unfinished, self._identity)
 
     def commit(self) -> int:
-        """Puts the snapshot in place, durably; returns its size in bytes. Raises: DiskFull, DiskFailed."""
+        """Durably gives the file its final name, and returns its size. Raises: DiskFull, DiskFailed."""
         self.seal()
         try:
             self._close()
@@ -158,6 +165,7 @@ class Snapshots:
         self._disk = disk
         self._directory = directory
         self._identity = identity
+        # A snapshot's index -> the number of its current readers. `prune` keeps a snapshot that has any.
         self._reading: Counter[int] = Counter()
 
     def open(self) -> None:
@@ -181,7 +189,9 @@ class Snapshots:
         return self._directory / f"{index:016x}.snapshot"
 
     def load(self, restore: Callable[[Iterator[bytes]], T]) -> tuple[int, T] | None:
-        """Restores the newest undamaged snapshot; returns its index and the result of `restore`, or None.
+        """Calls `restore` with the chunks of the newest undamaged snapshot.
+
+        Returns the snapshot's index and the result of `restore`, or None if there is no such snapshot.
 
         Raises: WrongIdentity.
         """
@@ -193,9 +203,9 @@ class Snapshots:
         return None
 
     def chunks(self, index: int) -> Generator[bytes]:
-        """The chunks of a snapshot. It is not pruned until the iterator ends or is closed.
+        """Yields the chunks of a snapshot, which is not pruned until the iterator ends or is closed.
 
-        Bound: one chunk in memory. Raises: Damaged, WrongIdentity, DiskFailed.
+        Only one chunk is in memory at a time. Raises: Damaged, WrongIdentity, DiskFailed.
         """
         self._reading[index] += 1
         try:
@@ -218,7 +228,8 @@ class Snapshots:
     def prune(self) -> int:
         """Removes all but the newest KEEP snapshots and those being read.
 
-        Returns the oldest index of these KEEP, up to which the log is no longer needed; 0 if there are fewer.
+        Returns the index of the oldest of the KEEP newest snapshots, up to which the log is no longer needed.
+        Returns 0 if there are fewer snapshots than KEEP.
         Raises: DiskFailed.
         """
         indices = self.indices()
@@ -244,10 +255,13 @@ def read_header(disk: Disk, path: Path, remedy: str = _REMEDY) -> FileHeader:
 def read_chunks(
     disk: Disk, path: Path, identity: Identity | None, remedy: str = _REMEDY, end: int | None = None
 ) -> Iterator[bytes]:
-    """Reads the chunks of a snapshot file; checks the digest after the last one. identity None: any member's.
+    """Yields the chunks of a snapshot file, one at a time, and checks the digest after the last one.
 
-    end: the size of the file up to which zeros may follow the snapshot; None: nothing may follow it.
-    Bound: one chunk in memory. Raises: Damaged, WrongIdentity, DiskFailed.
+    identity: the member that the file must belong to, or None to accept any.
+    end: the offset at which the snapshot ends, including any padding with zeros. With None, the file must end
+        right after the END record.
+
+    Raises: Damaged, WrongIdentity, DiskFailed.
     """
     header = read_header(disk, path, remedy)
     if identity is not None:
@@ -264,8 +278,8 @@ def read_chunks(
         reader = RecordReader(data, 0, expected)
         record = next(reader, None)
         if record is None or record.index != expected:
-            found = reader.fault.found if reader.fault else "a chunk is missing"
-            raise Damaged(path, offset, found, remedy)
+            problem = reader.fault.problem if reader.fault else "a chunk is missing"
+            raise Damaged(path, offset, problem, remedy)
         if record.type == END:
             if record.payload != digest.digest():
                 raise Damaged(path, offset, "the checksum of the whole file does not match", remedy)
@@ -277,8 +291,8 @@ def read_chunks(
             return
         yield record.payload
         digest.update(data)
-        offset = offset + len(data)
-        expected = expected + 1
+        offset += len(data)
+        expected += 1
 
 
 def _read(disk: Disk, path: Path, offset: int, length: int) -> bytes:

@@ -1,9 +1,14 @@
-"""The write-ahead log: records in segment files, durable when `append` returns.
+"""The Raft write-ahead log: a sequence of records in segment files, each durable when `append` returns.
 
-A segment is named by the index of its first record, the head: a summary of all earlier segments, encoded by
-the caller, so that those can be removed. A segment gets its name once its head, and everything before it, is
-durable. So only the end of the last segment can have an interrupted write, which is cut off when the log is
-opened; a fault anywhere else is damage, and the log refuses to open. Each `append` is one write and one sync.
+`records.py` defines the format of the files, and `store/replication/storage/journal.py` the contents of the
+records. Their indexes count records, and are not Raft's log indexes. Each `append` is one write and one sync.
+
+A segment's file name is the index of its first record, in hexadecimal. That record is the segment's
+"summary": the caller encodes in it what it needs from all earlier segments, so that those can be removed.
+
+A segment gets its final name only when its summary, and everything before it, is durable. So only the end of
+the last segment can have an interrupted write, which `replay` cuts off. An invalid record anywhere else is
+damage, and the log refuses to open.
 """
 
 import errno
@@ -26,14 +31,16 @@ from orchestra.store.persistence.records import (
     encode_records,
 )
 
+# The errno values of a file system that cannot preallocate space.
 _CANNOT_ALLOCATE = frozenset((errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL))
 MAGIC = b"ORCHWAL\n"
 SEGMENT_BYTES = 16 * 1024 * 1024
-# Space is allocated ahead: a sync that need not update the file's size takes a third less time.
+# Space is preallocated, because a sync that need not update the file's size takes a third less time.
 ALLOCATE_BYTES = 1024 * 1024
-# The type of a segment's first record. All other types are the caller's.
+# The record type of a segment's summary. The caller defines all other types.
 HEAD = 1
 
+# The advice at the end of the message of a Damaged error.
 REMEDY = (
     "The log was not opened, to keep it as it is: restore the data directory from a backup or a snapshot, or "
     "move it away to start this member empty."
@@ -46,16 +53,18 @@ log = get_logger("storage.wal")
 class _Segment:
     path: Path
     first_index: int
-    head: bytes
-    # The end of its records, and of the space allocated for more.
+    summary: bytes
+    # The offsets at which its records end, and at which its preallocated space ends. Until a segment has been
+    # replayed, both are the size of its file.
     size: int
     allocated: int
 
 
 class Wal:
-    """A log. Call `create`, or `open` and `replay` to its end, before `append`. Not thread-safe.
+    """A write-ahead log. Not thread-safe.
 
-    head: returns the summary of all records so far; called when a segment begins.
+    Before `append`, either call `create`, or call `open` and read `replay` to its end.
+    summarize: returns the summary of all records so far. It is called whenever a new segment begins.
     """
 
     def __init__(
@@ -63,18 +72,22 @@ class Wal:
         disk: Disk,
         directory: Path,
         identity: Identity,
-        head: Callable[[], bytes],
+        summarize: Callable[[], bytes],
         *,
         segment_bytes: int = SEGMENT_BYTES,
     ) -> None:
         self._disk = disk
         self._directory = directory
         self._identity = identity
-        self._head = head
+        self._summarize = summarize
         self._segment_bytes = segment_bytes
+        # Oldest first. A segment's "position" is its index in this list.
         self._segments: list[_Segment] = []
+        # The last segment's file, once it is open for writing.
         self._file: File | None = None
+        # Set after a failure that leaves the file's contents unknown. All later appends raise it.
         self._failure: str | None = None
+        # The segment that `end_segment` has closed to further records.
         self._ended: _Segment | None = None
         # The index of the newest record.
         self.last_index = 0
@@ -94,7 +107,7 @@ class Wal:
         self._begin_segment()
 
     def open(self) -> Sequence[bytes]:
-        """Opens the log; returns the heads of all segments. Raises: Damaged, WrongIdentity, OSError."""
+        """Opens the log, and returns the summaries of all segments. Raises: Damaged, WrongIdentity, OSError."""
         self._disk.make_directory(self._directory)
         for name in self._disk.names(self._directory):
             if name.endswith(".tmp"):
@@ -103,10 +116,10 @@ class Wal:
         if not names:
             raise Damaged(self._directory, 0, "the log is missing", REMEDY)
         self._segments = [self._opened(name) for name in names]
-        return [segment.head for segment in self._segments]
+        return [segment.summary for segment in self._segments]
 
     def replay(self, start: int) -> Iterator[tuple[int, Record]]:
-        """Reads all records but heads from a segment on, each with its segment's position.
+        """Yields (segment position, record) from the segment at position `start` on, without the summaries.
 
         Cuts off an interrupted write at the end. Raises: Damaged, OSError.
         """
@@ -140,9 +153,9 @@ class Wal:
         self._identity.check(path, header, MAGIC)
         if header.first_index != int(name.removesuffix(".wal"), 16):
             raise Damaged(path, 0, "the file has been renamed", "Rename it back.")
-        head = self._disk.read(path, HEADER_BYTES, HEAD_BYTES)
-        rest = self._disk.read(path, HEADER_BYTES + HEAD_BYTES, bytes_after_head(head) or 0)
-        record = next(RecordReader(head + rest, 0, header.first_index), None)
+        record_head = self._disk.read(path, HEADER_BYTES, HEAD_BYTES)
+        rest = self._disk.read(path, HEADER_BYTES + HEAD_BYTES, bytes_after_head(record_head) or 0)
+        record = next(RecordReader(record_head + rest, 0, header.first_index), None)
         if record is None or record.type != HEAD or record.index != header.first_index:
             raise Damaged(path, HEADER_BYTES, "the first record is not a valid head", REMEDY)
         size = self._disk.size(path)
@@ -157,14 +170,14 @@ class Wal:
                 found = f"record {record.index} stands where {expected} should"
                 raise Damaged(segment.path, offset, found, REMEDY)
             yield record
-            expected = expected + 1
+            expected += 1
             offset = reader.offset
         segment.size = reader.offset
         fault = reader.fault
         if fault is None:
             return
         if not (is_last and fault.torn):
-            raise Damaged(segment.path, fault.offset, fault.found, REMEDY)
+            raise Damaged(segment.path, fault.offset, fault.problem, REMEDY)
         file = self._disk.append(segment.path, fault.offset)
         try:
             file.truncate(fault.offset)
@@ -176,7 +189,7 @@ class Wal:
             file=segment.path,
             offset=fault.offset,
             bytes=segment.allocated - fault.offset,
-            found=fault.found,
+            found=fault.problem,
         )
         segment.allocated = segment.size
 
@@ -185,7 +198,8 @@ class Wal:
     def append(self, records: Sequence[tuple[int, bytes]]) -> None:
         """Appends records (type, payload), durably.
 
-        Raises: DiskFull, and nothing was appended; DiskFailed, and the log accepts no more.
+        Raises: DiskFull, after which nothing was appended and a retry is possible; DiskFailed, after which
+        the log accepts no more records.
         """
         if self._failure is not None:
             raise DiskFailed(self._failure)
@@ -206,7 +220,7 @@ class Wal:
         self.last_index += len(records)
 
     def end_segment(self) -> None:
-        """Has the next records begin a new segment, so that the present one can be dropped."""
+        """Makes the next records start a new segment, so that the current one can be removed later."""
         self._ended = self._segments[-1]
 
     def _at_end(self) -> tuple[_Segment, File]:
@@ -229,9 +243,9 @@ class Wal:
         first_index = self.last_index + 1
         path = self._directory / f"{first_index:016x}.wal"
         unfinished = path.with_name(path.name + ".tmp")
-        head = self._head()
+        summary = self._summarize()
         data = encode_header(self._identity.header(MAGIC, first_index))
-        data += encode_records(first_index, ((HEAD, head),))
+        data += encode_records(first_index, ((HEAD, summary),))
         try:
             file = self._disk.create(unfinished)
             try:
@@ -248,12 +262,12 @@ class Wal:
             raise self._failed("creating", path, error) from error
         self.close()
         self._file = file
-        self._segments.append(_Segment(path, first_index, head, len(data), len(data)))
+        self._segments.append(_Segment(path, first_index, summary, len(data), len(data)))
         self.last_index = first_index
         return self._segments[-1], file
 
     def _allocate(self, segment: _Segment, file: File, size: int) -> None:
-        """Allocates space ahead, if the file system can. Without space, the write itself fails."""
+        """Preallocates space if possible. A lack of space is ignored here: the write itself then fails."""
         wanted = segment.size + size
         if wanted <= segment.allocated:
             return
@@ -275,6 +289,7 @@ class Wal:
         segment.allocated = segment.size
 
     def _failed(self, doing: str, path: Path, error: OSError) -> DiskFailed:
+        """Marks the log as permanently failed, and returns the error to raise."""
         self._failure = (
             f"{path}: {doing} failed ({error.strerror or error}): the disk or its file system has a fault. "
             "Check it, then start again"
@@ -289,7 +304,7 @@ class Wal:
             segment = self._segments[0]
             try:
                 self._disk.remove(segment.path)
-                # One by one: removals that became durable in another order would leave a gap.
+                # Sync after each removal: if they became durable in another order, a crash would leave a gap.
                 self._disk.sync_directory(self._directory)
             except OSError as error:
                 raise self._failed("removing", segment.path, error) from error
@@ -311,6 +326,7 @@ class Wal:
 
 
 def _is_segment(name: str) -> bool:
+    # 16 hexadecimal digits and the suffix.
     return name.endswith(".wal") and len(name) == 20
 
 
