@@ -295,7 +295,7 @@ class NodeStateStore:
                     if name in _MAY_BE_ENCRYPTED
                     else content
                 )
-                replace_file(self._disk, self._folder / name, stored, is_last=False)
+                replace_file(self._disk, self._folder / name, stored, sync_directory=False)
                 self._written[name] = content
         # So that new files stay, and deleted ones stay deleted, after a power cut.
         self._disk.sync_directory(self._folder)

@@ -13,7 +13,7 @@ from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import Range, RangeResult
 from orchestra.store.objects.encoding import encode_for_client
-from orchestra.store.persistence.backup_archive import Annex, Item
+from orchestra.store.persistence.backup_archive import Annex, AnnexItem
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.replication.backups.backup import store_of
 
@@ -84,5 +84,5 @@ def _volume_items(store: KvStateMachine) -> set[str]:
     return {saved.item for saved in map(saved_as, found) if saved}
 
 
-def _bytes(items: list[Item]) -> int:
+def _bytes(items: list[AnnexItem]) -> int:
     return sum(each.size for each in items if not each.problem)

@@ -26,11 +26,11 @@ from orchestra.store.persistence.snapshots import disk_failure
 
 CHUNK_BYTES: Final = 1 << 20
 _COMMENT: Final = b"orchestra annex 1 after byte %020d, list %08x"
-_COMMENT_FORM: Final = re.compile(rb"orchestra annex 1 after byte (\d{20}), list [0-9a-f]{8}")
+_COMMENT_PATTERN: Final = re.compile(rb"orchestra annex 1 after byte (\d{20}), list [0-9a-f]{8}")
 _PROBLEM_BYTES_MAX: Final = 1000
 
 
-class Item(NamedTuple):
+class AnnexItem(NamedTuple):
     """A blob or manifest of an image, or the data of a volume."""
 
     name: str
@@ -42,7 +42,7 @@ class Item(NamedTuple):
 def store_bytes(disk: Disk, path: Path) -> int | None:
     """Returns the length of the store's snapshot in a backup, or None if the backup has no annex."""
     comment_length = len(_COMMENT % (0, 0))
-    match = _COMMENT_FORM.fullmatch(disk.read(path, max(0, disk.size(path) - comment_length)))
+    match = _COMMENT_PATTERN.fullmatch(disk.read(path, max(0, disk.size(path) - comment_length)))
     return int(match[1]) if match else None
 
 
@@ -71,17 +71,17 @@ class AnnexWriter:
 
         problem: why the item's source cannot be read.
         """
-        with self._failing():
+        with self._translate_errors():
             if self._item is None or self._item[0].filename != name:
                 self._end_item()
                 # ZIP cannot represent times before 1980.
                 info = zipfile.ZipInfo(name, max(time.gmtime()[:6], (1980, 1, 1, 0, 0, 0)))
-                self._item = info, self._opened().open(info, "w", force_zip64=True)
+                self._item = info, self._open_archive().open(info, "w", force_zip64=True)
             info, writer = self._item
             info.comment = problem.encode(errors="replace")[:_PROBLEM_BYTES_MAX]
             writer.write(data)
 
-    def _opened(self) -> zipfile.ZipFile:
+    def _open_archive(self) -> zipfile.ZipFile:
         if self._archive is None:
             # Not ZipFile's mode "a": it would mistake a ZIP file among the store's last values for the annex.
             # `close` runs the callbacks in reverse: end the item, set the comment, close the archive, sync.
@@ -102,11 +102,11 @@ class AnnexWriter:
 
     def close(self) -> None:
         """Writes the archive's directory and comment, and syncs the file."""
-        with self._failing():
+        with self._translate_errors():
             self._stack.close()
 
     @contextlib.contextmanager
-    def _failing(self) -> Iterator[None]:
+    def _translate_errors(self) -> Iterator[None]:
         try:
             yield
         except OSError as error:
@@ -119,19 +119,19 @@ class Annex:
     def __init__(self, disk: Disk, path: Path) -> None:
         self._path = path
         self._archive: zipfile.ZipFile | None = None
-        with self._failing("its list of images and volumes"):
+        with self._translate_errors("its list of images and volumes"):
             if store_bytes(disk, path) is not None:
                 self._archive = zipfile.ZipFile(path)
                 if self._archive.comment != _comment(self._archive):
                     self.close()
                     raise zipfile.BadZipFile
 
-    def items(self, prefix: str = "") -> list[Item]:
+    def items(self, prefix: str = "") -> list[AnnexItem]:
         """Returns the items whose names begin with `prefix`."""
         if self._archive is None:
             return []
         return [
-            Item(info.filename, info.file_size, info.comment.decode(errors="replace"))
+            AnnexItem(info.filename, info.file_size, info.comment.decode(errors="replace"))
             for info in self._archive.infolist()
             if info.filename.startswith(prefix)
         ]
@@ -139,7 +139,7 @@ class Annex:
     def chunks(self, name: str) -> Iterator[bytes]:
         """Yields an item's bytes in chunks. If its checksum is wrong, it raises before the last chunk."""
         assert self._archive is not None
-        with self._failing(name), self._archive.open(name) as reader:
+        with self._translate_errors(name), self._archive.open(name) as reader:
             while chunk := reader.read(CHUNK_BYTES):
                 yield chunk
 
@@ -155,7 +155,7 @@ class Annex:
             self._archive.close()
 
     @contextlib.contextmanager
-    def _failing(self, what: str) -> Iterator[None]:
+    def _translate_errors(self, what: str) -> Iterator[None]:
         try:
             yield
         except OSError as error:

@@ -15,7 +15,7 @@ from orchestra.base.system import portability
 NO_SPACE = frozenset((errno.ENOSPC, errno.EDQUOT, errno.EFBIG))
 
 
-class File(Protocol):
+class WritableFile(Protocol):
     """A file that is open for sequential writing."""
 
     def write(self, data: bytes) -> None:
@@ -63,11 +63,11 @@ class Disk(Protocol):
         """The names in a directory, ascending."""
         ...
 
-    def create(self, path: Path) -> File:
+    def create(self, path: Path) -> WritableFile:
         """Creates or truncates a file. Its name is durable after `sync_directory`."""
         ...
 
-    def append(self, path: Path, offset: int) -> File:
+    def append(self, path: Path, offset: int) -> WritableFile:
         """Opens an existing file to write from an offset on."""
         ...
 
@@ -110,12 +110,12 @@ class SystemDisk:
     def names(self, path: Path) -> list[str]:
         return sorted(os.listdir(path))
 
-    def create(self, path: Path) -> File:
+    def create(self, path: Path) -> WritableFile:
         return _SystemFile(
             self, os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | portability.O_BINARY, 0o600)
         )
 
-    def append(self, path: Path, offset: int) -> File:
+    def append(self, path: Path, offset: int) -> WritableFile:
         descriptor = os.open(path, os.O_WRONLY | portability.O_BINARY)
         os.lseek(descriptor, offset, os.SEEK_SET)
         return _SystemFile(self, descriptor)

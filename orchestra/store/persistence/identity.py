@@ -12,11 +12,11 @@ from orchestra.store.persistence.disk import Disk, replace_file
 from orchestra.store.persistence.errors import Damaged, WrongIdentity
 from orchestra.store.persistence.records import FORMAT, FileHeader
 
-NAME = "identity.json"
+IDENTITY_FILE = "identity.json"
 
 
 @dataclass(frozen=True, slots=True)
-class Identity:
+class MemberIdentity:
     """A member of a cluster's Raft group."""
 
     # 16 and 8 bytes, both in hexadecimal digits.
@@ -51,16 +51,16 @@ def check_format(path: Path, file_format: int) -> None:
         )
 
 
-def load_identity(disk: Disk, directory: Path) -> Identity | None:
+def load_identity(disk: Disk, directory: Path) -> MemberIdentity | None:
     """Reads the identity of a data directory; None if it has none. Raises: Damaged, WrongIdentity."""
-    path = directory / NAME
-    if NAME not in disk.names(directory):
+    path = directory / IDENTITY_FILE
+    if IDENTITY_FILE not in disk.names(directory):
         return None
     try:
         fields = json.loads(disk.read(path))
         # Format 1 has no such field.
         file_format = int(fields.get("format", 1))
-        identity = Identity(
+        identity = MemberIdentity(
             fields["cluster_id"],
             fields["member_id"],
             fields["name"],
@@ -74,7 +74,7 @@ def load_identity(disk: Disk, directory: Path) -> Identity | None:
     return identity
 
 
-def save_identity(disk: Disk, directory: Path, identity: Identity) -> None:
+def save_identity(disk: Disk, directory: Path, identity: MemberIdentity) -> None:
     """Writes the identity of a new data directory, as the last step of its creation."""
     fields = {
         "format": FORMAT,
@@ -83,4 +83,4 @@ def save_identity(disk: Disk, directory: Path, identity: Identity) -> None:
         "name": identity.name,
         "beginning": identity.beginning.hex(),
     }
-    replace_file(disk, directory / NAME, json.dumps(fields, indent=2).encode() + b"\n")
+    replace_file(disk, directory / IDENTITY_FILE, json.dumps(fields, indent=2).encode() + b"\n")

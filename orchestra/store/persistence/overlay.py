@@ -5,7 +5,7 @@ import os
 from pathlib import Path
 
 from orchestra.base.system.portability import try_lock
-from orchestra.store.persistence.disk import File, Lock, SystemDisk
+from orchestra.store.persistence.disk import Lock, SystemDisk, WritableFile
 
 
 class OverlayDisk(SystemDisk):
@@ -37,11 +37,11 @@ class OverlayDisk(SystemDisk):
                 names.add(file.name)
         return sorted(names)
 
-    def create(self, path: Path) -> File:
+    def create(self, path: Path) -> WritableFile:
         content = self._files[path] = bytearray()
         return _FileInMemory(self, content, 0)
 
-    def append(self, path: Path, offset: int) -> File:
+    def append(self, path: Path, offset: int) -> WritableFile:
         content = self._files.get(path)
         if content is None:
             content = self._files[path] = bytearray(self.read(path))

@@ -38,7 +38,7 @@ _END_MARK = b"\xa5"
 HEADER_BYTES = _HEADER.size + _CRC.size
 HEAD_BYTES = _HEAD.size + _CRC.size
 # The size of a record without its payload.
-RECORD_BYTES = HEAD_BYTES + len(_END_MARK)
+RECORD_OVERHEAD_BYTES = HEAD_BYTES + len(_END_MARK)
 # The current format version.
 FORMAT = 2
 # The unit that a disk writes atomically. After a crash, any sector of an unsynced write may be all zeros.
@@ -60,7 +60,7 @@ class FileHeader:
 
 
 @dataclass(frozen=True, slots=True)
-class Record:
+class FileRecord:
     """A record as read, with its offset in the file."""
 
     type: int
@@ -100,7 +100,7 @@ def bytes_after_head(head: bytes) -> int | None:
 
 
 @dataclass(frozen=True, slots=True)
-class Fault:
+class ReadFault:
     """Where and why reading stopped before the end of the records."""
 
     offset: int
@@ -117,13 +117,13 @@ class RecordReader:
         # The offset after the last valid record that was read.
         self.offset = offset
         # Set if the iteration has ended at an invalid record.
-        self.fault: Fault | None = None
+        self.fault: ReadFault | None = None
         self._next_index = first_index
 
     def __iter__(self) -> "RecordReader":
         return self
 
-    def __next__(self) -> Record:
+    def __next__(self) -> FileRecord:
         data = self._data
         offset = self.offset
         if offset == len(data):
@@ -133,14 +133,14 @@ class RecordReader:
             if self._is_zeroed(offset):
                 # Only preallocated space follows.
                 raise StopIteration
-            self.fault = Fault(offset, result, self._is_torn(offset))
+            self.fault = ReadFault(offset, result, self._is_torn(offset))
             raise StopIteration
         record, _ = result
-        self.offset = offset + RECORD_BYTES + len(record.payload)
+        self.offset = offset + RECORD_OVERHEAD_BYTES + len(record.payload)
         self._next_index = record.index + 1
         return record
 
-    def _read_at(self, offset: int) -> tuple[Record, int] | str:
+    def _read_at(self, offset: int) -> tuple[FileRecord, int] | str:
         """Returns the record at an offset and its batch, or a description of why the record is invalid."""
         data = self._data
         start = offset + HEAD_BYTES
@@ -155,7 +155,7 @@ class RecordReader:
         payload = data[start:end]
         if crc32c(payload) != crc or data[end : end + 1] != _END_MARK:
             return "the checksum of the record's content does not match"
-        return Record(type_, index, payload, offset), batch
+        return FileRecord(type_, index, payload, offset), batch
 
     def _is_torn(self, offset: int) -> bool:
         """Whether the invalid record at an offset is the result of an interrupted write.

@@ -19,7 +19,7 @@ from typing import TypeVar
 from orchestra.base.log import get_logger
 from orchestra.store.persistence.disk import NO_SPACE, Disk
 from orchestra.store.persistence.errors import Damaged, DiskFailed, DiskFull, StorageError
-from orchestra.store.persistence.identity import Identity
+from orchestra.store.persistence.identity import MemberIdentity
 from orchestra.store.persistence.records import (
     HEAD_BYTES,
     HEADER_BYTES,
@@ -33,7 +33,7 @@ from orchestra.store.persistence.records import (
 
 MAGIC = b"ORCHSNP\n"
 # How many snapshots are kept.
-KEEP = 2
+KEPT_SNAPSHOTS = 2
 # The types of records.
 CHUNK = 1
 END = 2
@@ -54,10 +54,10 @@ log = get_logger("storage.snapshots")
 class SnapshotEncoder:
     """Encodes a snapshot file in parts: `begin`, `chunk` for each chunk, `end`."""
 
-    def __init__(self, identity: Identity, index: int) -> None:
+    def __init__(self, identity: MemberIdentity, index: int) -> None:
         self._header = encode_header(identity.header(MAGIC, index))
         self._digest = blake2b(digest_size=DIGEST_BYTES)
-        self._parts = 0
+        self._record_count = 0
 
     def begin(self) -> bytes:
         """The file's header."""
@@ -66,15 +66,15 @@ class SnapshotEncoder:
 
     def chunk(self, chunk: bytes) -> bytes:
         """A chunk, as a record."""
-        return self._part(CHUNK, chunk)
+        return self._encode_record(CHUNK, chunk)
 
     def end(self) -> bytes:
         """The end record, with the digest."""
-        return self._part(END, self._digest.digest())
+        return self._encode_record(END, self._digest.digest())
 
-    def _part(self, type_: int, payload: bytes) -> bytes:
-        self._parts += 1
-        data = encode_records(self._parts, ((type_, payload),))
+    def _encode_record(self, type_: int, payload: bytes) -> bytes:
+        self._record_count += 1
+        data = encode_records(self._record_count, ((type_, payload),))
         self._digest.update(data)
         return data
 
@@ -82,7 +82,7 @@ class SnapshotEncoder:
 class SnapshotWriter:
     """Writes a snapshot file. Call `commit` or `abort` at the end."""
 
-    def __init__(self, disk: Disk, directory: Path, identity: Identity, index: int) -> None:
+    def __init__(self, disk: Disk, directory: Path, identity: MemberIdentity, index: int) -> None:
         self.index = index
         self._disk = disk
         self._identity = identity
@@ -161,12 +161,12 @@ class SnapshotWriter:
 class Snapshots:
     """The snapshots of a data directory."""
 
-    def __init__(self, disk: Disk, directory: Path, identity: Identity) -> None:
+    def __init__(self, disk: Disk, directory: Path, identity: MemberIdentity) -> None:
         self._disk = disk
         self._directory = directory
         self._identity = identity
         # A snapshot's index -> the number of its current readers. `prune` keeps a snapshot that has any.
-        self._reading: Counter[int] = Counter()
+        self._readers: Counter[int] = Counter()
 
     def open(self) -> None:
         """Creates the directory; removes unfinished files from it."""
@@ -207,11 +207,11 @@ class Snapshots:
 
         Only one chunk is in memory at a time. Raises: Damaged, WrongIdentity, DiskFailed.
         """
-        self._reading[index] += 1
+        self._readers[index] += 1
         try:
             yield from read_chunks(self._disk, self.path(index), self._identity)
         finally:
-            self._reading[index] -= 1
+            self._readers[index] -= 1
 
     def begin(self, index: int) -> SnapshotWriter:
         """Starts writing a snapshot. Raises: DiskFull, DiskFailed."""
@@ -226,14 +226,14 @@ class Snapshots:
             raise disk_failure(self._directory, error) from error
 
     def prune(self) -> int:
-        """Removes all but the newest KEEP snapshots and those being read.
+        """Removes all but the newest KEPT_SNAPSHOTS snapshots and those being read.
 
-        Returns the index of the oldest of the KEEP newest snapshots, up to which the log is no longer needed.
-        Returns 0 if there are fewer snapshots than KEEP.
+        Returns the index of the older of the two newest snapshots, up to which the log is no longer needed.
+        Returns 0 if there are fewer than two.
         Raises: DiskFailed.
         """
         indices = self.indices()
-        removable = [index for index in indices[:-KEEP] if not self._reading[index]]
+        removable = [index for index in indices[:-KEPT_SNAPSHOTS] if not self._readers[index]]
         try:
             for index in removable:
                 self._disk.remove(self.path(index))
@@ -241,7 +241,7 @@ class Snapshots:
                 self._disk.sync_directory(self._directory)
         except OSError as error:
             raise disk_failure(self._directory, error) from error
-        return indices[-KEEP] if len(indices) >= KEEP else 0
+        return indices[-KEPT_SNAPSHOTS] if len(indices) >= KEPT_SNAPSHOTS else 0
 
 
 def read_header(disk: Disk, path: Path, remedy: str = _REMEDY) -> FileHeader:
@@ -253,7 +253,7 @@ def read_header(disk: Disk, path: Path, remedy: str = _REMEDY) -> FileHeader:
 
 
 def read_chunks(
-    disk: Disk, path: Path, identity: Identity | None, remedy: str = _REMEDY, end: int | None = None
+    disk: Disk, path: Path, identity: MemberIdentity | None, remedy: str = _REMEDY, end: int | None = None
 ) -> Iterator[bytes]:
     """Yields the chunks of a snapshot file, one at a time, and checks the digest after the last one.
 
@@ -284,9 +284,9 @@ def read_chunks(
             if record.payload != digest.digest():
                 raise Damaged(path, offset, "the checksum of the whole file does not match", remedy)
             offset += len(data)
-            following = (disk.size(path) if end is None else end) - offset
-            may_be_padding = end is not None and 0 < following <= _PADDING_BYTES_MAX
-            if following and (not may_be_padding or any(_read(disk, path, offset, following))):
+            trailing_bytes = (disk.size(path) if end is None else end) - offset
+            may_be_padding = end is not None and 0 < trailing_bytes <= _PADDING_BYTES_MAX
+            if trailing_bytes and (not may_be_padding or any(_read(disk, path, offset, trailing_bytes))):
                 raise Damaged(path, offset, "something follows the end", remedy)
             return
         yield record.payload

@@ -5,6 +5,7 @@ records. Their indexes count records, and are not Raft's log indexes. Each `appe
 
 A segment's file name is the index of its first record, in hexadecimal. That record is the segment's
 "summary": the caller encodes in it what it needs from all earlier segments, so that those can be removed.
+(The journal's summary is its `SegmentHead`.)
 
 A segment gets its final name only when its summary, and everything before it, is durable. So only the end of
 the last segment can have an interrupted write, which `replay` cuts off. An invalid record anywhere else is
@@ -17,13 +18,13 @@ from pathlib import Path
 
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
-from orchestra.store.persistence.disk import NO_SPACE, Disk, File
+from orchestra.store.persistence.disk import NO_SPACE, Disk, WritableFile
 from orchestra.store.persistence.errors import Damaged, DiskFailed, DiskFull
-from orchestra.store.persistence.identity import Identity
+from orchestra.store.persistence.identity import MemberIdentity
 from orchestra.store.persistence.records import (
     HEAD_BYTES,
     HEADER_BYTES,
-    Record,
+    FileRecord,
     RecordReader,
     bytes_after_head,
     decode_header,
@@ -38,7 +39,7 @@ SEGMENT_BYTES = 16 * 1024 * 1024
 # Space is preallocated, because a sync that need not update the file's size takes a third less time.
 ALLOCATE_BYTES = 1024 * 1024
 # The record type of a segment's summary. The caller defines all other types.
-HEAD = 1
+SUMMARY = 1
 
 # The advice at the end of the message of a Damaged error.
 REMEDY = (
@@ -71,7 +72,7 @@ class Wal:
         self,
         disk: Disk,
         directory: Path,
-        identity: Identity,
+        identity: MemberIdentity,
         summarize: Callable[[], bytes],
         *,
         segment_bytes: int = SEGMENT_BYTES,
@@ -84,7 +85,7 @@ class Wal:
         # Oldest first. A segment's "position" is its index in this list.
         self._segments: list[_Segment] = []
         # The last segment's file, once it is open for writing.
-        self._file: File | None = None
+        self._file: WritableFile | None = None
         # Set after a failure that leaves the file's contents unknown. All later appends raise it.
         self._failure: str | None = None
         # The segment that `end_segment` has closed to further records.
@@ -107,7 +108,7 @@ class Wal:
         self._begin_segment()
 
     def open(self) -> Sequence[bytes]:
-        """Opens the log, and returns the summaries of all segments. Raises: Damaged, WrongIdentity, OSError."""
+        """Opens the log, and returns each segment's summary. Raises: Damaged, WrongIdentity, OSError."""
         self._disk.make_directory(self._directory)
         for name in self._disk.names(self._directory):
             if name.endswith(".tmp"):
@@ -115,10 +116,10 @@ class Wal:
         names = [name for name in self._disk.names(self._directory) if _is_segment(name)]
         if not names:
             raise Damaged(self._directory, 0, "the log is missing", REMEDY)
-        self._segments = [self._opened(name) for name in names]
+        self._segments = [self._open_segment(name) for name in names]
         return [segment.summary for segment in self._segments]
 
-    def replay(self, start: int) -> Iterator[tuple[int, Record]]:
+    def replay(self, start: int) -> Iterator[tuple[int, FileRecord]]:
         """Yields (segment position, record) from the segment at position `start` on, without the summaries.
 
         Cuts off an interrupted write at the end. Raises: Damaged, OSError.
@@ -128,11 +129,11 @@ class Wal:
         for position in range(start, last + 1):
             segment = self._segments[position]
             if segment.first_index != expected:
-                found = f"it begins at record {segment.first_index} where {expected} should follow"
-                raise Damaged(segment.path, 0, found, REMEDY)
-            for record in self._records(segment, is_last=position == last):
+                problem = f"it begins at record {segment.first_index} where {expected} should follow"
+                raise Damaged(segment.path, 0, problem, REMEDY)
+            for record in self._read_segment(segment, is_last=position == last):
                 expected = record.index + 1
-                if record.type != HEAD:
+                if record.type != SUMMARY:
                     yield position, record
         self.last_index = expected - 1
 
@@ -145,7 +146,7 @@ class Wal:
         """The number of segments."""
         return len(self._segments)
 
-    def _opened(self, name: str) -> _Segment:
+    def _open_segment(self, name: str) -> _Segment:
         path = self._directory / name
         header = decode_header(self._disk.read(path, 0, HEADER_BYTES))
         if header is None:
@@ -156,19 +157,19 @@ class Wal:
         record_head = self._disk.read(path, HEADER_BYTES, HEAD_BYTES)
         rest = self._disk.read(path, HEADER_BYTES + HEAD_BYTES, bytes_after_head(record_head) or 0)
         record = next(RecordReader(record_head + rest, 0, header.first_index), None)
-        if record is None or record.type != HEAD or record.index != header.first_index:
-            raise Damaged(path, HEADER_BYTES, "the first record is not a valid head", REMEDY)
+        if record is None or record.type != SUMMARY or record.index != header.first_index:
+            raise Damaged(path, HEADER_BYTES, "the first record is not a valid segment summary", REMEDY)
         size = self._disk.size(path)
         return _Segment(path, header.first_index, record.payload, size, size)
 
-    def _records(self, segment: _Segment, is_last: bool) -> Iterator[Record]:
+    def _read_segment(self, segment: _Segment, is_last: bool) -> Iterator[FileRecord]:
         reader = RecordReader(self._disk.read(segment.path), HEADER_BYTES, segment.first_index)
         expected = segment.first_index
         offset = HEADER_BYTES
         for record in reader:
             if record.index != expected:
-                found = f"record {record.index} stands where {expected} should"
-                raise Damaged(segment.path, offset, found, REMEDY)
+                problem = f"record {record.index} stands where {expected} should"
+                raise Damaged(segment.path, offset, problem, REMEDY)
             yield record
             expected += 1
             offset = reader.offset
@@ -203,18 +204,18 @@ class Wal:
         """
         if self._failure is not None:
             raise DiskFailed(self._failure)
-        segment, file = self._at_end()
+        segment, file = self._writable_segment()
         data = encode_records(self.last_index + 1, records)
         self._allocate(segment, file, len(data))
         try:
             file.write(data)
         except OSError as error:
-            self._undo(segment, file, error)
-            raise DiskFull(_full(segment.path, error)) from error
+            self._undo_write(segment, file, error)
+            raise DiskFull(_disk_full_message(segment.path, error)) from error
         try:
             file.sync()
         except OSError as error:
-            raise self._failed("sync", segment.path, error) from error
+            raise self._fail("sync", segment.path, error) from error
         segment.size += len(data)
         self.appended_bytes += len(data)
         self.last_index += len(records)
@@ -223,7 +224,7 @@ class Wal:
         """Makes the next records start a new segment, so that the current one can be removed later."""
         self._ended = self._segments[-1]
 
-    def _at_end(self) -> tuple[_Segment, File]:
+    def _writable_segment(self) -> tuple[_Segment, WritableFile]:
         """The segment to write to, and its file: the last one, or a new one if that is full."""
         if (
             self._segments
@@ -235,17 +236,17 @@ class Wal:
                 try:
                     self._file = self._disk.append(segment.path, segment.size)
                 except OSError as error:
-                    raise self._failed("opening", segment.path, error) from error
+                    raise self._fail("opening", segment.path, error) from error
             return segment, self._file
         return self._begin_segment()
 
-    def _begin_segment(self) -> tuple[_Segment, File]:
+    def _begin_segment(self) -> tuple[_Segment, WritableFile]:
         first_index = self.last_index + 1
         path = self._directory / f"{first_index:016x}.wal"
         unfinished = path.with_name(path.name + ".tmp")
         summary = self._summarize()
         data = encode_header(self._identity.header(MAGIC, first_index))
-        data += encode_records(first_index, ((HEAD, summary),))
+        data += encode_records(first_index, ((SUMMARY, summary),))
         try:
             file = self._disk.create(unfinished)
             try:
@@ -258,41 +259,41 @@ class Wal:
                 raise
         except OSError as error:
             if error.errno in NO_SPACE:
-                raise DiskFull(_full(path, error)) from error
-            raise self._failed("creating", path, error) from error
+                raise DiskFull(_disk_full_message(path, error)) from error
+            raise self._fail("creating", path, error) from error
         self.close()
         self._file = file
         self._segments.append(_Segment(path, first_index, summary, len(data), len(data)))
         self.last_index = first_index
         return self._segments[-1], file
 
-    def _allocate(self, segment: _Segment, file: File, size: int) -> None:
+    def _allocate(self, segment: _Segment, file: WritableFile, size: int) -> None:
         """Preallocates space if possible. A lack of space is ignored here: the write itself then fails."""
-        wanted = segment.size + size
-        if wanted <= segment.allocated:
+        needed_size = segment.size + size
+        if needed_size <= segment.allocated:
             return
         try:
-            file.allocate(wanted + ALLOCATE_BYTES)
-            segment.allocated = wanted + ALLOCATE_BYTES
+            file.allocate(needed_size + ALLOCATE_BYTES)
+            segment.allocated = needed_size + ALLOCATE_BYTES
         except OSError as error:
             if error.errno not in NO_SPACE and error.errno not in _CANNOT_ALLOCATE:
-                raise self._failed("allocating space", segment.path, error) from error
+                raise self._fail("allocating space", segment.path, error) from error
 
-    def _undo(self, segment: _Segment, file: File, error: OSError) -> None:
+    def _undo_write(self, segment: _Segment, file: WritableFile, error: OSError) -> None:
         """Undoes a write that failed for lack of space. Any other failure is final."""
         if error.errno not in NO_SPACE:
-            raise self._failed("write", segment.path, error) from error
+            raise self._fail("write", segment.path, error) from error
         try:
             file.truncate(segment.size)
-        except OSError as second:
-            raise self._failed("truncating", segment.path, second) from second
+        except OSError as truncate_error:
+            raise self._fail("truncating", segment.path, truncate_error) from truncate_error
         segment.allocated = segment.size
 
-    def _failed(self, doing: str, path: Path, error: OSError) -> DiskFailed:
+    def _fail(self, operation: str, path: Path, error: OSError) -> DiskFailed:
         """Marks the log as permanently failed, and returns the error to raise."""
         self._failure = (
-            f"{path}: {doing} failed ({error.strerror or error}): the disk or its file system has a fault. "
-            "Check it, then start again"
+            f"{path}: {operation} failed ({error.strerror or error}): the disk or its file system has a "
+            "fault. Check it, then start again"
         )
         return DiskFailed(self._failure)
 
@@ -307,7 +308,7 @@ class Wal:
                 # Sync after each removal: if they became durable in another order, a crash would leave a gap.
                 self._disk.sync_directory(self._directory)
             except OSError as error:
-                raise self._failed("removing", segment.path, error) from error
+                raise self._fail("removing", segment.path, error) from error
             del self._segments[0]
 
     def close(self) -> None:
@@ -330,5 +331,5 @@ def _is_segment(name: str) -> bool:
     return name.endswith(".wal") and len(name) == 20
 
 
-def _full(path: Path, error: OSError) -> str:
+def _disk_full_message(path: Path, error: OSError) -> str:
     return f"no space left for {path} ({error.strerror})"

@@ -8,7 +8,7 @@ import errno
 import random
 from pathlib import Path
 
-from orchestra.store.persistence.disk import File, Lock
+from orchestra.store.persistence.disk import Lock, WritableFile
 
 SECTOR_BYTES = 512
 
@@ -131,13 +131,13 @@ class Disk:
     def names(self, path: Path) -> list[str]:
         return sorted({each.relative_to(path).parts[0] for each in self._names if each.is_relative_to(path)})
 
-    def create(self, path: Path) -> File:
+    def create(self, path: Path) -> WritableFile:
         self.room()
         inode = _Inode()
         self._change((path, inode))
         return _File(self, inode, 0, is_snapshot=".snapshot" in path.name)
 
-    def append(self, path: Path, offset: int) -> File:
+    def append(self, path: Path, offset: int) -> WritableFile:
         return _File(self, self._inode(path), offset)
 
     def size(self, path: Path) -> int:

@@ -30,7 +30,7 @@ from orchestra.store.mvcc.snapshot import snapshot
 from orchestra.store.persistence.backup_archive import Annex, AnnexWriter, store_bytes
 from orchestra.store.persistence.disk import Disk, SystemDisk, replace_file
 from orchestra.store.persistence.errors import DiskFailed, StorageError, WrongIdentity
-from orchestra.store.persistence.identity import Identity, check_format, save_identity
+from orchestra.store.persistence.identity import MemberIdentity, check_format, save_identity
 from orchestra.store.persistence.records import FileHeader
 from orchestra.store.persistence.snapshots import (
     MAGIC,
@@ -74,7 +74,7 @@ class BackupInfo:
     member_id: str
 
 
-def backup_parts(identity: Identity, mark: SnapshotMark, chunks: Iterable[bytes]) -> Iterator[bytes]:
+def backup_parts(identity: MemberIdentity, mark: SnapshotMark, chunks: Iterable[bytes]) -> Iterator[bytes]:
     """Yields the bytes of a backup. `chunks` is the machine at `mark`, encoded by `mvcc.snapshot`."""
     encoder = SnapshotEncoder(identity, mark.index)
     yield encoder.begin() + encoder.chunk(encode_snapshot_header(mark))

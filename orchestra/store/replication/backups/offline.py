@@ -22,7 +22,7 @@ from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.snapshot import snapshot
 from orchestra.store.persistence.disk import Disk
 from orchestra.store.persistence.errors import Damaged, DiskFailed, StorageError
-from orchestra.store.persistence.identity import NAME, Identity, load_identity
+from orchestra.store.persistence.identity import IDENTITY_FILE, MemberIdentity, load_identity
 from orchestra.store.persistence.overlay import OverlayDisk
 from orchestra.store.persistence.wal import SEGMENT_BYTES
 from orchestra.store.raft.encoding import decode_configuration
@@ -74,7 +74,7 @@ def save_offline(
         directory.close()
 
 
-def _read_identity(disk: Disk, path: Path) -> Identity:
+def _read_identity(disk: Disk, path: Path) -> MemberIdentity:
     """Reads the member's identity file. It raises a StorageError where a starting member would create one."""
     try:
         identity = load_identity(disk, path)
@@ -90,13 +90,14 @@ def _read_identity(disk: Disk, path: Path) -> Identity:
         raise StorageError(f"{path}: an unfinished restore of a backup; use that backup instead")
     if non_empty and CREATING not in names:
         raise Damaged(
-            path / NAME,
+            path / IDENTITY_FILE,
             0,
             f"the file is missing, but there is a {non_empty[0]} directory with files in it",
             "Put it back from a copy of the directory, or save from another master's data directory.",
         )
     raise StorageError(
-        f"{path}: not a data directory: it has no {NAME}; give the one that the master was started with"
+        f"{path}: not a data directory: it has no {IDENTITY_FILE}; "
+        "give the one that the master was started with"
     )
 
 

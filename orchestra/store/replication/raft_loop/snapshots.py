@@ -17,7 +17,7 @@ from orchestra.base.log import get_logger
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.snapshot import snapshot
 from orchestra.store.persistence.errors import DiskFull, StorageError
-from orchestra.store.persistence.snapshots import KEEP, SnapshotWriter
+from orchestra.store.persistence.snapshots import KEPT_SNAPSHOTS, SnapshotWriter
 from orchestra.store.raft.model import Entry, HardState, SnapshotChunk, SnapshotMark
 from orchestra.store.replication.settings import MemberSettings
 from orchestra.store.replication.storage.datadir import DataDirectory
@@ -124,7 +124,7 @@ class SnapshotTaker:
         one entry, because each new snapshot needs an index of its own.
         """
         await self._log_io.run(self._directory.journal.end_segment)
-        for _ in range(KEEP):
+        for _ in range(KEPT_SNAPSHOTS):
             await write()
             self._attempt_finished.clear()
             self._due.set()

@@ -181,7 +181,7 @@ class ReplicatedLog:
     def propose(self, command: bytes, decoded: Command | None = None) -> Awaitable[CommandResult]:
         """Queues a command, and returns an awaitable for its result once it is committed and applied.
 
-        Raises: Refused by the state machine; StoreUnavailable, NoSpace.
+        Raises: CommandRefused, StoreUnavailable, NoSpace.
         """
         answer = self.proposals.add(command, decoded)
         if self.proposals.unsent_count >= self.batcher.target_size:

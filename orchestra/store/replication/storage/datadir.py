@@ -34,7 +34,7 @@ from orchestra.store.persistence.errors import (
     StorageError,
     WrongIdentity,
 )
-from orchestra.store.persistence.identity import NAME, Identity, load_identity, save_identity
+from orchestra.store.persistence.identity import IDENTITY_FILE, MemberIdentity, load_identity, save_identity
 from orchestra.store.persistence.snapshots import Snapshots, SnapshotWriter
 from orchestra.store.raft.encoding import decode_mark, encode_mark
 from orchestra.store.raft.model import Entry, HardState, SnapshotMark
@@ -60,7 +60,7 @@ class DataDirectory:
     """An open and locked data directory."""
 
     path: Path
-    identity: Identity
+    identity: MemberIdentity
     journal: Journal
     snapshots: Snapshots
     # The machine that was restored from the newest snapshot, at the start or when the leader sent one.
@@ -107,7 +107,7 @@ class DataDirectory:
             ) from error
 
     @classmethod
-    def _load(cls, disk: Disk, path: Path, identity: Identity, segment_bytes: int, lock: Lock) -> Self:
+    def _load(cls, disk: Disk, path: Path, identity: MemberIdentity, segment_bytes: int, lock: Lock) -> Self:
         snapshots = Snapshots(disk, path / SNAPSHOTS, identity)
         snapshots.open()
         mark, machine = _restore_machine(path, identity, snapshots)
@@ -218,7 +218,7 @@ def _commit_or_abort(writer: SnapshotWriter) -> int:
 
 def _load_or_create_identity(
     disk: Disk, path: Path, name: str, segment_bytes: int, bootstrap: Bootstrap | None
-) -> Identity:
+) -> MemberIdentity:
     identity = load_identity(disk, path)
     if identity is None:
         identity = _create(disk, path, segment_bytes, bootstrap or single_member(name))
@@ -232,7 +232,7 @@ def _load_or_create_identity(
     return identity
 
 
-def _create(disk: Disk, path: Path, segment_bytes: int, bootstrap: Bootstrap) -> Identity:
+def _create(disk: Disk, path: Path, segment_bytes: int, bootstrap: Bootstrap) -> MemberIdentity:
     """Creates the files of a new member, and returns its identity."""
     names = disk.names(path)
     if RESTORING in names:
@@ -240,7 +240,7 @@ def _create(disk: Disk, path: Path, segment_bytes: int, bootstrap: Bootstrap) ->
     for part in (WAL, SNAPSHOTS):
         if CREATING not in names and part in names and disk.names(path / part):
             raise Damaged(
-                path / NAME,
+                path / IDENTITY_FILE,
                 0,
                 f"the file is missing, but there is a {part} directory with files in it",
                 "Put it back from a backup, or move the data directory away to start this member empty.",
@@ -255,13 +255,15 @@ def _create(disk: Disk, path: Path, segment_bytes: int, bootstrap: Bootstrap) ->
     return identity
 
 
-def identity_of(bootstrap: Bootstrap, mark: SnapshotMark) -> Identity:
+def identity_of(bootstrap: Bootstrap, mark: SnapshotMark) -> MemberIdentity:
     """Returns the identity of a new member whose log begins after `mark`."""
-    return Identity(bootstrap.cluster_id, f"{bootstrap.member_id:016x}", bootstrap.name, encode_mark(mark))
+    return MemberIdentity(
+        bootstrap.cluster_id, f"{bootstrap.member_id:016x}", bootstrap.name, encode_mark(mark)
+    )
 
 
 def _restore_machine(
-    path: Path, identity: Identity, snapshots: Snapshots
+    path: Path, identity: MemberIdentity, snapshots: Snapshots
 ) -> tuple[SnapshotMark, KvStateMachine]:
     """Restores the machine from the newest usable snapshot. Without any snapshot, the machine is empty."""
     loaded = snapshots.load(lambda chunks: read_machine(chunks, path / SNAPSHOTS))
@@ -274,7 +276,9 @@ def _restore_machine(
         # The mark after which this member's log first began. Its index is 0 unless a backup was restored.
         beginning = decode_mark(identity.beginning)
     except DecodeError as error:
-        raise Damaged(path / NAME, 0, f"not an identity ({error})", "Put it back from a backup.") from error
+        raise Damaged(
+            path / IDENTITY_FILE, 0, f"not an identity ({error})", "Put it back from a backup."
+        ) from error
     if beginning.index:
         raise Damaged(
             snapshots.path(beginning.index), 0, "the member began with it, and no other can be used", _REMEDY

@@ -25,8 +25,8 @@ from orchestra.base.log import get_logger
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.persistence.disk import Disk
 from orchestra.store.persistence.errors import Damaged, StorageError, WrongIdentity
-from orchestra.store.persistence.identity import Identity
-from orchestra.store.persistence.records import Record
+from orchestra.store.persistence.identity import MemberIdentity
+from orchestra.store.persistence.records import FileRecord
 from orchestra.store.persistence.wal import REMEDY, SEGMENT_BYTES, Wal
 from orchestra.store.raft.encoding import (
     decode_entry,
@@ -89,7 +89,7 @@ class Journal:
     """One member's journal. Call `create` for a new one, or `open` for an existing one. Not thread-safe."""
 
     def __init__(
-        self, disk: Disk, directory: Path, identity: Identity, *, segment_bytes: int = SEGMENT_BYTES
+        self, disk: Disk, directory: Path, identity: MemberIdentity, *, segment_bytes: int = SEGMENT_BYTES
     ) -> None:
         self._directory = directory
         self._wal = Wal(disk, directory, identity, self._encode_segment_head, segment_bytes=segment_bytes)
@@ -323,7 +323,7 @@ class _Replay:
         self.first_index = self.last_index + 1
         self.entries: list[Entry] = []
 
-    def apply_record(self, position: int, record: Record) -> None:
+    def apply_record(self, position: int, record: FileRecord) -> None:
         """Applies the next record. Raises: Damaged; WrongIdentity for a record of a newer version."""
         try:
             if record.type == ENTRY:

@@ -7,7 +7,7 @@ names and the first few of the later changes.
 import random
 from pathlib import Path
 
-from orchestra.store.persistence.disk import File, Lock
+from orchestra.store.persistence.disk import Lock, WritableFile
 from orchestra.store.persistence.records import SECTOR_BYTES
 
 
@@ -74,13 +74,13 @@ class CrashingDisk:
         below = {each.relative_to(path).parts[0] for each in self._names if each.is_relative_to(path)}
         return sorted(below)
 
-    def create(self, path: Path) -> File:
+    def create(self, path: Path) -> WritableFile:
         self.step()
         inode = _Inode()
         self._name(path, inode)
         return _CrashingFile(self, inode, 0)
 
-    def append(self, path: Path, offset: int) -> File:
+    def append(self, path: Path, offset: int) -> WritableFile:
         return _CrashingFile(self, self._names[path], offset)
 
     def size(self, path: Path) -> int:

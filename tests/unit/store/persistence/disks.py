@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from orchestra.store.persistence.disk import File, SystemDisk
+from orchestra.store.persistence.disk import SystemDisk, WritableFile
 
 
 class FaultyDisk(SystemDisk):
@@ -18,15 +18,15 @@ class FaultyDisk(SystemDisk):
         self.only = ""
         self.syncs = 0
 
-    def create(self, path: Path) -> File:
+    def create(self, path: Path) -> WritableFile:
         return _FaultyFile(self, path, super().create(path))
 
-    def append(self, path: Path, offset: int) -> File:
+    def append(self, path: Path, offset: int) -> WritableFile:
         return _FaultyFile(self, path, super().append(path, offset))
 
 
 class _FaultyFile:
-    def __init__(self, disk: FaultyDisk, path: Path, file: File) -> None:
+    def __init__(self, disk: FaultyDisk, path: Path, file: WritableFile) -> None:
         self._disk = disk
         self._path = path
         self._file = file

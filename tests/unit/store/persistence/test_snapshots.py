@@ -8,15 +8,15 @@ from pathlib import Path
 import pytest
 
 from orchestra.store.persistence.errors import Damaged, DiskFailed, DiskFull, WrongIdentity
-from orchestra.store.persistence.identity import Identity
+from orchestra.store.persistence.identity import MemberIdentity
 from orchestra.store.persistence.snapshots import Snapshots
 from tests.unit.store.persistence.disks import FaultyDisk
 
-OURS = Identity("11" * 16, "22" * 8, "m1")
-THEIRS = Identity("44" * 16, "22" * 8, "m1")
+OURS = MemberIdentity("11" * 16, "22" * 8, "m1")
+THEIRS = MemberIdentity("44" * 16, "22" * 8, "m1")
 
 
-def opened(path: Path, disk: FaultyDisk | None = None, identity: Identity = OURS) -> Snapshots:
+def opened(path: Path, disk: FaultyDisk | None = None, identity: MemberIdentity = OURS) -> Snapshots:
     snapshots = Snapshots(disk or FaultyDisk(), path, identity)
     snapshots.open()
     return snapshots

@@ -9,20 +9,20 @@ from pathlib import Path
 import pytest
 
 from orchestra.store.persistence.errors import Damaged, DiskFailed, DiskFull, WrongIdentity
-from orchestra.store.persistence.identity import Identity
-from orchestra.store.persistence.records import HEADER_BYTES, RECORD_BYTES, SECTOR_BYTES
+from orchestra.store.persistence.identity import MemberIdentity
+from orchestra.store.persistence.records import HEADER_BYTES, RECORD_OVERHEAD_BYTES, SECTOR_BYTES
 from orchestra.store.persistence.wal import Wal
 from tests.unit.store.persistence.disks import FaultyDisk
 
-OURS = Identity("11" * 16, "22" * 8, "m1")
-THEIRS = Identity("11" * 16, "33" * 8, "m2")
+OURS = MemberIdentity("11" * 16, "22" * 8, "m1")
+THEIRS = MemberIdentity("11" * 16, "33" * 8, "m2")
 NO_SPACE = OSError(errno.ENOSPC, "No space left on device")
 BROKEN = OSError(errno.EIO, "Input/output error")
 
 
 HEAD = b"so far\0"
 # The offset of the first record after the head.
-START = HEADER_BYTES + RECORD_BYTES + len(HEAD)
+START = HEADER_BYTES + RECORD_OVERHEAD_BYTES + len(HEAD)
 RECORD = 7
 
 
@@ -136,7 +136,7 @@ def test_a_log_cut_at_any_byte_keeps_all_complete_records(
     whole = file.read_bytes()
     ends, offset = [], START
     for payload in content:
-        offset += RECORD_BYTES + len(payload)
+        offset += RECORD_OVERHEAD_BYTES + len(payload)
         ends.append(offset)
     assert ends[-1] == len(whole)
     for size in range(START, len(whole)):
@@ -204,7 +204,7 @@ def test_space_allocated_before_a_crash_is_used(tmp_path: Path) -> None:
 def test_the_error_names_file_offset_and_remedy(tmp_path: Path) -> None:
     (file,) = written(tmp_path, [b"one"], [b"two"])
     broken = bytearray(file.read_bytes())
-    broken[START + RECORD_BYTES] ^= 1
+    broken[START + RECORD_OVERHEAD_BYTES] ^= 1
     file.write_bytes(broken)
     with pytest.raises(Damaged) as refused:
         payloads(tmp_path)
@@ -230,10 +230,10 @@ def test_sectors_that_never_reached_the_disk_are_a_torn_write(tmp_path: Path) ->
 @pytest.mark.parametrize("lost", ["first", "second", "third"])
 def test_a_write_that_lost_one_of_its_sectors_is_torn(tmp_path: Path, shift: int, lost: str) -> None:
     # The last write begins `shift` bytes into a sector; its second record follows in the same write.
-    filled = (shift - START - RECORD_BYTES) % SECTOR_BYTES
+    filled = (shift - START - RECORD_OVERHEAD_BYTES) % SECTOR_BYTES
     (path,) = written(tmp_path, [b"x" * filled], [b"y" * 470, b"z" * 600])
     data = bytearray(path.read_bytes())
-    start = START + RECORD_BYTES + filled
+    start = START + RECORD_OVERHEAD_BYTES + filled
     assert start % SECTOR_BYTES == shift % SECTOR_BYTES
     sector = start // SECTOR_BYTES + ["first", "second", "third"].index(lost)
     begin = max(start, sector * SECTOR_BYTES)

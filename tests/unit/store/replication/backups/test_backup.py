@@ -23,7 +23,7 @@ from orchestra.store.persistence.errors import (
     StorageError,
     WrongIdentity,
 )
-from orchestra.store.persistence.identity import Identity
+from orchestra.store.persistence.identity import MemberIdentity
 from orchestra.store.raft.model import Configuration, Entry, EntryKind, HardState, SnapshotMark
 from orchestra.store.replication.backups.backup import (
     backup_parts,
@@ -36,7 +36,7 @@ from orchestra.store.replication.storage.datadir import DataDirectory
 from tests.unit.store.persistence.crashing import Crash, CrashingDisk
 from tests.unit.store.persistence.disks import FaultyDisk
 
-SAVED_BY = Identity("cd" * 16, "00" * 7 + "09", "m9")
+SAVED_BY = MemberIdentity("cd" * 16, "00" * 7 + "09", "m9")
 MEMBERS = {"m1": ["10.0.0.1:7001"], "m2": ["10.0.0.2:7001"], "m3": ["10.0.0.3:7001"]}
 SEGMENT_BYTES = 1 << 20
 

@@ -7,7 +7,7 @@ import pytest
 
 from orchestra.store.mvcc.model import Put, Txn
 from orchestra.store.mvcc.snapshot import state_hash
-from orchestra.store.persistence.disk import File
+from orchestra.store.persistence.disk import WritableFile
 from orchestra.store.replication.settings import MemberSettings
 from tests.unit.store.persistence.disks import FaultyDisk
 from tests.unit.store.replication.group import Group
@@ -33,7 +33,7 @@ class CountingDisk(FaultyDisk):
         super().__init__()
         self.begun = 0
 
-    def create(self, path: Path) -> File:
+    def create(self, path: Path) -> WritableFile:
         self.begun += ".snapshot" in path.name
         return super().create(path)
 

@@ -10,15 +10,15 @@ from hypothesis import strategies as st
 
 from orchestra.store.persistence.disk import Disk
 from orchestra.store.persistence.errors import Damaged, DiskFailed, DiskFull, StorageError, WrongIdentity
-from orchestra.store.persistence.identity import Identity
+from orchestra.store.persistence.identity import MemberIdentity
 from orchestra.store.persistence.records import HEADER_BYTES, RecordReader, encode_records
-from orchestra.store.persistence.wal import HEAD
+from orchestra.store.persistence.wal import SUMMARY
 from orchestra.store.raft.encoding import encode_entry, encode_hard_state, encode_mark
 from orchestra.store.raft.model import Configuration, Entry, EntryKind, HardState, SnapshotMark
 from orchestra.store.replication.storage.journal import ENTRY, HARD_STATE, INSTALLED, Journal
 from tests.unit.store.persistence.disks import FaultyDisk
 
-OURS = Identity("11" * 16, "22" * 8, "m1")
+OURS = MemberIdentity("11" * 16, "22" * 8, "m1")
 CONFIGURATION = Configuration(frozenset((1, 2)), frozenset((1,)), frozenset((3,)), b"names")
 BEGINNING = SnapshotMark(0, 0, CONFIGURATION)
 NO_SPACE = OSError(errno.ENOSPC, "No space left on device")
@@ -438,7 +438,7 @@ def test_the_journal_behaves_as_a_list_of_entries_and_a_hard_state(
 
 
 def test_the_segment_head_has_its_own_record_type() -> None:
-    assert len({HEAD, ENTRY, HARD_STATE, INSTALLED}) == 4
+    assert len({SUMMARY, ENTRY, HARD_STATE, INSTALLED}) == 4
     assert issubclass(Damaged, StorageError)
 
 
