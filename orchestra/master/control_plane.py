@@ -112,7 +112,7 @@ class ControlPlane:
             space=self.scheduler.space,
             large_nodes=settings.large_nodes,
         )
-        self.hub.rounds.is_burst = self.controllers.context.bursts.is_on
+        self.hub.rounds.is_burst = self.controllers.context.bursts.is_active
         self.edge_waker = EdgeWaker(self.controllers.context, self.hub.routes)
         # It is set when a waiting plane holds so many keys of deleted objects that a new one is cheaper.
         self.is_worn = asyncio.Event()

@@ -390,7 +390,7 @@ class AgentHub:
         name = old.metadata.name
         session = self._sessions.get(name)
         if session is not None:
-            self.liveness.said_goodbye(name)
+            self.liveness.mark_leaving(name)
             session.outbox.close(Unavailable("the Node object was deleted: dial again to register"))
         self.liveness.forget(name)
 

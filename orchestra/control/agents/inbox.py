@@ -85,7 +85,7 @@ class Inbox:
                 self._applied(session, version)
         elif kind == "goodbye":
             goodbye = message.goodbye
-            self.liveness.said_goodbye(node)
+            self.liveness.mark_leaving(node)
             if goodbye.restarting:
                 session.restarting_seconds = restart_seconds(goodbye.restart_seconds)
                 session.spawner_calls = goodbye.attended
@@ -103,7 +103,7 @@ class Inbox:
         elif kind == "idle_report":
             self.service_use.on_report(node, message.idle_report)
         elif kind == "load_report":
-            self.loads.take(node, message.load_report)
+            self.loads.record_report(node, message.load_report)
         elif kind == "disk_report":
             self.resources.take_report(node, message.disk_report)
         elif kind == "proxy_report":

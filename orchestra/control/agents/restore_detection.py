@@ -14,7 +14,7 @@ from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS
 from orchestra.control.agents.feeds.drains import ready_uids
 from orchestra.control.controllers.framework.contract import key_of
-from orchestra.control.controllers.framework.writes import all_of, unless_gone
+from orchestra.control.controllers.framework.writes import run_in_batches, unless_gone
 from orchestra.objects.kinds import ENDPOINT_SLICE, POD
 from orchestra.objects.pods.readiness import NODE_NOT_READY, is_marked_node_lost, is_ready
 from orchestra.objects.times import time_from_ns
@@ -97,9 +97,9 @@ async def _doubt_pods(objects: ObjectStore, informers: Informers) -> None:
         if is_ready(pod):
             ready.append(pod)
         if len(ready) == _DOUBTED_AT_ONCE:
-            await all_of([partial(write, each) for each in ready])
+            await run_in_batches([partial(write, each) for each in ready])
             ready.clear()
-    await all_of([partial(write, each) for each in ready])
+    await run_in_batches([partial(write, each) for each in ready])
     # The keys of the slices that still have one of the pods as ready.
     outdated: set[tuple[str, str]] = set()
     changed = asyncio.Event()

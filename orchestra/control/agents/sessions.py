@@ -79,4 +79,9 @@ class Sessions:
         state = self._liveness.state(register.name)
         holder = self._sessions.get(register.name)
         asked_ns = holder.rivals.get(register.instance) if holder is not None else None
-        return state is not None and asked_ns is not None and state.connected and state.heard_ns > asked_ns
+        return (
+            state is not None
+            and asked_ns is not None
+            and state.connected
+            and state.last_message_ns > asked_ns
+        )

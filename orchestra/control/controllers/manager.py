@@ -1,4 +1,8 @@
-"""The controllers of a leading master. A new controller is registered here, with one line."""
+"""Creates and starts all controllers of the leading master, like kube-controller-manager's main function.
+
+The master's control plane (`orchestra.master.control_plane`) creates one `ControllerGroup`. To add a
+controller, write a reconciler and add a `Controller(name, reconciler, number of workers)` to the list below.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -25,7 +29,7 @@ from orchestra.control.controllers.custom_resources.definitions import (
 from orchestra.control.controllers.framework.contract import ControllerContext
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.framework.pod_loads import PodLoads
-from orchestra.control.controllers.framework.runner import Controller, Runnable
+from orchestra.control.controllers.framework.runner import AnyController, Controller
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.controllers.garbage_collection.garbage_collector import GarbageCollector
 from orchestra.control.controllers.garbage_collection.namespaces import NamespacesReconciler
@@ -63,10 +67,24 @@ from orchestra.store.objects import ObjectStore
 
 
 class ControllerGroup:
-    """Every controller, each its own supervised actor: a crash of one does not stop the others.
+    """All controllers. Each runs as its own supervised task, so a crash of one does not stop the others.
 
-    recorder: makes the event recorder of a component, by its name (`deployment-controller`). The caller runs
-    the informers and the recorders. api_endpoints, authority, run_commands: None where no API is served.
+    The caller runs the informers and the event recorders.
+
+    Args:
+        objects: the store to which the controllers write.
+        informers: the caches from which the controllers read.
+        liveness: which nodes' agents are connected.
+        recorder: returns the event recorder for a component's name, such as `deployment-controller`.
+        clock: the source of wall and monotonic time.
+        settings: None for the defaults.
+        api_endpoints: provides the masters' addresses for the `kubernetes` Service.
+        authority: the cluster's certificate authority.
+        run_commands: makes agents run the commands that copy volumes between nodes.
+        why_unplaced: returns the scheduler's reason why some pods do not fit on a node, or "" if they fit.
+
+    `api_endpoints`, `authority` and `run_commands` are None if no API is served. The controllers that need
+    them are then left out.
     """
 
     def __init__(
@@ -89,34 +107,40 @@ class ControllerGroup:
         workers = settings.workers
         self.nodes = NodesReconciler(context)
         self._apis = apis = AggregatedApis(context)
-        garbage = GarbageCollector(context, apis)
+        garbage_collector = GarbageCollector(context, apis)
         self.autoscaling = Autoscaling(context, apis)
+        # For scale to zero: the workloads that may be scaled to zero replicas while their Services are
+        # unused, and the agents' reports about the use of those Services.
         self.sleepers = Sleepers(informers, WorkQueue(retry_limit_ms=1000, rng=objects.rng))
         self.service_use = ServiceUse(self.sleepers)
-        paced = context.bursts.cooldown_ns
-        self.controllers: tuple[Runnable, ...] = (
-            # A node needs two writes, one after the other, and hundreds of nodes may be lost at once.
+        # A controller that is given this function reconciles each key less often while many pods change.
+        burst_cooldown_ns = context.bursts.cooldown_ns
+        self.controllers: tuple[AnyController, ...] = (
+            # A lost node needs two consecutive writes, and hundreds of nodes may be lost at once.
             Controller("node-lifecycle", self.nodes, 4 * workers),
             Controller("taint-eviction", self.nodes.evictions, workers),
+            # `cut_off` has the lost nodes whose pods must leave all EndpointSlices.
             Controller(
                 "endpointslice", EndpointsReconciler(context, self.sleepers, self.nodes.cut_off), workers
             ),
-            Controller("endpoints", MirroringReconciler(context), workers, paced),
+            Controller("endpoints", MirroringReconciler(context), workers, burst_cooldown_ns),
             Controller("cluster-ip", ClusterIpsReconciler(context), workers),
             Controller("load-balancer", LoadBalancersReconciler(context), 2),
             Controller("daemonset", DaemonSetReconciler(context), workers),
-            # Thousands of sets may each lack a pod or two, and a worker waits for the commit of each.
-            Controller("replicaset", ReplicasReconciler(context, REPLICA_SET), 4 * workers, paced),
+            # Thousands of ReplicaSets may each lack a pod or two, and a worker waits for each commit.
+            Controller(
+                "replicaset", ReplicasReconciler(context, REPLICA_SET), 4 * workers, burst_cooldown_ns
+            ),
             Controller("replicationcontroller", ReplicasReconciler(context, REPLICATION_CONTROLLER), workers),
             Controller("statefulset", StatefulSetReconciler(context), workers),
-            Controller("deployment", DeploymentReconciler(context), workers, paced),
+            Controller("deployment", DeploymentReconciler(context), workers, burst_cooldown_ns),
             Controller("job", JobsReconciler(context), workers),
             Controller("job-stray-pods", StrayPodsReconciler(context), workers),
             Controller("ttl-after-finished", ExpiredJobsReconciler(context), 2),
             Controller("cronjob", CronJobsReconciler(context), workers),
-            Controller("garbage-collector", garbage, workers),
+            Controller("garbage-collector", garbage_collector, workers),
             Controller("crd-naming", DefinitionsReconciler(context), workers),
-            Controller("crd-finalizer", CleanupReconciler(context, garbage.has_work_for), workers),
+            Controller("crd-finalizer", CleanupReconciler(context, garbage_collector.has_work_for), workers),
             Controller("pod-garbage-collector", PodGarbageCollector(context), workers),
             Controller("persistentvolume", VolumesReconciler(context), workers),
             Controller("ephemeral-volume", EphemeralVolumesReconciler(context), 2),

@@ -1,4 +1,8 @@
-"""Keeps the namespaces and the PriorityClasses that every Kubernetes cluster has. Charts count on them."""
+"""The controller that creates the system namespaces and PriorityClasses, and recreates them if deleted.
+
+Every Kubernetes cluster has these objects, and Helm charts rely on them. This controller handles only those
+that a master does not need before it starts serving.
+"""
 
 import contextlib
 import copy
@@ -6,13 +10,14 @@ from typing import Final
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists
-from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome
+from orchestra.control.controllers.framework.contract import DONE, ControllerContext, ReconcileResult
 from orchestra.objects.kinds import NAMESPACE, PRIORITY_CLASS, ApiObject, Kind, kind_of
 from orchestra.objects.pods.admission import priorities
 from orchestra.pb import core, meta
 from orchestra.store.informer import Informer
 from orchestra.store.objects.admission.plugins.namespaces import PUBLIC_NAMESPACE
 
+# The objects that must exist, by name.
 _OBJECTS: Final[dict[str, ApiObject]] = {
     **{
         name: core.Namespace(metadata=meta.ObjectMeta(name=name))
@@ -23,7 +28,7 @@ _OBJECTS: Final[dict[str, ApiObject]] = {
 
 
 class SystemObjectsReconciler:
-    """Creates those that a master does not wait for at its start. Its keys are their names."""
+    """Creates the missing objects of `_OBJECTS`. The keys of its queue are the objects' names."""
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
@@ -36,14 +41,14 @@ class SystemObjectsReconciler:
             informer.subscribe(self._changed)
 
     def all_keys(self) -> list[str]:
-        """Every such object."""
+        """Returns the names of all objects that must exist."""
         return list(_OBJECTS)
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if old is not None and new is None and old.metadata.name in _OBJECTS:
             self.queue.add(old.metadata.name)
 
-    async def reconcile(self, key: str) -> Outcome:
+    async def reconcile(self, key: str) -> ReconcileResult:
         """Creates the object if it is missing."""
         wanted = _OBJECTS[key]
         if self._caches[kind_of(wanted)].get("", key) is None:

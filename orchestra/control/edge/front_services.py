@@ -75,7 +75,7 @@ class FrontServices:
         Raises: AlreadyExists if a user's Service has the name, and what writes raise.
         """
         key = metadata.namespace, metadata.name
-        await self._writes.seen(key, self._services, self._slices)
+        await self._writes.wait_until_cached(key, self._services, self._slices)
         service: core.Service | None = self._services.get(*key)
         if service is not None and not is_ours(service):
             raise AlreadyExists(f'another Service has the name "{metadata.name}"')
@@ -91,11 +91,11 @@ class FrontServices:
 
     async def remove(self, namespace: str, name: str) -> None:
         """Deletes a Service that keep() has made, if there is one. Its slices go with their owner."""
-        await self._writes.seen((namespace, name), self._services)
+        await self._writes.wait_until_cached((namespace, name), self._services)
         service = self._services.get(namespace, name)
         if service is not None and is_ours(service):
             await unless_gone(self._writes.delete((namespace, name), service))
-            await self._writes.seen((namespace, name), self._services)
+            await self._writes.wait_until_cached((namespace, name), self._services)
 
     def _correct(
         self, service: core.Service, metadata: meta.ObjectMeta, fronts: Sequence[routes.Front], address: str

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from orchestra.base.records import dataclass
 from orchestra.control.agents.hub import AgentHub
-from orchestra.control.controllers.framework.selector_index import PodSelections
+from orchestra.control.controllers.framework.selector_index import PodSelectorIndex
 from orchestra.pb import api_v1_pb2 as api
 
 if TYPE_CHECKING:
@@ -32,6 +32,6 @@ class Sources:
     """The parts of the control plane that the overview and the explanations read."""
 
     hub: AgentHub
-    selections: PodSelections
+    selections: PodSelectorIndex
     # Returns the controllers of routes, or None while the cluster has had no routes.
     edge: "Callable[[], Edge | None]"

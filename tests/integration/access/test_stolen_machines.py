@@ -5,7 +5,7 @@ import pytest
 from orchestra.aio.rpc.contract import CallError, Code
 from orchestra.base.errors import Forbidden, Unauthorized, Unavailable
 from orchestra.client import Credentials
-from orchestra.control.controllers.plans.ownership import claim
+from orchestra.control.controllers.plans.ownership import plan_ownership
 from orchestra.objects.kinds import NODE
 from orchestra.objects.pods.static_pods import HASH
 from orchestra.pb import agent_v1_pb2 as agent
@@ -127,7 +127,7 @@ async def test_a_mirror_pod_brings_a_node_no_secret_and_no_token(master):
     owner = samples.deployment("web")
     mirror = await master.owner.get("pod", "default", "honest")
     mirror.metadata.labels["app"] = "web"
-    assert not claim(owner, [mirror]).adopt
+    assert not plan_ownership(owner, [mirror]).adopt
     with pytest.raises(Forbidden):
         await master.client(stolen).create_token("default", "default", pod="honest")
 

@@ -97,7 +97,7 @@ _MUTANTS: dict[str, tuple[_Patch, ...]] = {
         (replica_calculator, "_latecomers", lambda real: lambda *_: []),
         # A recount or a steady report would replace the old ones.
         (loads, "POLL_SECONDS", lambda real: 2 * real),
-        (Recounts, "take", lambda real: lambda self, node, report: self._loads.take(node, report)),
+        (Recounts, "take", lambda real: lambda self, node, report: self._loads.record_report(node, report)),
     ),
     "pods that have left are forgotten": (
         (History, "with_serving", lambda real: lambda *given: replace(real(*given), left=())),

@@ -21,7 +21,7 @@ def _follow(world: World) -> PodLoads:
 
 def _cpu(loads: PodLoads, uids: list[str]) -> set[int | None]:
     """To the nearest ten, because the nodes' clocks run at rates of their own."""
-    found = [loads.of(uid) for uid in uids]
+    found = [loads.load_of(uid) for uid in uids]
     return {load and round(sum(cpu for cpu, _ in load.containers.values()), -1) for load in found}
 
 
@@ -66,7 +66,7 @@ def test_load_that_moves_between_pods_is_never_counted_twice() -> None:
             sums = []
             for _ in range(seconds * 10):
                 await world.sleep(0.1)
-                sums.append(sum(load.containers["main"][0] for load in map(loads.of, uids) if load))
+                sums.append(sum(load.containers["main"][0] for load in map(loads.load_of, uids) if load))
             return max(sums)
 
         assert await highest_sum(17) == pytest.approx(600, rel=0.05)

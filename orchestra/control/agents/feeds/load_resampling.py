@@ -75,7 +75,7 @@ class Recounts:
                     wish = self._wish(key, pod.window_ms)
                     wish.risen.setdefault(node, []).extend([pod.uid] * (pod.uid in risen))
             report = agent.LoadReport(pods=[pod for pod in report.pods if pod.uid not in news])
-        self._loads.take(node, report)
+        self._loads.record_report(node, report)
 
     def _wish(self, key: Hashable, window_ms: int) -> _Wish:
         wish = self._wishes.setdefault(key, _Wish(window_ms))
@@ -111,4 +111,4 @@ class Recounts:
         for node, answer in recount.answers.items():
             if self._sessions.get(node) is asked[node]:
                 answer.risen[:] = wish.risen.get(node, ())
-                self._loads.take(node, answer)
+                self._loads.record_report(node, answer)

@@ -104,6 +104,6 @@ class LoadFeed:
                     usage = report.pods.add(uid=uid, window_ms=pause_s * 1000)
                     if uid in known and known[uid] == before.get(uid):
                         usage.containers.extend(pods[uid].containers)
-                self._loads.take(session.node, report)
+                self._loads.record_report(session.node, report)
             pause_s = POLL_SECONDS if pause_s else FIRST_POLL_SECONDS
             await asyncio.sleep(pause_s)

@@ -14,7 +14,12 @@ from orchestra.control.controllers.aggregation.plans import (
     set_verdict,
     verdict_without_asking,
 )
-from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome, until
+from orchestra.control.controllers.framework.contract import (
+    DONE,
+    ControllerContext,
+    ReconcileResult,
+    requeue_at,
+)
 from orchestra.control.controllers.framework.writes import OwnWrites
 from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of
 from orchestra.control.controllers.network.sleeping_workloads import Sleepers
@@ -87,9 +92,9 @@ class AvailabilityReconciler:
             for api in self._named.by_index(_BY_BACKEND, backend):
                 self.queue.add(api.metadata.name)
 
-    async def reconcile(self, key: str) -> Outcome:
+    async def reconcile(self, key: str) -> ReconcileResult:
         """Checks one APIService."""
-        await self._writes.seen(key, self._named)
+        await self._writes.wait_until_cached(key, self._named)
         waking_ns = self._waking_ns.pop(key, None)
         if (api := self._named.get("", key)) is None:
             self._failures.pop(key, None)
@@ -102,14 +107,14 @@ class AvailabilityReconciler:
             behind = self._sleepers.behind((reference.namespace, reference.name))
             if any(each.is_dozing or waking_replicas(each.workload) for each in behind):
                 if is_available(api):
-                    return Outcome(_CHECK_NS)
+                    return ReconcileResult(_CHECK_NS)
                 # The check wakes the server.
                 verdict = None
             elif is_available(api):
                 now_ns = self._clock.monotonic_ns()
                 since_ns = self._waking_ns[key] = now_ns if waking_ns is None else waking_ns
                 if now_ns < since_ns + _WAKE_NS:
-                    return until(since_ns + _WAKE_NS, now_ns)
+                    return requeue_at(since_ns + _WAKE_NS, now_ns)
         if verdict is not None:
             self._failures.pop(key, None)
             await self._write(api, verdict)
@@ -122,7 +127,7 @@ class AvailabilityReconciler:
             # One failure may come from a pod that is just being replaced.
             if failures > 1 or not is_available(api):
                 await self._write(api, Verdict(False, FAILED, f"failing or missing response: {error}"))
-            return Outcome(min(_AGAIN_NS << min(failures - 1, 8), _CHECK_NS))
+            return ReconcileResult(min(_AGAIN_NS << min(failures - 1, 8), _CHECK_NS))
         self._failures.pop(key, None)
         kept = ",".join(sorted(each.plural for each in kinds if each.namespaced))[:_KEPT_CHARS_MAX]
         if api.metadata.annotations.get(KEEPS, "") != kept:
@@ -132,7 +137,7 @@ class AvailabilityReconciler:
                 del api.metadata.annotations[KEEPS]
             api = await self._writes.update(key, api)
         await self._write(api, PASSED)
-        return Outcome(_CHECK_NS)
+        return ReconcileResult(_CHECK_NS)
 
     async def _write(self, api: apiregistration.APIService, verdict: Verdict) -> None:
         if set_verdict(changed := copy_of(api), verdict, self._clock.wall_ns()):

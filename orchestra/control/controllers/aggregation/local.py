@@ -5,7 +5,7 @@ from typing import Final
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists
-from orchestra.control.controllers.framework.contract import ControllerContext, Outcome
+from orchestra.control.controllers.framework.contract import ControllerContext, ReconcileResult
 from orchestra.control.controllers.framework.writes import delete_options, unless_gone
 from orchestra.objects.aggregation import BUILT_IN_PRIORITIES, CUSTOM_PRIORITIES, METRICS_API_SERVICE
 from orchestra.objects.kinds import API_SERVICE
@@ -14,7 +14,7 @@ from orchestra.pb import apiregistration, meta
 # "onstart" for a built-in group, and "true" for a custom one. Without the label an APIService is a user's.
 MANAGED: Final = "kube-aggregator.kubernetes.io/automanaged"
 _ALL: Final = "all"
-_DONE: Final = Outcome(cooldown_ns=100_000_000)
+_DONE: Final = ReconcileResult(cooldown_ns=100_000_000)
 
 
 def _local(name: str) -> apiregistration.APIService:
@@ -45,7 +45,7 @@ class LocalApisReconciler:
         """Returns the one key."""
         return [_ALL]
 
-    async def reconcile(self, key: str) -> Outcome:
+    async def reconcile(self, key: str) -> ReconcileResult:
         """Creates the missing ones, and mends or deletes those of custom groups."""
         objects = self._objects
         await objects.defined.catch_up()

@@ -7,7 +7,12 @@ from typing import Final, Protocol
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists, BadRequest, NotFound, NotSupported, PreconditionFailed
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome, until
+from orchestra.control.controllers.framework.contract import (
+    DONE,
+    ControllerContext,
+    ReconcileResult,
+    requeue_at,
+)
 from orchestra.control.controllers.framework.writes import OwnWrites, delete_options, unless_gone
 from orchestra.objects import aggregation
 from orchestra.objects.copying import copy_of
@@ -76,9 +81,9 @@ class SigningReconciler:
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         self.queue.add(latest(old, new).metadata.name)
 
-    async def reconcile(self, key: str) -> Outcome:
+    async def reconcile(self, key: str) -> ReconcileResult:
         """Signs an approved request, and deletes an old one."""
-        await self._writes.seen(key, self._requests)
+        await self._writes.wait_until_cached(key, self._requests)
         request = self._requests.get("", key)
         now_ns = self._clock.wall_ns()
         if request is None or request.metadata.HasField("deletionTimestamp"):
@@ -90,7 +95,7 @@ class SigningReconciler:
             return DONE
         if _awaits_signature(request):
             await self._writes.write_status(key, request, (await self._answered(request, now_ns)).status)
-        return until(ends_ns, now_ns)
+        return requeue_at(ends_ns, now_ns)
 
     async def _answered(self, request: CertificateSigningRequest, now_ns: int) -> CertificateSigningRequest:
         answered = copy_of(request)
@@ -142,7 +147,7 @@ class RootCaReconciler:
         if not metadata.namespace or metadata.name in (ROOT_CA, EXTENSION_SETTINGS):
             self.queue.add(metadata.namespace or metadata.name)
 
-    async def reconcile(self, key: str) -> Outcome:
+    async def reconcile(self, key: str) -> ReconcileResult:
         """Creates the namespace's ConfigMap, or restores its data if that differs."""
         namespace = self._namespaces.get("", key)
         pem = self._authority.certificates()

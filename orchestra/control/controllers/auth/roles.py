@@ -6,8 +6,12 @@ from functools import partial
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists, Conflict, NotFound
 from orchestra.control.controllers.auth.plans.roles import plan, plan_in_namespace
-from orchestra.control.controllers.framework.contract import ControllerContext, Outcome, cooldown_for
-from orchestra.control.controllers.framework.writes import all_of
+from orchestra.control.controllers.framework.contract import (
+    ControllerContext,
+    ReconcileResult,
+    cooldown_ns_for,
+)
+from orchestra.control.controllers.framework.writes import run_in_batches
 from orchestra.objects.kinds import CLUSTER_ROLE, CLUSTER_ROLE_BINDING, ROLE, ApiObject
 from orchestra.security.auth.default_roles import SYSTEM_NAMESPACE
 from orchestra.store.informer import latest
@@ -38,12 +42,12 @@ class RolesReconciler:
         """The only key."""
         return [_ALL]
 
-    async def reconcile(self, key: str) -> Outcome:
+    async def reconcile(self, key: str) -> ReconcileResult:
         """Writes what differs from the plan."""
         roles, bindings, local = self.informers
         planned = *plan(roles.list(), bindings.list()), *plan_in_namespace(local.list(SYSTEM_NAMESPACE))
-        await all_of([partial(self._write, obj) for obj in planned])
-        return Outcome(cooldown_ns=cooldown_for(len(roles)))
+        await run_in_batches([partial(self._write, obj) for obj in planned])
+        return ReconcileResult(cooldown_ns=cooldown_ns_for(len(roles)))
 
     async def _write(self, obj: ApiObject) -> None:
         write = self._objects.update if obj.metadata.resourceVersion else self._objects.create

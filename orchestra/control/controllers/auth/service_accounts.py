@@ -4,7 +4,7 @@ import contextlib
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists, Forbidden, NotFound
-from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome
+from orchestra.control.controllers.framework.contract import DONE, ControllerContext, ReconcileResult
 from orchestra.objects.kinds import NAMESPACE, SERVICE_ACCOUNT, ApiObject
 from orchestra.objects.pods.service_accounts import DEFAULT
 from orchestra.pb import core, meta
@@ -38,7 +38,7 @@ class ServiceAccountsReconciler:
         metadata = latest(old, new).metadata
         self.queue.add(metadata.namespace or metadata.name)
 
-    async def reconcile(self, key: str) -> Outcome:
+    async def reconcile(self, key: str) -> ReconcileResult:
         """Creates the namespace's account if it is missing."""
         if self._namespaces.get("", key) is not None and self._accounts.get(key, DEFAULT) is None:
             await create_default_account(self._objects, key)

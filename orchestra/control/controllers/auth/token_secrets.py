@@ -8,7 +8,7 @@ from typing import Final
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base import service_account_files
 from orchestra.control.controllers.auth.certificates import Authority
-from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome
+from orchestra.control.controllers.framework.contract import DONE, ControllerContext, ReconcileResult
 from orchestra.control.controllers.framework.writes import OwnWrites, unless_gone
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import SECRET, SERVICE_ACCOUNT
@@ -67,9 +67,9 @@ class TokenSecretsReconciler:
         for secret in self._secrets.by_index(_BY_ACCOUNT, f"{metadata.namespace}/{metadata.name}"):
             self.queue.add((metadata.namespace, secret.metadata.name))
 
-    async def reconcile(self, key: Key) -> Outcome:
+    async def reconcile(self, key: Key) -> ReconcileResult:
         """Fills a Secret, renews it when the authority is replaced, and deletes it with its account."""
-        await self._writes.seen(key, self._secrets)
+        await self._writes.wait_until_cached(key, self._secrets)
         secret = self._secrets.get(*key)
         authorities = self._authority.certificates()
         if secret is None or secret.type != TOKEN_TYPE or not authorities:

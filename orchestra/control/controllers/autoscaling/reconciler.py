@@ -25,11 +25,17 @@ from orchestra.control.controllers.autoscaling.plans.history import History
 from orchestra.control.controllers.autoscaling.plans.model import Load, Observed, Reading, is_from_agents
 from orchestra.control.controllers.autoscaling.plans.status import Report, gist
 from orchestra.control.controllers.autoscaling.targets import Targets, group_of
-from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Key, Outcome, key_of
+from orchestra.control.controllers.framework.contract import (
+    DONE,
+    ControllerContext,
+    Key,
+    ReconcileResult,
+    key_of,
+)
 from orchestra.control.controllers.framework.runner import Controller
-from orchestra.control.controllers.framework.selector_index import Selectors
+from orchestra.control.controllers.framework.selector_index import ControllerSelectors
 from orchestra.control.controllers.framework.writes import OwnWrites
-from orchestra.control.controllers.plans.pods import is_active, pod_matters
+from orchestra.control.controllers.plans.pods import is_active, is_relevant_pod_change
 from orchestra.objects.kinds import HORIZONTAL_POD_AUTOSCALER, POD, ApiObject, kind_of
 from orchestra.objects.selectors import NOTHING, parse_label_selector
 from orchestra.objects.workloads.scale_to_zero import ASLEEP
@@ -74,7 +80,7 @@ class AutoscalersReconciler:
         self._autoscalers.add_index(_BY_TARGET, _target_of)
         self._autoscalers.subscribe(self._autoscaler_changed)
         pods = context.informers.of(POD)
-        self._selections = Selectors(context.selections, self._pod_changed)
+        self._selections = ControllerSelectors(context.selections, self._pod_changed)
         self._caches = context.informers.subscribe_all(
             lambda kind: kind.scalable or not kind.is_built_in, self._target_changed
         )
@@ -98,7 +104,7 @@ class AutoscalersReconciler:
             self.queue.add(key_of(latest(old, new)))
 
     def _pod_changed(self, key: Key, old: core.Pod | None, new: core.Pod | None) -> None:
-        if pod_matters(old, new) or (old and new and old.spec.nodeName != new.spec.nodeName):
+        if is_relevant_pod_change(old, new) or (old and new and old.spec.nodeName != new.spec.nodeName):
             self.queue.add(key)
 
     def _target_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
@@ -108,9 +114,9 @@ class AutoscalersReconciler:
             for autoscaler in self._autoscalers.by_index(_BY_TARGET, place):
                 self.queue.add(key_of(autoscaler))
 
-    async def reconcile(self, key: Key) -> Outcome:
+    async def reconcile(self, key: Key) -> ReconcileResult:
         """Sets the target's replicas and the autoscaler's status, as far as they have to change."""
-        await self._writes.seen(key, self._autoscalers)
+        await self._writes.wait_until_cached(key, self._autoscalers)
         autoscaler = self._autoscalers.get(*key)
         if autoscaler is None:
             self._memories.pop(key, None)
@@ -135,7 +141,7 @@ class AutoscalersReconciler:
             report = Report(autoscaler, self._context.clock.wall_ns())
             report.without_scale(str(error))
             await self._tell(autoscaler, memory, report)
-            return Outcome(SYNC_SECONDS * NS_PER_SECOND)
+            return ReconcileResult(SYNC_SECONDS * NS_PER_SECOND)
         seen = self._observe(autoscaler, scale)
         plan = decision.plan(seen, memory.history)
         memory.history = plan.history
@@ -143,7 +149,7 @@ class AutoscalersReconciler:
             await self._rescale(seen, memory, plan)
         await self._tell(autoscaler, memory, plan.report)
         cooldown_ns = min(len(seen.pods) * _COOLDOWN_NS_EACH, NS_PER_SECOND)
-        return Outcome(plan.again_seconds * NS_PER_SECOND, cooldown_ns)
+        return ReconcileResult(plan.again_seconds * NS_PER_SECOND, cooldown_ns)
 
     def _is_of_store(self, error: ApiError, spec: v2.HorizontalPodAutoscalerSpec) -> bool:
         """Whether the masters have a fault, which says nothing about the target."""
@@ -180,9 +186,9 @@ class AutoscalersReconciler:
         loads = {
             uid: Load(now_ns - max(0, wall_ns - load.at_ns) - load.window_ns, load.window_ns, load.containers)
             for pod in pods
-            if (load := context.loads.of(uid := pod.metadata.uid)) is not None
+            if (load := context.loads.load_of(uid := pod.metadata.uid)) is not None
         }
-        rivals = {name for _, name in self._selections.rivals(key, is_active)}
+        rivals = {name for _, name in self._selections.overlapping_keys(key, is_active)}
         kind = context.objects.kinds.in_group(group_of(target), target.kind)
         cached = self._caches[kind].get(key[0], target.name) if kind and kind in self._caches else None
         is_asleep = cached is not None and ASLEEP in cached.metadata.annotations

@@ -10,9 +10,9 @@ from orchestra.control.controllers.framework.contract import (
     DONE,
     ControllerContext,
     Key,
-    Outcome,
+    ReconcileResult,
     key_of,
-    until_date,
+    requeue_at_unix_time,
 )
 from orchestra.control.controllers.framework.writes import OwnWrites, is_namespace_terminating, unless_gone
 from orchestra.control.controllers.plans.ownership import controller_of
@@ -50,9 +50,9 @@ class CronJobsReconciler:
             if owner is not None and owner.kind == CRON_JOB.kind:
                 self.queue.add((job.metadata.namespace, owner.name))
 
-    async def reconcile(self, key: Key) -> Outcome:
+    async def reconcile(self, key: Key) -> ReconcileResult:
         """Brings status and history up to date, and then starts the Job that is due."""
-        await self._writes.seen(key, *self.informers)
+        await self._writes.wait_until_cached(key, *self.informers)
         cron = self._crons.get(*key)
         if cron is None or cron.metadata.HasField("deletionTimestamp"):
             self._notices.pop(key, None)
@@ -67,7 +67,9 @@ class CronJobsReconciler:
         self._report_unexpected(cron, owned)
         plan = cron_jobs.plan(cron, owned, self._clock.wall_ns() // NS_PER_SECOND)
         # The timer is set before the writes, so that the next run is on time even if this Job is refused.
-        if (wait_ns := until_date(plan.next_time, self._clock.wall_ns()).requeue_after_ns) is not None:
+        if (
+            wait_ns := requeue_at_unix_time(plan.next_time, self._clock.wall_ns()).requeue_after_ns
+        ) is not None:
             self.queue.add_after(key, wait_ns / NS_PER_SECOND)
         for job in (*cron_jobs.beyond_history(cron, owned), *plan.replace):
             await self._delete(cron, job)

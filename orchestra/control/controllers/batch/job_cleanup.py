@@ -11,12 +11,12 @@ from orchestra.control.controllers.framework.contract import (
     DONE,
     ControllerContext,
     Key,
-    Outcome,
+    ReconcileResult,
     key_of,
-    until_date,
+    requeue_at_unix_time,
 )
 from orchestra.control.controllers.framework.writes import delete_options, unless_gone
-from orchestra.control.controllers.plans.job_tracking import is_tracked, untrack
+from orchestra.control.controllers.plans.job_tracking import has_tracking_finalizer, remove_tracking_finalizer
 from orchestra.control.controllers.plans.ownership import controller_of
 from orchestra.objects.kinds import CRON_JOB, JOB, POD
 from orchestra.objects.workloads import jobs
@@ -51,7 +51,7 @@ class StrayPodsReconciler:
         return [key_of(pod) for pod in self._pods.list() if self._is_stray(pod)]
 
     def _is_stray(self, pod: core.Pod) -> bool:
-        if not is_tracked(pod):
+        if not has_tracking_finalizer(pod):
             return False
         owner = controller_of(pod.metadata)
         return owner is None or not _counts(self._jobs.get(pod.metadata.namespace, owner.name), owner.uid)
@@ -65,7 +65,7 @@ class StrayPodsReconciler:
             for pod in self._pods.by_index(BY_CONTROLLER, old.metadata.uid):
                 self._pod_changed(None, pod)
 
-    async def reconcile(self, key: Key) -> Outcome:
+    async def reconcile(self, key: Key) -> ReconcileResult:
         """Removes the tracking finalizer from one pod, if no Job will count it."""
         pod = self._pods.get(*key)
         if pod is None:
@@ -74,7 +74,10 @@ class StrayPodsReconciler:
         await self._jobs.wait_revision(int(pod.metadata.resourceVersion))
 
         def change(live: core.Pod) -> bool:
-            return live.metadata.ownerReferences == pod.metadata.ownerReferences and untrack(live)
+            return (
+                live.metadata.ownerReferences == pod.metadata.ownerReferences
+                and remove_tracking_finalizer(live)
+            )
 
         if self._is_stray(pod):
             await unless_gone(self._objects.mutate(POD, *key, change, uid=pod.metadata.uid))
@@ -112,15 +115,15 @@ class ExpiredJobsReconciler:
         if new is not None and _expiry(new) is not None:
             self.queue.add(key_of(new))
 
-    async def reconcile(self, key: Key) -> Outcome:
+    async def reconcile(self, key: Key) -> ReconcileResult:
         """Deletes one Job if its time has come."""
         job = self._jobs.get(*key)
         now_ns = self._clock.wall_ns()
         expiry = _expiry(job)
         if job is None or expiry is None or expiry * NS_PER_SECOND > now_ns:
-            return until_date(expiry, now_ns)
+            return requeue_at_unix_time(expiry, now_ns)
         if self._is_needed(job):
-            return Outcome(_RECORD_WAIT_NS)
+            return ReconcileResult(_RECORD_WAIT_NS)
         # The deletion fails if the Job has changed, because its time to live may have been extended.
         await unless_gone(self._objects.delete(JOB, *key, delete_options(job, unchanged=True)))
         return DONE

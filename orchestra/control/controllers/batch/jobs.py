@@ -16,15 +16,20 @@ from orchestra.control.controllers.framework.contract import (
     DONE,
     ControllerContext,
     Key,
-    Outcome,
-    cooldown_for,
+    ReconcileResult,
+    cooldown_ns_for,
     key_of,
-    until_date,
+    requeue_at_unix_time,
 )
-from orchestra.control.controllers.framework.writes import OwnWrites, all_of, unless_gone
-from orchestra.control.controllers.plans.job_tracking import is_over, is_tracked, track, untrack
-from orchestra.control.controllers.plans.ownership import Claim, claim, controller_of
-from orchestra.control.controllers.plans.pods import PodActions, is_active, pod_matters
+from orchestra.control.controllers.framework.writes import OwnWrites, run_in_batches, unless_gone
+from orchestra.control.controllers.plans.job_tracking import (
+    add_tracking_finalizer,
+    has_ended,
+    has_tracking_finalizer,
+    remove_tracking_finalizer,
+)
+from orchestra.control.controllers.plans.ownership import OwnershipPlan, controller_of, plan_ownership
+from orchestra.control.controllers.plans.pods import PodActions, is_active, is_relevant_pod_change
 from orchestra.control.controllers.workloads.dependents import Dependents
 from orchestra.control.controllers.workloads.pod_control import PodControl
 from orchestra.objects.generic import lifecycle
@@ -40,15 +45,17 @@ _UNSETTLED = "unsettled"
 
 def _unsettled(pod: core.Pod) -> Iterable[str]:
     owner = controller_of(pod.metadata)
-    if owner is None or owner.kind != JOB.kind or (is_over(pod) and not is_tracked(pod)):
+    if owner is None or owner.kind != JOB.kind or (has_ended(pod) and not has_tracking_finalizer(pod)):
         return ()
     return (owner.uid,)
 
 
 def _matters(old: core.Pod | None, new: core.Pod | None) -> bool:
-    if old is None or new is None or pod_matters(old, new):
+    if old is None or new is None or is_relevant_pod_change(old, new):
         return True
-    return any(fact(old) != fact(new) for fact in (is_tracked, is_over, job_pods.failures_in_place))
+    return any(
+        fact(old) != fact(new) for fact in (has_tracking_finalizer, has_ended, job_pods.failures_in_place)
+    )
 
 
 @dataclass(slots=True)
@@ -84,9 +91,9 @@ class JobsReconciler:
         """Every Job that has not finished."""
         return [key_of(job) for job in self._jobs.list() if jobs.may_run_pods(job)]
 
-    async def reconcile(self, key: Key) -> Outcome:
+    async def reconcile(self, key: Key) -> ReconcileResult:
         """Counts the pods that have ended, and creates or stops others."""
-        await self._writes.seen(key, *self.informers)
+        await self._writes.wait_until_cached(key, *self.informers)
         job = self._jobs.get(*key)
         if job is None or not jobs.may_run_pods(job) or not jobs.has_built_in_controller(job):
             self._memories.pop(key, None)
@@ -97,25 +104,31 @@ class JobsReconciler:
             if pod.metadata.namespace == key[0]
         ]
         # A pod that has ended may have been counted by an earlier owner.
-        pods = claim(job, own + self._dependents.orphans_for(job), may_adopt=is_active)
+        pods = plan_ownership(job, own + self._dependents.orphans_for(job), may_adopt=is_active)
         if await self._claim(job, pods):
-            return Outcome(0)
+            return ReconcileResult(0)
         memory = self._memory(job)
         now_ns = self._clock.wall_ns()
         step = plan(job, pods.owned, memory.streak, now_ns // NS_PER_SECOND)
         memory.streak = step.streak
         self._name(key[0], step.create, memory)
         # The timer is set before the writes, so that a deadline holds even if creates are refused.
-        if (wait_ns := until_date(min(step.times, default=None), now_ns).requeue_after_ns) is not None:
+        if (
+            wait_ns := requeue_at_unix_time(min(step.times, default=None), now_ns).requeue_after_ns
+        ) is not None:
             self.queue.add_after(key, wait_ns / NS_PER_SECOND)
         await self._carry_out(job, step)
-        return Outcome(cooldown_ns=cooldown_for(len(own)))
+        return ReconcileResult(cooldown_ns=cooldown_ns_for(len(own)))
 
-    async def _claim(self, job: batch.Job, pods: Claim[core.Pod]) -> bool:
+    async def _claim(self, job: batch.Job, pods: OwnershipPlan[core.Pod]) -> bool:
         """Adopts and releases pods, and gives active ones the finalizer. Returns whether it did any."""
-        bare = [*pods.adopt] or [pod for pod in pods.owned if is_active(pod) and not is_tracked(pod)]
+        bare = [*pods.adopt] or [
+            pod for pod in pods.owned if is_active(pod) and not has_tracking_finalizer(pod)
+        ]
         await self._dependents.claim(job, pods)
-        await all_of([partial(self._writes.mutate, key_of(job), pod, track) for pod in bare])
+        await run_in_batches(
+            [partial(self._writes.mutate, key_of(job), pod, add_tracking_finalizer) for pod in bare]
+        )
         return bool(bare or pods.release)
 
     def _memory(self, job: batch.Job) -> _Memory:
@@ -151,14 +164,14 @@ class JobsReconciler:
         if step.status != job.status:
             await self._writes.write_status(key_of(job), job, step.status)
             self._announce(job, step.status)
-        await all_of([partial(self._untrack, job, pod) for pod in step.untrack])
-        await all_of([partial(self._stop, job, pod) for pod in step.stop])
+        await run_in_batches([partial(self._untrack, job, pod) for pod in step.untrack])
+        await run_in_batches([partial(self._stop, job, pod) for pod in step.stop])
         aborted = await self._control.apply(job, PodActions(delete=tuple(step.abort)))
         if error := made.error or aborted.error:
             raise error
 
     async def _untrack(self, job: batch.Job, pod: core.Pod) -> None:
-        await unless_gone(self._writes.mutate(key_of(job), pod, untrack))
+        await unless_gone(self._writes.mutate(key_of(job), pod, remove_tracking_finalizer))
 
     async def _stop(self, job: batch.Job, pod: core.Pod) -> None:
         """Deletes a pod without counting it, unless it has just ended by itself.

@@ -12,7 +12,7 @@ from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import ApiError, Conflict
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.custom_resources.plans import claims_of, settled
-from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome
+from orchestra.control.controllers.framework.contract import DONE, ControllerContext, ReconcileResult
 from orchestra.control.controllers.framework.writes import remove_finalizer, unless_gone
 from orchestra.objects.copying import copy_of
 from orchestra.objects.definition_status import (
@@ -80,7 +80,7 @@ class DefinitionsReconciler:
             for waiting in self._definitions.by_index(_BY_CONFLICT, old.spec.group):
                 self.queue.add(waiting.metadata.name)
 
-    async def reconcile(self, key: str) -> Outcome:
+    async def reconcile(self, key: str) -> ReconcileResult:
         """Writes the definition's status if it has to change."""
         if self._due(key) is None:
             return DONE
@@ -154,7 +154,7 @@ class CleanupReconciler:
         ):
             self.queue.add(name)
 
-    async def reconcile(self, key: str) -> Outcome:
+    async def reconcile(self, key: str) -> ReconcileResult:
         """Takes the next step of the deletion. It reads the store: caches may not show the newest objects."""
         definition = self._definitions.get("", key)
         if definition is None or not _is_ending(definition):
@@ -164,12 +164,12 @@ class CleanupReconciler:
         if kind is not None:
             if await self._has_objects(kind) and not await self._delete_objects(definition, kind):
                 # The removal of an object queues the definition, unless the kind's cache has missed it.
-                return Outcome(_RECHECK_NS, _COOLDOWN_NS)
+                return ReconcileResult(_RECHECK_NS, _COOLDOWN_NS)
             now_ns = self._clock.monotonic_ns()
             if now_ns - self._empty_since.setdefault(key, now_ns) < COLLECTING_NS and self._is_collecting(
                 kind
             ):
-                return Outcome(_COLLECTING_RECHECK_NS)
+                return ReconcileResult(_COLLECTING_RECHECK_NS)
         if len(definition.metadata.finalizers) > 1:
             # Otherwise nothing would see the condition, and the write of a large definition costs much.
             await self._report(definition, _NEVER_ESTABLISHED if kind is None else _COMPLETED)

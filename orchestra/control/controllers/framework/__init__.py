@@ -1,9 +1,11 @@
-"""What all controllers are built from.
+"""The building blocks of all controllers.
 
 `contract` defines the `Reconciler` interface and the `ControllerContext` that a controller is created with.
 `runner` takes keys from a controller's work queue and retries failures. `writes` lets a controller wait until
 the caches show its own writes, like Kubernetes' controller expectations.
 
-The context also carries state that is only in the leader's memory: `liveness` and `pod_loads`, which the
-agents' hub fills, and `selector_index` and `pod_bursts`, which follow the pod informer.
+The context also carries state that is only in the leader's memory. The server of the agents' sessions fills
+`liveness` (which agents are connected) and `pod_loads` (CPU and memory usage for autoscalers). The pod
+informer feeds `selector_index` (which selectors match which pods) and `pod_bursts` (whether many pods are
+changing).
 """

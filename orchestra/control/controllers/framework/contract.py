@@ -1,4 +1,11 @@
-"""The contract between controllers and their runner, and the context that controllers are made from."""
+"""The interface that every controller implements, and the dependencies that it is created with.
+
+A controller is a `Reconciler`. `runner.Controller` takes keys from the reconciler's work queue, calls
+`reconcile` for each, and requeues the key as the returned `ReconcileResult` asks.
+
+A *cooldown* is a time after a reconcile during which the same key is not reconciled again. Changes that
+arrive meanwhile are then handled by a single reconcile.
+"""
 
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import field
@@ -12,7 +19,7 @@ from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.framework.pod_bursts import PodBursts
 from orchestra.control.controllers.framework.pod_loads import PodLoads
-from orchestra.control.controllers.framework.selector_index import PodSelections
+from orchestra.control.controllers.framework.selector_index import PodSelectorIndex
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.objects.kinds import POD, ApiObject
 from orchestra.store.events import Recorder
@@ -22,115 +29,125 @@ from orchestra.store.objects import ObjectStore
 
 K = TypeVar("K", bound=Hashable)
 
-# The name of an object: namespace ("" for kinds without one) and name.
+# The work queue key of an object: its namespace ("" for cluster-scoped kinds) and its name.
 Key = tuple[str, str]
 
+# An owner with fewer dependent objects than this gets no cooldown.
 COOLDOWN_COUNT_MIN = 50
-COOLDOWN_NS_EACH = 50_000
+COOLDOWN_NS_PER_OBJECT = 50_000
 COOLDOWN_NS_MAX = 200_000_000
 
 
 def key_of(obj: ApiObject) -> Key:
-    """The key of an object."""
+    """Returns the namespace and the name of an object."""
     return obj.metadata.namespace, obj.metadata.name
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
-    """The result of a successful reconcile.
+class ReconcileResult:
+    """The result of a successful reconcile, like controller-runtime's `reconcile.Result`."""
 
-    requeue_after_ns: reconcile the key again after this time; None: when something changes.
-    cooldown_ns: do not reconcile the key again within this time, so that many changes cost one reconcile.
-    """
-
+    # Reconcile the key again after this time. With None, the key waits until a handler queues it.
     requeue_after_ns: int | None = None
+    # Do not reconcile the key again within this time, so that many changes cost one reconcile.
     cooldown_ns: int = 0
 
 
-DONE = Outcome()
+DONE = ReconcileResult()
 
 
-def until(at_ns: int | None, now_ns: int, *, cooldown_ns: int = 0) -> Outcome:
-    """Requeues at a time, or not at all if it is None. Both times are readings of one clock."""
-    return Outcome(None if at_ns is None else max(0, at_ns - now_ns), cooldown_ns)
+def requeue_at(at_ns: int | None, now_ns: int, *, cooldown_ns: int = 0) -> ReconcileResult:
+    """Returns a result that requeues the key at `at_ns`, or not at all if that is None.
+
+    `at_ns` and `now_ns` must be readings of the same clock.
+    """
+    return ReconcileResult(None if at_ns is None else max(0, at_ns - now_ns), cooldown_ns)
 
 
-def until_date(at_seconds: int | None, wall_ns: int) -> Outcome:
-    """Requeues at a time of the wall clock, and at least once a minute until then: that clock may be set."""
+def requeue_at_unix_time(at_seconds: int | None, wall_ns: int) -> ReconcileResult:
+    """Returns a result that requeues the key at a Unix time, or not at all if that is None.
+
+    The key is also requeued once a minute until then, because the wall clock may be adjusted.
+    """
     if at_seconds is None:
         return DONE
-    return until(min(at_seconds * NS_PER_SECOND, wall_ns + 60 * NS_PER_SECOND), wall_ns)
+    return requeue_at(min(at_seconds * NS_PER_SECOND, wall_ns + 60 * NS_PER_SECOND), wall_ns)
 
 
-def sooner(one: Outcome, other: Outcome) -> Outcome:
-    """Requeues at the earlier time of both, with the longer cooldown."""
-    times = [o.requeue_after_ns for o in (one, other) if o.requeue_after_ns is not None]
-    return Outcome(min(times, default=None), max(one.cooldown_ns, other.cooldown_ns))
+def earliest_requeue(first: ReconcileResult, second: ReconcileResult) -> ReconcileResult:
+    """Combines two results into one that has the earlier requeue time and the longer cooldown."""
+    delays_ns = [result.requeue_after_ns for result in (first, second) if result.requeue_after_ns is not None]
+    return ReconcileResult(min(delays_ns, default=None), max(first.cooldown_ns, second.cooldown_ns))
 
 
-def cooldown_for(count: int) -> int:
-    """The cooldown of an owner of `count` objects: 0 for a few, 50 ms for a thousand.
-
-    Units: nanoseconds.
-    """
-    return 0 if count < COOLDOWN_COUNT_MIN else min(count * COOLDOWN_NS_EACH, COOLDOWN_NS_MAX)
+def cooldown_ns_for(count: int) -> int:
+    """Returns the cooldown for an owner of `count` objects: 0 for a few, 50 ms for a thousand."""
+    return 0 if count < COOLDOWN_COUNT_MIN else min(count * COOLDOWN_NS_PER_OBJECT, COOLDOWN_NS_MAX)
 
 
 @dataclass(frozen=True, slots=True)
 class ControllerContext:
-    """The dependencies of controllers. recorder: makes the event recorder of a component, by its name."""
+    """The dependencies that all controllers share."""
 
     objects: ObjectStore
     informers: Informers
+    # Which nodes' agents are connected.
     liveness: Liveness
+    # Returns the event recorder for a component's name, such as `deployment-controller`.
     recorder: Callable[[str], Recorder]
     clock: Clock
     settings: ControllerSettings
+    # The CPU and memory usage of the pods that HorizontalPodAutoscalers scale.
     loads: PodLoads
-    selections: PodSelections = field(init=False)
+    # Finds the pods that a label selector matches.
+    selections: PodSelectorIndex = field(init=False)
+    # Detects periods in which very many pods change.
     bursts: PodBursts = field(init=False)
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "selections", PodSelections(self.informers.of(POD)))
+        object.__setattr__(self, "selections", PodSelectorIndex(self.informers.of(POD)))
         object.__setattr__(self, "bursts", PodBursts(self.clock, is_bulk_work_waiting))
         self.informers.of(POD).subscribe(self.bursts.pod_changed, replays=False)
 
     @property
     def lease_ns(self) -> int:
-        """The longest lease that a node may hold."""
+        """The longest lease that a node's agent may currently hold."""
         return self.settings.node_lease_ms * NS_PER_MS + self.liveness.lease_extension_ns
 
     @property
-    def is_waiting(self) -> bool:
-        """Whether this master still waits for its term. Then handlers run, and workers do not."""
+    def is_standby(self) -> bool:
+        """Whether this master is not yet the leader, so that the store refuses its controllers' writes.
+
+        A standby master already runs the informers' handlers, but no workers.
+        """
         return self.objects.guarded_store.guards == NO_TERM
 
 
 class Reconciler(Protocol[K]):
-    """One controller. The runner relies on nothing else.
+    """The logic of one controller. The runner needs nothing but these members.
 
-    It is level-based: reconcile() gets a key, never an event, and reads the present state from the caches. So
-    a missed or repeated event does no harm.
+    A reconciler is level-triggered: `reconcile` gets a key, never an event, and reads the current state from
+    the caches. So a missed or repeated event does no harm.
     """
 
     @property
     def queue(self) -> WorkQueue[K]:
-        """The keys to reconcile. Informer handlers of the controller fill it."""
+        """The keys to reconcile. The controller's informer handlers add them."""
         ...
 
     @property
     def informers(self) -> Sequence[Informer]:
-        """The caches that it reads. Work begins once all of them are synced."""
+        """The caches that the controller reads. Its workers start once all of these are synced."""
         ...
 
     def all_keys(self) -> Iterable[K]:
-        """The keys to reconcile when the controller starts.
+        """Returns the keys to reconcile when the controller starts.
 
-        A master that waits for its term calls it once, before it lists the pods. So a handler has to queue
-        whatever a new pod in any state calls for.
+        A standby master calls this only once, before its pod informer has listed the pods. So keys that
+        depend on pods must also be queued by a handler, for a newly listed pod in any state.
         """
         ...
 
-    async def reconcile(self, key: K) -> Outcome:
-        """Takes the object one step towards its spec. Whatever it raises is retried with back-off."""
+    async def reconcile(self, key: K) -> ReconcileResult:
+        """Moves the object one step towards its spec. Any exception causes a retry with back-off."""
         ...

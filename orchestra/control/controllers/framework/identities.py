@@ -1,19 +1,25 @@
-"""Who each controller is to webhooks and admission policies: the user that it has in Kubernetes."""
+"""The user name under which each controller writes, as admission webhooks and policies see it.
+
+Each controller has the same user as its counterpart in Kubernetes, so that webhooks and policies that exempt
+such users keep working. An `Author` is such a user with its groups. The runner calls `author_of`.
+"""
 
 from collections.abc import Mapping
 from typing import Final
 
 from orchestra.store.objects.authors import API_SERVER, CONTROLLER_MANAGER, EXEMPT, Author, controller_author
 
+# By the controller's name in `manager.py`.
 _AUTHORS: Final[Mapping[str, Author]] = {
-    # A failover needs these. docs/webhooks.md lists them.
+    # The writes of these controllers bypass webhooks, because a failover depends on them. docs/webhooks.md
+    # lists them.
     "node-lifecycle": EXEMPT,
     "taint-eviction": EXEMPT,
     "endpointslice": EXEMPT,
     "endpoints": EXEMPT,
     "api-service": EXEMPT,
     "volume-copies": EXEMPT,
-    # In Kubernetes these are parts of the API server, or what an installer makes.
+    # In Kubernetes, the API server or the cluster's installer makes these writes.
     "cluster-ip": API_SERVER,
     "crd-finalizer": API_SERVER,
     "crd-naming": API_SERVER,
@@ -41,5 +47,5 @@ _AUTHORS: Final[Mapping[str, Author]] = {
 
 
 def author_of(name: str) -> Author:
-    """The author of a controller's writes. Most are named as `replicaset` is: `replicaset-controller`."""
+    """Returns the author of a controller's writes. The default is the service account `NAME-controller`."""
     return _AUTHORS.get(name) or controller_author(f"{name}-controller")

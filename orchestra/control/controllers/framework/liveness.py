@@ -1,7 +1,9 @@
-"""Which agents are connected to the leading master, and since when. It is in memory only.
+"""Tracks which nodes' agents are connected to the leading master, and since when, in memory only.
 
-The hub of the agents' sessions writes it, and the node lifecycle controller subscribes to it. Times named
-*_ns are monotonic. A node whose agent has not connected since the master started has no state.
+The server of the agents' sessions (`control.agents`) updates it, and the node lifecycle controller subscribes
+to it. A node whose agent has not connected since the master started has no state.
+
+An *instance* is the id of one agent process; a restarted agent has a new one. All times are monotonic.
 """
 
 from collections.abc import Callable
@@ -17,27 +19,27 @@ _log = get_logger("liveness")
 
 @dataclass(frozen=True, slots=True)
 class NodeState:
-    """The connection of one node's agent.
-
-    instance: the id of the agent's process. since_ns: when `connected` changed. heard_ns: the last heartbeat.
-    restarting_until_ns: the deadline for the next agent to connect, if the last one said that it restarts.
-    shutdown: the deadlines of a machine that is shutting down while its agent is connected.
-    is_leaving: the agent has said that it stops or that its machine does, so its absence is no crash.
-    """
+    """The state of the connection to one node's agent."""
 
     node: str
+    # The id of the agent's process.
     instance: str
     connected: bool
+    # When `connected` last changed.
     since_ns: int
-    heard_ns: int
+    # When the last message from the agent arrived.
+    last_message_ns: int
+    # The deadline for a new agent process to connect, if the disconnected one is known to be restarting.
     restarting_until_ns: int | None = None
+    # Set while the machine is shutting down and its agent is still connected.
     shutdown: ShutdownDeadlines | None = None
+    # Whether the agent announced that it or its machine is stopping, so that its absence is not a crash.
     is_leaving: bool = False
 
     def suspect_since_ns(self) -> int | None:
-        """Since when the node counts as lost: the disconnection, or the deadline of a restart.
+        """Returns the time from which the node counts as lost, or None while it is connected.
 
-        None while connected.
+        That is the time of the disconnection, or the deadline of an expected restart.
         """
         if self.connected:
             return None
@@ -45,95 +47,101 @@ class NodeState:
 
 
 class Liveness:
-    """The states of all nodes. It calls subscribers synchronously, so they must not block.
-
-    opened_ns: since when agents can connect; None: they cannot yet; 0: since the master's start.
-    arrived_ns: when an agent last connected for the first time.
-    after_planned_stop: all masters had stopped in good order before this one began to lead.
-    slack_ns: how much later than in a small cluster an agent notices that its master is gone.
-    lease_extension_ns: by how much the lease of a node may be longer than the masters' setting.
-    """
+    """The connection states of all nodes. Subscribers are called synchronously, so they must not block."""
 
     def __init__(self) -> None:
+        # Since when agents can connect. None means not yet, and 0 means since the master's start.
         self.opened_ns: int | None = 0
-        self.arrived_ns = self.slack_ns = self.lease_extension_ns = 0
+        # The last time at which a node connected that had not been connected to this leader before.
+        self.last_new_node_ns = 0
+        # Large clusters send heartbeats less often. This is how much longer than in a small cluster an agent
+        # needs to notice that its master is gone.
+        self.slack_ns = 0
+        # How much longer than `ControllerSettings.node_lease_ms` the lease of a node may be.
+        self.lease_extension_ns = 0
+        # Whether all masters had been shut down cleanly before this master became the leader.
         self.after_planned_stop = False
         self._states: dict[str, NodeState] = {}
         self._subscribers: list[Callable[[str], None]] = []
 
     def connected(self, node: str, instance: str, now_ns: int) -> None:
-        """An agent has connected and registered."""
+        """Records that an agent has connected and registered."""
         if node not in self._states:
-            self.arrived_ns = now_ns
-        self._set(NodeState(node, instance, connected=True, since_ns=now_ns, heard_ns=now_ns))
+            self.last_new_node_ns = now_ns
+        self._set(NodeState(node, instance, connected=True, since_ns=now_ns, last_message_ns=now_ns))
 
     def shutting_down(self, node: str, shutdown: ShutdownDeadlines) -> None:
-        """The machine of a connected agent is shutting down."""
-        known = self._states.get(node)
-        if known is not None and known.connected:
-            self._set(replace(known, shutdown=shutdown, is_leaving=True))
+        """Records that the machine of a connected agent is shutting down."""
+        previous = self._states.get(node)
+        if previous is not None and previous.connected:
+            self._set(replace(previous, shutdown=shutdown, is_leaving=True))
 
-    def said_goodbye(self, node: str) -> None:
-        """The session of a connected agent is about to end on purpose."""
-        known = self._states.get(node)
-        if known is not None and known.connected:
-            self._set(replace(known, is_leaving=True))
+    def mark_leaving(self, node: str) -> None:
+        """Records that a connected agent is about to end its session on purpose."""
+        previous = self._states.get(node)
+        if previous is not None and previous.connected:
+            self._set(replace(previous, is_leaving=True))
 
     def heartbeat(self, node: str, now_ns: int) -> None:
-        """A message came from the agent. Subscribers are not called. Ignored unless it is connected."""
-        known = self._states.get(node)
-        if known is not None and known.connected:
-            self._states[node] = replace(known, heard_ns=now_ns)
+        """Records a message from a connected agent. Subscribers are not called."""
+        previous = self._states.get(node)
+        if previous is not None and previous.connected:
+            self._states[node] = replace(previous, last_message_ns=now_ns)
 
     def disconnected(
         self, node: str, restarting_seconds: int | None, now_ns: int, instance: str | None = None
     ) -> None:
-        """The connection of an agent has ended. restarting_seconds: how long its restart may take, if any.
+        """Records that the connection of an agent has ended.
 
-        instance: the agent's. The call is ignored if another instance has connected since.
+        `restarting_seconds` is how long the agent's restart may take, or None if no restart is expected. If
+        `instance` is given and another agent process has connected since, the call is ignored.
         """
-        known = self._states.get(node)
-        if known is None or not known.connected or (instance is not None and instance != known.instance):
+        previous = self._states.get(node)
+        if (
+            previous is None
+            or not previous.connected
+            or (instance is not None and instance != previous.instance)
+        ):
             return
         until_ns = None if restarting_seconds is None else now_ns + restarting_seconds * NS_PER_SECOND
         self._set(
-            replace(known, connected=False, since_ns=now_ns, restarting_until_ns=until_ns, shutdown=None)
+            replace(previous, connected=False, since_ns=now_ns, restarting_until_ns=until_ns, shutdown=None)
         )
 
     def restart_expected(self, node: str, instance: str, seconds: int, now_ns: int) -> None:
-        """A new agent is to connect within `seconds`, in the place of the disconnected `instance`."""
-        known = self._states.get(node)
-        if known is not None and not known.connected and known.instance == instance:
-            self._set(replace(known, restarting_until_ns=now_ns + seconds * NS_PER_SECOND))
+        """Records that a new agent process should replace the disconnected `instance` within `seconds`."""
+        previous = self._states.get(node)
+        if previous is not None and not previous.connected and previous.instance == instance:
+            self._set(replace(previous, restarting_until_ns=now_ns + seconds * NS_PER_SECOND))
 
     def restart_given_up(self, node: str, instance: str, now_ns: int) -> None:
-        """No new agent is expected any more in the place of the disconnected `instance`."""
-        known = self._states.get(node)
-        if known is None or known.connected or known.instance != instance:
+        """Records that no new agent process is expected any more to replace the disconnected `instance`."""
+        previous = self._states.get(node)
+        if previous is None or previous.connected or previous.instance != instance:
             return
-        if known.restarting_until_ns is not None and known.restarting_until_ns > now_ns:
-            self._set(replace(known, restarting_until_ns=now_ns))
+        if previous.restarting_until_ns is not None and previous.restarting_until_ns > now_ns:
+            self._set(replace(previous, restarting_until_ns=now_ns))
 
     def forget(self, node: str) -> None:
-        """The Node object was deleted: drops its state, unless its agent is connected."""
-        known = self._states.get(node)
-        if known is not None and not known.connected:
+        """Drops the state of a node whose Node object was deleted, unless its agent is connected."""
+        previous = self._states.get(node)
+        if previous is not None and not previous.connected:
             del self._states[node]
 
     def state(self, node: str) -> NodeState | None:
-        """The state of a node, None if its agent has not connected since the master started."""
+        """Returns the state of a node, or None if its agent has not connected since the master started."""
         return self._states.get(node)
 
     def nodes(self) -> dict[str, NodeState]:
-        """The states of all nodes, by name."""
+        """Returns the states of all nodes, by name."""
         return dict(self._states)
 
     def connected_count(self) -> int:
-        """How many agents are connected."""
+        """Returns how many agents are connected."""
         return sum(state.connected for state in self._states.values())
 
     def subscribe(self, callback: Callable[[str], None]) -> Callable[[], None]:
-        """Calls back with the node's name at each change. The result ends the subscription."""
+        """Calls `callback` with the node's name after each change. Returns a function that unsubscribes."""
         self._subscribers.append(callback)
 
         def unsubscribe() -> None:

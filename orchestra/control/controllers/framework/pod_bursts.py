@@ -1,10 +1,14 @@
-"""Notices bursts of pods, during which controllers let the changes of one owner's pods add up.
+"""Detects bursts: periods in which very many pods change, such as a large rollout or the loss of many nodes.
 
-A Deployment whose pods start one by one would otherwise cost a pass over all of them and three writes for
-every few pods: the statuses of the ReplicaSet and the Deployment, and the Endpoints.
+During a burst, some controllers reconcile each key less often (`cooldown_ns`) and postpone status writes
+(`status_throttle`). Otherwise a Deployment whose pods start one by one would cost, for every few pods, a pass
+over all its pods and three writes: the statuses of the ReplicaSet and the Deployment, and the Endpoints.
 
-A rate alone does not show a burst: those writes keep a slow or large master from ever reaching it. So many
-changes also make a burst if the controllers could not keep up meanwhile.
+There are two signs of a burst:
+
+- A high rate of pod changes, measured by a count that decays exponentially.
+- Overload: many pod changes arrive while the controllers cannot keep up. This sign is needed because those
+  writes keep a slow or large master from ever reaching a high rate.
 """
 
 from collections.abc import Callable
@@ -14,60 +18,74 @@ from orchestra.base.clock import Clock
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.pb import core
 
-# A change of a pod counts half as much after this time.
+# The half-life of the decaying count of pod changes.
 HALF_LIFE_NS: Final = NS_PER_SECOND
-# A burst has this many changes, which is more than the start of 100 pods takes.
-CHANGES_MIN: Final = 500
-# It lasts while there are this many, so that a stall of a second does not end it.
-CHANGES_LASTING: Final = 150
-COOLDOWN_NS_EACH: Final = NS_PER_MS // 2
+# A burst begins when the count reaches this value, which is more than the start of 100 pods causes.
+BURST_START_CHANGES: Final = 500
+# A burst ends when the count falls below this value. It is lower, so that a stall of a second ends no burst.
+BURST_END_CHANGES: Final = 150
+COOLDOWN_NS_PER_CHANGE: Final = NS_PER_MS // 2
 COOLDOWN_NS_MAX: Final = 500 * NS_PER_MS
-# The count is aged once for this many changes, so that most changes read no clock.
-_CHANGES_AT_ONCE: Final = 32
-# The burst of a master that cannot keep up lasts this long after the last sign of that.
-_STRAINED_NS: Final = 3 * NS_PER_SECOND
+# Changes are added to the count in batches of this size, so that most changes need not read the clock.
+_BATCH_SIZE: Final = 32
+# A burst that is due to overload lasts this long after the last sign of overload.
+_OVERLOAD_DURATION_NS: Final = 3 * NS_PER_SECOND
 
 
 class PodBursts:
-    """Counts the recent changes of all pods. is_busy: whether controllers wait for their turn to work."""
+    """Counts the recent changes of all pods.
 
-    def __init__(self, clock: Clock, is_busy: Callable[[], bool] = bool) -> None:
+    `is_busy` returns whether the controllers have more work than fits in their share of the event loop.
+    """
+
+    def __init__(self, clock: Clock, is_busy: Callable[[], bool] = lambda: False) -> None:
         self._clock = clock
         self._is_busy = is_busy
-        # A change of a pod raises this count while the controllers are busy, and lowers it otherwise.
-        self._strain = 0
-        self._strained_until_ns = clock.monotonic_ns()
-        self._new = 0
+        # Each pod change raises this score while the controllers are busy, and lowers it otherwise. It stays
+        # between 0 and BURST_START_CHANGES, and the upper limit means overload.
+        self._overload_score = 0
+        self._overloaded_until_ns = clock.monotonic_ns()
+        # The changes of the current batch, which are not yet part of `_count`.
+        self._uncounted_changes = 0
+        # The decaying count of changes, as it was at `_counted_ns`.
         self._count = 0.0
-        self._has_begun = False
         self._counted_ns = clock.monotonic_ns()
+        # Whether the count had reached BURST_START_CHANGES, and no later batch found it below
+        # BURST_END_CHANGES.
+        self._has_begun = False
 
     def pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        """The handler for the informer of pods."""
-        self._new += 1
-        if self._new == _CHANGES_AT_ONCE:
+        """Counts one change. This is the handler for the pod informer."""
+        self._uncounted_changes += 1
+        if self._uncounted_changes == _BATCH_SIZE:
             now_ns = self._clock.monotonic_ns()
-            before = self._count_at(now_ns)
-            self._count, self._counted_ns, self._new = before + self._new, now_ns, 0
-            self._has_begun = self._count >= (CHANGES_LASTING if self._has_begun else CHANGES_MIN)
-            step = _CHANGES_AT_ONCE if self._is_busy() else -_CHANGES_AT_ONCE
-            # The strain returns to 0 when no pod has changed for some seconds.
-            self._strain = min(max(self._strain + step, 0), CHANGES_MIN) if before >= 1 else 0
-            if self._strain == CHANGES_MIN:
-                self._strained_until_ns = now_ns + _STRAINED_NS
+            decayed_count = self._count_at(now_ns)
+            self._count = decayed_count + self._uncounted_changes
+            self._counted_ns = now_ns
+            self._uncounted_changes = 0
+            self._has_begun = self._count >= (BURST_END_CHANGES if self._has_begun else BURST_START_CHANGES)
+            step = _BATCH_SIZE if self._is_busy() else -_BATCH_SIZE
+            if decayed_count >= 1:
+                self._overload_score = min(max(self._overload_score + step, 0), BURST_START_CHANGES)
+            else:
+                # Hardly any pod has changed for some seconds.
+                self._overload_score = 0
+            if self._overload_score == BURST_START_CHANGES:
+                self._overloaded_until_ns = now_ns + _OVERLOAD_DURATION_NS
 
-    def is_on(self) -> bool:
-        """Whether there is a burst."""
+    def is_active(self) -> bool:
+        """Whether a burst is going on now."""
         now_ns = self._clock.monotonic_ns()
-        is_fast = self._has_begun and self._count_at(now_ns) >= CHANGES_LASTING
-        return is_fast or now_ns < self._strained_until_ns
+        is_rate_high = self._has_begun and self._count_at(now_ns) >= BURST_END_CHANGES
+        return is_rate_high or now_ns < self._overloaded_until_ns
 
     def cooldown_ns(self) -> int:
-        """The least time between two reconciles of one key: 0, unless there is a burst."""
-        count = self._count_at(now_ns := self._clock.monotonic_ns())
-        if now_ns < self._strained_until_ns:
-            count = max(count, CHANGES_MIN)
-        return 0 if count < CHANGES_MIN else min(int(count * COOLDOWN_NS_EACH), COOLDOWN_NS_MAX)
+        """Returns the minimum time between two reconciles of one key. It is 0 outside of a burst."""
+        now_ns = self._clock.monotonic_ns()
+        count = self._count_at(now_ns)
+        if now_ns < self._overloaded_until_ns:
+            count = max(count, BURST_START_CHANGES)
+        return 0 if count < BURST_START_CHANGES else min(int(count * COOLDOWN_NS_PER_CHANGE), COOLDOWN_NS_MAX)
 
     def _count_at(self, now_ns: int) -> float:
         return self._count * float(0.5 ** ((now_ns - self._counted_ns) / HALF_LIFE_NS))

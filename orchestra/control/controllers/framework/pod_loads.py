@@ -1,7 +1,10 @@
-"""What the pods of autoscalers use, as their agents have last reported it.
+"""The latest CPU and memory usage ("load") of the pods that HorizontalPodAutoscalers scale.
 
-Autoscalers say which pods they need, and the agents' hub passes that on and brings the measurements. Like
-the liveness of nodes, all this is only in the leader's memory.
+This takes the place of Kubernetes' metrics-server. An autoscaler *follows* the pods whose usage it needs. The
+server of the agents' sessions (`control.agents`) asks each node's agent to measure the followed pods on that
+node, and stores the reports here. The data is only in the leader's memory.
+
+A *key* identifies an autoscaler: it is the key in the autoscaling controller's work queue.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence, Set
@@ -13,7 +16,7 @@ from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 
-# Agents are asked every 15 s, so that a measurement outlasts one late report.
+# Agents are asked for a report every 15 s, so a measurement is still valid if one report is late.
 EXPIRY_NS: Final = 40 * NS_PER_SECOND
 
 
@@ -21,46 +24,51 @@ EXPIRY_NS: Final = 40 * NS_PER_SECOND
 class PodLoad:
     """One measurement of a pod."""
 
-    # The master's wall clock at the end of the window.
+    # The master's wall time at the end of the window.
     at_ns: int
-    # The time over which the cpu's usage is the mean.
+    # The length of the window over which the CPU usage is averaged.
     window_ns: int
-    # The running containers by name: cpu in millicores, and memory (the working set) in bytes.
+    # For each running container, by name: (CPU in millicores, memory working set in bytes).
     containers: Mapping[str, tuple[int, int]]
 
 
 @dataclass(slots=True)
-class _Followed:
+class _FollowedPod:
     node: str
-    # The autoscalers that need the pod, in the order in which they came.
+    # The autoscalers that follow the pod, in the order in which they began to. Never empty.
     keys: list[Hashable]
     load: PodLoad | None = None
-    # By the monotonic clock.
+    # When `load` becomes too old to use, on the monotonic clock.
     expires_ns: int = 0
 
 
 class PodLoads:
-    """The followed pods and their measurements. Bound: one measurement for each followed pod."""
+    """The followed pods, each with its latest measurement only."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._pods: dict[str, _Followed] = {}
+        # By pod uid.
+        self._pods: dict[str, _FollowedPod] = {}
+        # The uids of the followed pods, by autoscaler and by node name.
         self._by_key: dict[Hashable, set[str]] = {}
         self._by_node: dict[str, set[str]] = {}
         self._handlers: list[Callable[[Hashable], None]] = []
-        # The hub sets this. It is called with a node whose followed pods have changed.
+        # Called with a node's name when the set of followed pods on it changes. `control.agents` sets this.
         self.on_followed: Callable[[str], None] = lambda node: None
 
     # -- for autoscalers -------------------------------------------------------------------------------
 
     def follow(self, key: Hashable, pods: Iterable[core.Pod]) -> None:
-        """Sets the pods that one autoscaler needs, and without any ends that. A pod needs a node to count."""
-        nodes = {pod.metadata.uid: pod.spec.nodeName for pod in pods if pod.spec.nodeName}
-        before = self._by_key.pop(key, set())
-        if nodes:
-            self._by_key[key] = set(nodes)
-        changed: set[str] = set()
-        for uid in before - nodes.keys():
+        """Replaces the set of pods that an autoscaler follows. Pods without a node are ignored.
+
+        Pass no pods to forget the autoscaler.
+        """
+        node_by_uid = {pod.metadata.uid: pod.spec.nodeName for pod in pods if pod.spec.nodeName}
+        previous_uids = self._by_key.pop(key, set())
+        if node_by_uid:
+            self._by_key[key] = set(node_by_uid)
+        changed_nodes: set[str] = set()
+        for uid in previous_uids - node_by_uid.keys():
             followed = self._pods[uid]
             followed.keys.remove(key)
             if not followed.keys:
@@ -68,51 +76,53 @@ class PodLoads:
                 self._by_node[followed.node].remove(uid)
                 if not self._by_node[followed.node]:
                     del self._by_node[followed.node]
-                changed.add(followed.node)
-        for uid in nodes.keys() - before:
+                changed_nodes.add(followed.node)
+        for uid in node_by_uid.keys() - previous_uids:
             if uid not in self._pods:
-                self._pods[uid] = _Followed(nodes[uid], [])
-                self._by_node.setdefault(nodes[uid], set()).add(uid)
-                changed.add(nodes[uid])
+                self._pods[uid] = _FollowedPod(node_by_uid[uid], [])
+                self._by_node.setdefault(node_by_uid[uid], set()).add(uid)
+                changed_nodes.add(node_by_uid[uid])
             self._pods[uid].keys.append(key)
-        for node in sorted(changed):
+        for node in sorted(changed_nodes):
             self.on_followed(node)
 
-    def of(self, uid: str) -> PodLoad | None:
-        """A followed pod's current measurement. A new pod has none, nor has one on a silent or lost node."""
+    def load_of(self, uid: str) -> PodLoad | None:
+        """Returns a followed pod's measurement. None if the pod is new, or its node has stopped reporting."""
         followed = self._pods.get(uid)
         if followed is None or self._clock.monotonic_ns() >= followed.expires_ns:
             return None
         return followed.load
 
     def subscribe(self, handler: Callable[[Hashable], None]) -> None:
-        """Calls a handler with a key when one of its pods has a first measurement or a sharp rise."""
+        """Calls `handler` with an autoscaler's key when one of its pods is first measured, or spikes."""
         self._handlers.append(handler)
 
-    # -- for the hub -----------------------------------------------------------------------------------
+    # -- for the server of the agents' sessions --------------------------------------------------------
 
     def followed_on(self, node: str) -> Set[str]:
-        """The uids of the pods that a node's agent is to measure."""
+        """Returns the uids of the pods that a node's agent should measure."""
         return self._by_node.get(node, frozenset())
 
     def followers(self, node: str, uid: str) -> Sequence[Hashable]:
-        """The keys of the autoscalers that follow a pod. There are none unless it is on this node."""
+        """Returns the keys of the autoscalers that follow a pod, or none if the pod is not on this node."""
         followed = self._pods.get(uid)
         return followed.keys if followed is not None and followed.node == node else ()
 
     def pods_of(self, key: Hashable) -> dict[str, list[str]]:
-        """The uids of an autoscaler's pods, by node."""
+        """Returns the uids of the pods that an autoscaler follows, by node."""
         pods: dict[str, list[str]] = {}
         for uid in sorted(self._by_key.get(key, ())):
             pods.setdefault(self._pods[uid].node, []).append(uid)
         return pods
 
-    def take(self, node: str, report: agent.LoadReport) -> None:
-        """Keeps what an agent reports about the followed pods of its own node, and ignores the rest."""
+    def record_report(self, node: str, report: agent.LoadReport) -> None:
+        """Stores an agent's measurements. Pods that are not followed, or not on its node, are ignored."""
         at_ns = self._clock.wall_ns()
         expires_ns = self._clock.monotonic_ns() + EXPIRY_NS
+        # The uids of the pods in whose usage the agent has detected a sharp rise.
         risen = set(report.risen)
-        news: dict[Hashable, None] = {}
+        # An ordered set.
+        keys_to_notify: dict[Hashable, None] = {}
         for pod in report.pods:
             followed = self._pods.get(pod.uid)
             if followed is None or followed.node != node:
@@ -121,15 +131,15 @@ class PodLoads:
                 each.name: (max(0, each.usage.cpu_millis), max(0, each.usage.memory_bytes))
                 for each in pod.containers
             }
-            if containers and (pod.uid in risen or self.of(pod.uid) is None):
-                news.update(dict.fromkeys(followed.keys))
+            if containers and (pod.uid in risen or self.load_of(pod.uid) is None):
+                keys_to_notify.update(dict.fromkeys(followed.keys))
             followed.load = PodLoad(at_ns, pod.window_ms * NS_PER_MS, containers) if containers else None
             followed.expires_ns = expires_ns
-        for key in news:
+        for key in keys_to_notify:
             for handler in self._handlers:
                 handler(key)
 
     def forget(self, node: str) -> None:
-        """Drops the measurements of a node whose agent has gone."""
+        """Drops the measurements of a node whose agent has disconnected."""
         for uid in self.followed_on(node):
             self._pods[uid].load = None

@@ -1,4 +1,11 @@
-"""Runs a controller: workers take keys from its queue, reconcile them, and retry what fails."""
+"""Runs a controller: worker tasks take keys from its queue, reconcile them, and retry failures.
+
+`manager.ControllerGroup` wraps each reconciler in a `Controller`. A standby master, which is not yet the
+leader, calls `pause` and `prepare` in advance, so that `run` has little left to do when that master is
+elected.
+
+A *cooldown* is a time after a reconcile during which the same key is not reconciled again.
+"""
 
 import asyncio
 from collections.abc import Callable, Hashable, Sized
@@ -20,45 +27,49 @@ log = get_logger("controllers")
 K = TypeVar("K", bound=Hashable)
 
 # After this many conflicts in a row for one key, a warning is logged.
-CONFLICTS_WARNED = 10
-# The longest back-off after a webhook has failed, because no event says that it is mended or removed.
-BLOCKED_RETRY_MS = 10_000
+CONFLICTS_BEFORE_WARNING = 10
+# The longest back-off after an admission webhook or policy has failed. It is short, because no event
+# announces that the webhook works again or was removed.
+ADMISSION_RETRY_MAX_MS = 10_000
 
 
-class Runnable(Protocol):
-    """A Controller, whatever the type of its keys. errors: how many reconciles have failed."""
+class AnyController(Protocol):
+    """A `Controller` with any type of key, so that different controllers fit in one collection."""
 
     name: str
+    # How many reconciles have failed.
     errors: int
 
     @property
     def queue(self) -> Sized:
-        """The keys that wait."""
+        """The keys that wait to be reconciled."""
         ...
 
     def pause(self) -> None:
-        """Collects keys as a backlog until run()."""
+        """Makes the queue collect keys in a low-priority backlog until `run` is called."""
         ...
 
     async def prepare(self) -> None:
-        """Queues the keys of the first start ahead of it."""
+        """Queues the initial keys before `run` is called."""
         ...
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Reconciles keys until cancelled."""
         ...
 
 
 class Controller(Generic[K]):
-    """Runs `workers` tasks on the queue of a Reconciler.
+    """Runs `workers` tasks on the queue of a `Reconciler`.
 
-    A worker that waits for a webhook is relieved, unless it is the only one: its reconciles never overlap.
-    The queue outlives a crash of the workers. Each start reconciles every key of all_keys().
-    cooldown_ns: returns the least cooldown of a key that has no work left.
+    With several workers, an extra task replaces each worker that waits for an admission webhook. A single
+    worker is never replaced, so its reconciles never overlap.
+
+    The queue survives a crash of the workers, and each start reconciles every key of `all_keys()`.
+    `cooldown_ns` returns the minimum cooldown for a key, which applies unless the key is requeued at once.
     """
 
     def __init__(
-        self, name: str, reconciler: Reconciler[K], workers: int, cooldown_ns: Callable[[], int] = int
+        self, name: str, reconciler: Reconciler[K], workers: int, cooldown_ns: Callable[[], int] = lambda: 0
     ) -> None:
         self.name = name
         self.queue = reconciler.queue
@@ -66,20 +77,21 @@ class Controller(Generic[K]):
         self._reconciler = reconciler
         self._workers = workers
         self._cooldown_ns = cooldown_ns
+        # Whether `prepare` has queued the initial keys for the next `run`.
         self._is_prepared = False
 
     def pause(self) -> None:
-        """Collects keys as a backlog until run(), while another master leads."""
+        """Makes the queue collect keys in a low-priority backlog until `run`, while another master leads."""
         self.queue.pause()
 
     async def prepare(self) -> None:
-        """Queues all_keys() now, so that the next start need not. The handlers queue all that comes later."""
+        """Queues `all_keys()` now instead of in the next `run`. Informer handlers queue all later changes."""
         async for key in iterate_time_sliced(self._reconciler.all_keys()):
             self.queue.add(key)
         self._is_prepared = True
 
     async def run(self) -> None:
-        """Waits until the caches are synced, then works until cancelled."""
+        """Waits until the caches are synced, then reconciles keys until cancelled."""
         for informer in self._reconciler.informers:
             await informer.synced.wait()
         if not self._is_prepared:
@@ -88,21 +100,22 @@ class Controller(Generic[K]):
         author = author_of(self.name)
         try:
             if self._workers > 1:
-                await run_workers(self._step, self._workers, author)
+                await run_workers(self._process_next_key, self._workers, author)
             else:
                 with writing_as(author):
                     while True:
-                        await self._step()
+                        await self._process_next_key()
         except* MailboxClosed:
             log.debug("the queue is closed", controller=self.name)
 
-    async def _step(self) -> None:
+    async def _process_next_key(self) -> None:
         key = await self.queue.get()
         cooldown_ns = 0
         try:
             await yield_if_due()
             cooldown_ns = await self._reconcile(key)
         finally:
+            # The queue does not hand out a key again before `done` is called for it.
             if cooldown_ns:
                 asyncio.get_running_loop().call_later(cooldown_ns / NS_PER_SECOND, self.queue.done, key)
             else:
@@ -111,14 +124,14 @@ class Controller(Generic[K]):
         await asyncio.sleep(0)
 
     async def _reconcile(self, key: K) -> int:
-        """Reconciles a key and requeues it as the outcome demands. Returns the key's cooldown."""
+        """Reconciles a key, and requeues it as the result asks. Returns the cooldown in nanoseconds."""
         try:
-            outcome = await self._reconciler.reconcile(key)
+            result = await self._reconciler.reconcile(key)
         except (Conflict, PreconditionFailed, NotFound) as error:
-            # Another writer was first. The cache will soon show its write.
+            # Another writer changed the object first. The cache will soon show that change.
             wait = self.queue.retry(key)
-            write = log.warning if self.queue.retries(key) == CONFLICTS_WARNED else log.debug
-            write("conflict, retrying", controller=self.name, key=key, why=error, wait=wait)
+            log_conflict = log.warning if self.queue.retries(key) == CONFLICTS_BEFORE_WARNING else log.debug
+            log_conflict("conflict, retrying", controller=self.name, key=key, why=error, wait=wait)
             return 0
         except Exception as error:  # noqa: BLE001 - one key's defect must not stop the work on the others
             if is_namespace_terminating(error):
@@ -127,17 +140,21 @@ class Controller(Generic[K]):
                 self._retry(key, error)
             return 0
         self.queue.forget(key)
-        if outcome.requeue_after_ns is not None:
-            self.queue.add_after(key, outcome.requeue_after_ns / NS_PER_SECOND)
-        return max(outcome.cooldown_ns, 0 if outcome.requeue_after_ns == 0 else self._cooldown_ns())
+        if result.requeue_after_ns is not None:
+            self.queue.add_after(key, result.requeue_after_ns / NS_PER_SECOND)
+        return max(result.cooldown_ns, 0 if result.requeue_after_ns == 0 else self._cooldown_ns())
 
     def _retry(self, key: K, error: Exception) -> None:
-        """Retries with back-off. Logs the first of consecutive failures, a defect with its traceback."""
+        """Requeues a failed key with back-off.
+
+        Of consecutive failures, only the first is logged above debug level. An exception that is not an
+        `ApiError` is a bug, and is logged with its traceback.
+        """
         self.errors += 1
-        first = self.queue.retries(key) == 0
-        is_blocked = isinstance(error, InternalError) and error.is_from_review
-        wait = self.queue.retry(key, BLOCKED_RETRY_MS if is_blocked else None)
-        if not first:
+        is_first_failure = self.queue.retries(key) == 0
+        is_admission_failure = isinstance(error, InternalError) and error.is_from_review
+        wait = self.queue.retry(key, ADMISSION_RETRY_MAX_MS if is_admission_failure else None)
+        if not is_first_failure:
             log.debug("reconcile failed again", controller=self.name, key=key, why=error, wait=wait)
         elif isinstance(error, ApiError):
             log.warning("reconcile failed", controller=self.name, key=key, why=error, wait=wait)

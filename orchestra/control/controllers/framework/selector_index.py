@@ -1,7 +1,14 @@
-"""Finds the pods of a selector, and the selectors of a pod, without looking at all of either.
+"""An index from label selectors to the pods that they match, and from pods to their selectors.
 
-Services, disruption budgets and autoscalers share it. The pods of a namespace that have the same labels are
-one group, and selectors are matched against groups. So a further pod of a template costs one look-up.
+The controllers of Services' endpoints, PodDisruptionBudgets and HorizontalPodAutoscalers share one
+`PodSelectorIndex`, each through its own `ControllerSelectors`.
+
+- A *group* is the pods of one namespace that have identical labels. Selectors are matched against groups, so
+  another pod from the same template costs only one look-up.
+- A *selection* is the selector of one object, such as a Service, together with the groups that it matches.
+- A *tag* is an index key that narrows down which groups and selections have to be compared.
+
+Dictionaries whose values are None serve as ordered sets.
 """
 
 from collections.abc import Callable, Iterator
@@ -16,10 +23,12 @@ from orchestra.store.informer import Informer
 
 T = TypeVar("T")
 
+# The namespace and the name of the object that has a selector.
 _Key = tuple[str, str]
-# A namespace, alone or with the key and the value of a label.
+# Either (namespace,) or (namespace, label key, label value).
 _Tag = tuple[str, ...]
-# It gets the key of a selector, and a pod before and after a change. A state that is not selected is None.
+# Called with the key of a selector's object, and with a pod before and after a change. A state of the pod
+# that the selector does not match is passed as None.
 Handler = Callable[[_Key, core.Pod | None, core.Pod | None], None]
 
 
@@ -28,7 +37,9 @@ class _Group:
     """The pods of a namespace that have the same labels."""
 
     labels: Labels
+    # The names of the pods.
     names: dict[str, None] = field(default_factory=dict)
+    # The selections that match these labels.
     selections: dict["_Selection", None] = field(default_factory=dict)
 
 
@@ -39,7 +50,7 @@ class _Selection:
     key: _Key
     selector: Selector
     handler: Handler
-    # A tag that all of its groups have.
+    # The tag under which the selection is indexed. Every group that the selector can match has this tag.
     tag: _Tag
     groups: dict[_Group, None] = field(default_factory=dict)
 
@@ -48,52 +59,58 @@ def _tags(namespace: str, labels: Labels) -> list[_Tag]:
     return [(namespace,), *((namespace, *label) for label in labels)]
 
 
-def _unfile(index: dict[_Tag, dict[T, None]], tag: _Tag, item: T) -> None:
+def _remove_from_index(index: dict[_Tag, dict[T, None]], tag: _Tag, item: T) -> None:
     del index[tag][item]
     if not index[tag]:
         del index[tag]
 
 
-class PodSelections:
-    """The groups of all pods, and the selectors of all controllers. A controller uses it through `Selectors`.
+class PodSelectorIndex:
+    """The groups of all pods, and the selections of all controllers.
 
-    Bound: one name for each pod, and one entry for each label of a group and for each match.
+    It stores one name for each pod, one entry for each label of a group, and one for each match.
     """
 
     def __init__(self, pods: Informer[core.Pod]) -> None:
         self.pods = pods
+        # By namespace and labels. No group is empty.
         self._groups: dict[tuple[str, Labels], _Group] = {}
         self._groups_by_tag: dict[_Tag, dict[_Group, None]] = {}
         self._selections_by_tag: dict[_Tag, dict[_Selection, None]] = {}
         pods.subscribe(self._pod_changed)
 
     def add(self, key: _Key, selector: Selector, handler: Handler) -> _Selection:
-        """Follows a selector in the namespace of `key`."""
+        """Registers a selector in the namespace of `key`. `handler` is called when a matching pod changes."""
+        # `exact()` has the labels for which the selector requires one specific value.
         tags = _tags(key[0], tuple(selector.exact().items()))
-        # It is filed under the label that has the fewest selectors so far.
+        # Index it under the label with the fewest selections so far, or else under the bare namespace.
         tag = min(tags[1:] or tags, key=lambda each: len(self._selections_by_tag.get(each, ())))
         selection = _Selection(key, selector, handler, tag)
         self._selections_by_tag.setdefault(tag, {})[selection] = None
-        for group in min((self._groups_by_tag.get(each, {}) for each in tags), key=len):
+        for group in self._candidate_groups(tags):
             if selector.matches(dict(group.labels)):
                 group.selections[selection] = selection.groups[group] = None
         return selection
 
+    def _candidate_groups(self, tags: list[_Tag]) -> dict[_Group, None]:
+        """Returns the groups of the rarest tag. They include every group that has all the tags."""
+        return min((self._groups_by_tag.get(tag, {}) for tag in tags), key=len)
+
     def remove(self, selection: _Selection) -> None:
-        """Undoes `add`."""
-        _unfile(self._selections_by_tag, selection.tag, selection)
+        """Unregisters a selection that `add` returned."""
+        _remove_from_index(self._selections_by_tag, selection.tag, selection)
         for group in selection.groups:
             del group.selections[selection]
 
     def names(self, namespace: str, selector: Selector) -> Iterator[str]:
-        """Yields the names of the pods that a selector matches now. The caller must not wait in between."""
+        """Yields the names of the pods that a selector matches now. Do not await while iterating."""
         tags = _tags(namespace, tuple(selector.exact().items()))
-        for group in min((self._groups_by_tag.get(each, {}) for each in tags), key=len):
+        for group in self._candidate_groups(tags):
             if selector.matches(dict(group.labels)):
                 yield from group.names
 
-    def of(self, pod: core.Pod) -> list[_Selection]:
-        """Returns the selections that have a pod of the cache."""
+    def selections_of(self, pod: core.Pod) -> list[_Selection]:
+        """Returns the selections that match a pod, which must be in the informer's cache."""
         group = self._groups.get((pod.metadata.namespace, labels_of(pod)))
         return [] if group is None else list(group.selections)
 
@@ -105,17 +122,21 @@ class PodSelections:
         namespace = metadata.namespace
         name = metadata.name
         group = self._groups.get((namespace, labels)) or self._new_group(namespace, labels)
-        before = group.selections
+        # The selections that matched the pod before this change.
+        matched_before = group.selections
         if new is None:
-            self._leave(namespace, labels, name)
+            self._remove_from_group(namespace, labels, name)
         elif name not in group.names:
+            # The pod is new, or its labels have changed.
             group.names[name] = None
-            before = {} if old is None else self._leave(namespace, labels_of(old), name).selections
-            for each in before:
-                if each not in group.selections:
-                    each.handler(each.key, old, None)
-        for each in group.selections:
-            each.handler(each.key, old if each in before else None, new)
+            matched_before = (
+                {} if old is None else self._remove_from_group(namespace, labels_of(old), name).selections
+            )
+            for selection in matched_before:
+                if selection not in group.selections:
+                    selection.handler(selection.key, old, None)
+        for selection in group.selections:
+            selection.handler(selection.key, old if selection in matched_before else None, new)
 
     def _new_group(self, namespace: str, labels: Labels) -> _Group:
         group = self._groups[namespace, labels] = _Group(labels)
@@ -127,28 +148,32 @@ class PodSelections:
                     group.selections[selection] = selection.groups[group] = None
         return group
 
-    def _leave(self, namespace: str, labels: Labels, name: str) -> _Group:
+    def _remove_from_group(self, namespace: str, labels: Labels, name: str) -> _Group:
+        """Removes a pod from its group, and drops the group if it is then empty. Returns the group."""
         group = self._groups[namespace, labels]
         del group.names[name]
         if not group.names:
             del self._groups[namespace, labels]
             for tag in _tags(namespace, labels):
-                _unfile(self._groups_by_tag, tag, group)
+                _remove_from_index(self._groups_by_tag, tag, group)
             for selection in group.selections:
                 del selection.groups[group]
         return group
 
 
-class Selectors:
-    """The selectors of one controller, by the keys of its objects. `handler` hears of their pods' changes."""
+class ControllerSelectors:
+    """One controller's part of the shared index: the selectors of its objects, by the objects' keys.
 
-    def __init__(self, shared: PodSelections, handler: Handler) -> None:
+    `handler` is called for each change of a pod that one of these selectors matches.
+    """
+
+    def __init__(self, shared: PodSelectorIndex, handler: Handler) -> None:
         self._shared = shared
         self._handler = handler
         self._selections: dict[_Key, _Selection] = {}
 
     def set(self, key: _Key, selector: Selector) -> None:
-        """Sets the selector of an object. NOTHING removes it."""
+        """Sets the selector of an object. `NOTHING`, the selector that matches no pod, removes it."""
         before = self._selections.get(key)
         if selector == (NOTHING if before is None else before.selector):
             return
@@ -160,25 +185,32 @@ class Selectors:
     def pods(self, key: _Key) -> Iterator[core.Pod]:
         """Yields the pods that an object selects now, each in its state at the time when it is yielded.
 
-        The caller may wait between two pods. The handler hears of whatever changes meanwhile.
+        The caller may await between two pods. The handler is called for any pod that changes meanwhile.
         """
         selection = self._selections.get(key)
-        get = self._shared.pods.get
-        names = [name for group in (selection.groups if selection else ()) for name in group.names]
-        return (pod for name in names if (pod := get(key[0], name)) is not None)
+        if selection is None:
+            return iter(())
+        get_pod = self._shared.pods.get
+        names = [name for group in selection.groups for name in group.names]
+        return (pod for name in names if (pod := get_pod(key[0], name)) is not None)
 
     def keys_of(self, pod: core.Pod) -> list[_Key]:
-        """Returns the keys of the objects that select a pod of the cache."""
-        return [each.key for each in self._shared.of(pod) if each.handler is self._handler]
+        """Returns the keys of this controller's objects that select a pod, which must be in the cache."""
+        return [each.key for each in self._shared.selections_of(pod) if each.handler is self._handler]
 
-    def rivals(self, key: _Key, counts: Callable[[core.Pod], bool]) -> list[_Key]:
-        """Returns the keys of the other objects that select one of an object's pods which `counts`."""
+    def overlapping_keys(self, key: _Key, is_relevant: Callable[[core.Pod], bool]) -> list[_Key]:
+        """Returns the keys of this controller's other objects that share a relevant pod with an object.
+
+        A key may occur more than once.
+        """
         selection = self._selections.get(key)
-        get = self._shared.pods.get
-        return [
-            other.key
-            for group in (selection.groups if selection else ())
-            for other in group.selections
-            if other.handler is self._handler and other is not selection
-            if any((pod := get(key[0], name)) is not None and counts(pod) for name in group.names)
-        ]
+        if selection is None:
+            return []
+        keys = []
+        for group in selection.groups:
+            for other in group.selections:
+                if other.handler is self._handler and other is not selection:
+                    pods = (self._shared.pods.get(key[0], name) for name in group.names)
+                    if any(pod is not None and is_relevant(pod) for pod in pods):
+                        keys.append(other.key)
+        return keys

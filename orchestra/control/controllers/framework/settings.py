@@ -1,4 +1,4 @@
-"""Settings of the controllers."""
+"""The tunable settings of the leader's controllers. Each controller finds them in its `ControllerContext`."""
 
 from orchestra.base.records import dataclass
 from orchestra.objects.network.https import AcmeSettings
@@ -7,25 +7,33 @@ from orchestra.objects.pods.fencing import LEASE_MS
 
 @dataclass(frozen=True, slots=True)
 class ControllerSettings:
-    """The defaults suit a cluster on a local network."""
+    """The controllers' timeouts, thresholds and concurrency. The defaults suit a cluster on a local network.
 
-    # How long a lost node keeps its pods. An agent needs less to connect to another master.
+    A node is *lost* when its agent is no longer connected. A *disruption* is a period in which most nodes are
+    lost at once, which points to a network problem rather than to failed machines.
+    """
+
+    # How long a lost node keeps its pods before they are evicted. An agent needs less time than this to
+    # reconnect to another master.
     node_eviction_grace_ms: int = 400
-    # The lease of agents. An agent that reaches no master for so long kills its at-most-one pods.
+    # The duration of a node's lease. An agent that reaches no master for this long kills the pods that must
+    # never run twice at once, so that the leader can safely replace them on other nodes.
     node_lease_ms: int = LEASE_MS
     # How long agents have to connect after the master has started, or after a disruption has ended.
     startup_grace_ms: int = 10_000
-    # In a cluster with more nodes, all masters hold agents' connections, and signs of life become rarer.
+    # In a cluster with more nodes than this, agents' connections are spread over all masters, and agents send
+    # heartbeats less often.
     large_nodes: int = 100
-    # While most nodes are lost, one node is evicted in each such interval.
+    # During a disruption, the pods of only one node are evicted in each such interval.
     disrupted_eviction_interval_ms: int = 10_000
-    # While at least so many nodes are lost, their pods are replaced with as few writes as possible.
+    # While at least this many nodes are lost, their pods are replaced with as few writes as possible.
     many_lost_nodes: int = 16
-    # Beyond this many writes of EndpointSlices in a second, further changes of a Service are gathered.
+    # Above this rate of EndpointSlice writes, further changes of a Service's endpoints are batched.
     slice_writes_per_second: int = 100
-    # How many objects each controller reconciles at a time. Concurrent writes share a commit.
+    # How many objects each controller reconciles at a time. Concurrent writes share a commit in the store.
     workers: int = 8
-    # Keep the default roles and ServiceAccounts. Only a master that has callers needs them.
+    # Whether to maintain the built-in objects, such as the default roles, ServiceAccounts and StorageClass.
+    # Only a master that serves API clients needs them.
     default_objects: bool = False
-    # The authority for the certificates of public names. With None, none is ever called.
+    # The ACME server that issues certificates for public host names. With None, no such server is called.
     acme: AcmeSettings | None = None

@@ -1,7 +1,8 @@
-"""The line in which writes that only report progress wait during a burst of pods.
+"""Rate-limits a controller's writes that only report progress, while very many pods are changing.
 
-When hundreds of nodes are lost, thousands of workloads each lose a few pods. To write every step of each
-would take several times as long as to replace the pods.
+When hundreds of nodes are lost, thousands of workloads each lose a few pods. Writing every intermediate
+status of each workload would take several times as long as replacing the pods. So during such a *burst* (see
+`pod_bursts`), the ReplicaSet and endpoint controllers ask `StatusThrottle` before a write that can wait.
 """
 
 import asyncio
@@ -14,59 +15,69 @@ from orchestra.base.units import NS_PER_SECOND
 
 K = TypeVar("K", bound=Hashable)
 
-# So many writes pass at once, and after them so many in a second.
-AT_ONCE: Final = 100
-PER_SECOND: Final = 10
+# The token bucket: its capacity, and its refill rate. Each write takes one token.
+TOKENS_MAX: Final = 100
+TOKENS_PER_SECOND: Final = 10
+# A key that has waited this long may write without a token.
 WAIT_NS_MAX: Final = 30 * NS_PER_SECOND
-_LOOK_SECONDS: Final = 0.2
+_POLL_SECONDS: Final = 0.2
 
 
-class SlowLane(Generic[K]):
-    """Holds the keys of one controller while `is_burst`, and gives each to `requeue` when it may write.
+class StatusThrottle(Generic[K]):
+    """A token bucket with a first-in, first-out queue of one controller's keys.
 
-    Bound: one entry for each key.
+    It throttles only while `is_burst` returns True. When a waiting key may write, it is passed to `requeue`,
+    so that the controller reconciles it again. The throttle stores at most one entry for each key.
     """
 
     def __init__(self, clock: Clock, is_burst: Callable[[], bool], requeue: Callable[[K], None]) -> None:
         self._now_ns = clock.monotonic_ns
         self._is_burst = is_burst
         self._requeue = requeue
-        self._tokens, self._filled_ns = float(AT_ONCE), self._now_ns()
-        # Each key with the time at which it has begun to wait.
+        # The content of the bucket at the time `_filled_ns`.
+        self._tokens = float(TOKENS_MAX)
+        self._filled_ns = self._now_ns()
+        # The waiting keys, oldest first, each with the time at which it began to wait.
         self._waiting: OrderedDict[K, int] = OrderedDict()
-        self._called: set[K] = set()
-        self._is_looking = False
+        # The keys that have finished waiting and were requeued. Their next `may_write` returns True.
+        self._released: set[K] = set()
+        self._is_poll_scheduled = False
 
-    def admits(self, key: K) -> bool:
-        """Returns whether a key may write now. If not, it stands in line."""
-        if key in self._called or not self._is_burst() or (not self._waiting and self._take_token()):
-            self.leave(key)
+    def may_write(self, key: K) -> bool:
+        """Returns whether a key may write now. If not, the key waits and will be requeued."""
+        if key in self._released or not self._is_burst() or (not self._waiting and self._take_token()):
+            self.forget(key)
             return True
         self._waiting.setdefault(key, self._now_ns())
-        self._look_later()
+        self._schedule_poll()
         return False
 
-    def leave(self, key: K) -> None:
+    def forget(self, key: K) -> None:
         """Forgets a key that has nothing left to write."""
         self._waiting.pop(key, None)
-        self._called.discard(key)
+        self._released.discard(key)
 
     def _take_token(self) -> bool:
         now_ns = self._now_ns()
-        tokens = min(AT_ONCE, self._tokens + (now_ns - self._filled_ns) * PER_SECOND / NS_PER_SECOND)
-        self._tokens = tokens - (tokens >= 1)
+        tokens = min(
+            TOKENS_MAX, self._tokens + (now_ns - self._filled_ns) * TOKENS_PER_SECOND / NS_PER_SECOND
+        )
+        has_token = tokens >= 1
+        self._tokens = tokens - 1 if has_token else tokens
         self._filled_ns = now_ns
-        return tokens >= 1
+        return has_token
 
-    def _look_later(self) -> None:
-        if self._waiting and not self._is_looking:
-            self._is_looking = True
-            asyncio.get_running_loop().call_later(_LOOK_SECONDS, self._call_next)
+    def _schedule_poll(self) -> None:
+        if self._waiting and not self._is_poll_scheduled:
+            self._is_poll_scheduled = True
+            asyncio.get_running_loop().call_later(_POLL_SECONDS, self._release_due_keys)
 
-    def _call_next(self) -> None:
+    def _release_due_keys(self) -> None:
+        """Requeues the keys that get a token or have waited too long, and all keys once the burst is over."""
         overdue_ns = self._now_ns() - (WAIT_NS_MAX if self._is_burst() else 0)
         while self._waiting and (self._take_token() or next(iter(self._waiting.values())) <= overdue_ns):
-            self._called.add(key := self._waiting.popitem(last=False)[0])
+            key, _ = self._waiting.popitem(last=False)
+            self._released.add(key)
             self._requeue(key)
-        self._is_looking = False
-        self._look_later()
+        self._is_poll_scheduled = False
+        self._schedule_poll()

@@ -1,4 +1,9 @@
-"""Writes by controllers, which their next reconcile waits to see in the caches."""
+"""Helpers with which controllers write objects.
+
+Controllers read from the informers' caches, which lag behind the store. `OwnWrites` lets the next reconcile
+of a key wait until the caches show the writes of the previous one. The functions after it cover common
+writes, such as removing a finalizer.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Hashable, Iterable
@@ -9,7 +14,7 @@ from google.protobuf.message import Message
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import Conflict, Forbidden, NotFound, PreconditionFailed
-from orchestra.control.controllers.plans.job_tracking import is_over, is_tracked
+from orchestra.control.controllers.plans.job_tracking import has_ended, has_tracking_finalizer
 from orchestra.objects.kinds import POD, ApiObject, Kind, ObjectT, kind_of
 from orchestra.objects.kinds.families import ObjectWithStatus
 from orchestra.objects.policies.budgets import mark_disrupted
@@ -24,20 +29,21 @@ CONCURRENT_WRITES = 16
 
 
 class OwnWrites(Generic[K]):
-    """Writes objects for one controller, and remembers the revision of each write under the reconciled key.
+    """Writes objects for one controller, and remembers each write's revision under the key being reconciled.
 
-    seen() waits until the caches have reached these revisions. A reconcile that begins with it never creates
-    or deletes twice. client-go has ControllerExpectations for this.
+    `wait_until_cached` waits until the caches have reached these revisions. A reconcile that begins with that
+    call never creates or deletes an object twice. Kubernetes has ControllerExpectations for this purpose.
 
-    No method changes another object that has replaced the given one under its name.
+    All methods check the uid, so none changes a newer object that has taken the name of the given one.
     """
 
     def __init__(self, objects: ObjectStore) -> None:
         self._objects = objects
+        # For each key and each kind, the highest store revision that was written and not yet awaited.
         self._revisions: dict[K, dict[Kind, int]] = {}
 
-    async def seen(self, key: K, *informers: Informer) -> None:
-        """Returns once the caches show all writes that were made for the key.
+    async def wait_until_cached(self, key: K, *informers: Informer) -> None:
+        """Waits until the given caches show all writes that were made for the key.
 
         Raises: DeadlineExceeded.
         """
@@ -49,18 +55,18 @@ class OwnWrites(Generic[K]):
         self._revisions.pop(key, None)
 
     def expect(self, key: K, obj: ObjectT) -> ObjectT:
-        """Makes seen() wait for this state of an object too, and returns the object."""
+        """Makes `wait_until_cached` also wait for this version of an object. Returns the object."""
         revisions = self._revisions.setdefault(key, {})
         kind = kind_of(obj)
         revisions[kind] = max(revisions.get(kind, 0), int(obj.metadata.resourceVersion or 0))
         return obj
 
     async def create(self, key: K, obj: ObjectT) -> ObjectT:
-        """Creates an object. Raises: what ObjectStore.create() raises."""
+        """Creates an object. Raises the errors of `ObjectStore.create`."""
         return self.expect(key, await self._objects.create(obj))
 
     async def update(self, key: K, obj: ObjectT, subresource: str = "") -> ObjectT:
-        """Replaces an object that was changed since it was read. Raises: what ObjectStore.update() raises."""
+        """Writes the caller's edited copy of an object. Raises the errors of `ObjectStore.update`."""
         return self.expect(key, await self._objects.update(obj, subresource=subresource))
 
     async def mutate(
@@ -71,9 +77,9 @@ class OwnWrites(Generic[K]):
         *,
         subresource: str = "",
     ) -> ObjectT:
-        """Applies `change` to the newest state of an object; it returns False to write nothing.
+        """Applies `change` to the latest version of an object, and writes the result unless it returns False.
 
-        Raises: what ObjectStore.mutate() raises.
+        Raises the errors of `ObjectStore.mutate`.
         """
         metadata = obj.metadata
         return self.expect(
@@ -91,8 +97,9 @@ class OwnWrites(Generic[K]):
     async def write_status(self, key: K, obj: ObjectWithStatus, status: Message) -> None:
         """Replaces the status of an object, unless the object is gone.
 
-        The spec may have changed meanwhile: the status has its observedGeneration.
-        Raises: Conflict when the status has changed.
+        A concurrent change of the spec is allowed, because the status has its own observedGeneration.
+
+        Raises: Conflict if the stored status is no longer that of `obj`.
         """
 
         def change(live: ObjectWithStatus) -> bool:
@@ -110,9 +117,11 @@ class OwnWrites(Generic[K]):
     async def delete(
         self, key: K, obj: ObjectT, *, grace_seconds: int | None = None, unchanged: bool = False
     ) -> tuple[ObjectT, bool]:
-        """Deletes an object. Returns its last state, and whether it is removed already.
+        """Deletes an object. Returns its last state, and whether it has already been removed from the store.
 
-        grace_seconds: None for the object's own. unchanged: only if it is as it was read.
+        With `grace_seconds` None, the object's own grace period applies. With `unchanged`, the object is
+        deleted only if it still has the resourceVersion of `obj`.
+
         Raises: NotFound, PreconditionFailed.
         """
         options = delete_options(obj, unchanged=unchanged)
@@ -124,7 +133,7 @@ class OwnWrites(Generic[K]):
 
 
 def delete_options(obj: ApiObject, *, unchanged: bool = False) -> meta.DeleteOptions:
-    """Options that delete `obj` and no other object of its name; with `unchanged` only as it was read."""
+    """Returns delete options that require the uid of `obj`, and with `unchanged` also its resourceVersion."""
     preconditions = meta.Preconditions(uid=obj.metadata.uid)
     if unchanged:
         preconditions.resourceVersion = obj.metadata.resourceVersion
@@ -132,7 +141,7 @@ def delete_options(obj: ApiObject, *, unchanged: bool = False) -> meta.DeleteOpt
 
 
 async def unless_gone(write: Awaitable[T]) -> T | None:
-    """The result of a write, None if the object is gone or was replaced by another of its name."""
+    """Awaits a write. Returns None if the object is gone, or if a precondition such as its uid has failed."""
     try:
         return await write
     except (NotFound, PreconditionFailed):
@@ -140,10 +149,12 @@ async def unless_gone(write: Awaitable[T]) -> T | None:
 
 
 async def remove_finalizer(objects: ObjectStore, obj: ApiObject, finalizer: str) -> None:
-    """Takes a finalizer off an object, unless the object is gone."""
-    its = obj.metadata
+    """Removes a finalizer from a stored object, unless the object is gone."""
+    metadata = obj.metadata
     change = partial(drop_finalizer, finalizer)
-    await unless_gone(objects.mutate(kind_of(obj), its.namespace, its.name, change, uid=its.uid))
+    await unless_gone(
+        objects.mutate(kind_of(obj), metadata.namespace, metadata.name, change, uid=metadata.uid)
+    )
 
 
 def drop_finalizer(finalizer: str, live: ApiObject) -> bool:
@@ -154,19 +165,24 @@ def drop_finalizer(finalizer: str, live: ApiObject) -> bool:
     return True
 
 
-async def note_disruption(objects: ObjectStore, pod: core.Pod, reason: str, message: str) -> None:
-    """Sets DisruptionTarget on a pod about to be deleted, if its Job is still to judge its end."""
+async def mark_job_pod_disrupted(objects: ObjectStore, pod: core.Pod, reason: str, message: str) -> None:
+    """Sets the DisruptionTarget condition on a pod about to be deleted, if a Job still has to count it.
+
+    The Job's pod failure policy may match on that condition. Other pods are left unchanged.
+    """
 
     def change(live: core.Pod) -> bool:
-        if is_over(live):
+        if has_ended(live):
             return False
         mark_disrupted(live, reason, message, objects.clock.wall_ns())
         return True
 
-    if is_tracked(pod):
-        its = pod.metadata
+    if has_tracking_finalizer(pod):
+        metadata = pod.metadata
         await unless_gone(
-            objects.mutate(POD, its.namespace, its.name, change, subresource="status", uid=its.uid)
+            objects.mutate(
+                POD, metadata.namespace, metadata.name, change, subresource="status", uid=metadata.uid
+            )
         )
 
 
@@ -175,18 +191,21 @@ def is_namespace_terminating(error: BaseException) -> bool:
     return isinstance(error, Forbidden) and "being terminated" in error.message
 
 
-async def all_of(writes: Iterable[Callable[[], Awaitable[T]]], limit: int = CONCURRENT_WRITES) -> list[T]:
-    """Makes writes, `limit` at a time. After a failure it starts no further ones.
+async def run_in_batches(
+    writes: Iterable[Callable[[], Awaitable[T]]], limit: int = CONCURRENT_WRITES
+) -> list[T]:
+    """Runs writes concurrently in batches of `limit`, and returns their results in order.
 
-    Raises: the first failure, once the writes of its batch have ended.
+    If a write fails, the rest of its batch still finishes. Then the first error is raised, and no further
+    batch is started.
     """
-    waiting = list(writes)
+    pending = list(writes)
     done: list[T] = []
-    for start in range(0, len(waiting), limit):
+    for start in range(0, len(pending), limit):
         if start:
             await yield_if_due()
         results = await asyncio.gather(
-            *(write() for write in waiting[start : start + limit]), return_exceptions=True
+            *(write() for write in pending[start : start + limit]), return_exceptions=True
         )
         for result in results:
             if isinstance(result, BaseException):

@@ -9,8 +9,18 @@ from orchestra.base.errors import NotFound
 from orchestra.base.log import get_logger
 from orchestra.control.controllers.aggregation.apis import AggregatedApis
 from orchestra.control.controllers.aggregation.client import RemoteKind, RemoteObject
-from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome, cooldown_for
-from orchestra.control.controllers.framework.writes import all_of, delete_options, drop_finalizer, unless_gone
+from orchestra.control.controllers.framework.contract import (
+    DONE,
+    ControllerContext,
+    ReconcileResult,
+    cooldown_ns_for,
+)
+from orchestra.control.controllers.framework.writes import (
+    delete_options,
+    drop_finalizer,
+    run_in_batches,
+    unless_gone,
+)
 from orchestra.control.controllers.garbage_collection.plans import garbage_collector
 from orchestra.control.controllers.garbage_collection.plans.garbage_collector import (
     DependentObserved,
@@ -239,7 +249,7 @@ class GarbageCollector:
             return OwnerState.ABSENT
         return garbage_collector.state_of(live) if live.metadata.uid == reference.uid else OwnerState.ABSENT
 
-    async def reconcile(self, key: ObjectKey) -> Outcome:
+    async def reconcile(self, key: ObjectKey) -> ReconcileResult:
         """Treats an object as an owner if its deletion waits for its dependents, else as a dependent."""
         if key[0] is _GONE:
             for cache in self._owned_caches():
@@ -254,14 +264,14 @@ class GarbageCollector:
         if awaits_dependents(obj.metadata):
             await self._reconcile_owner(obj)
             # Each dependent that goes queues the owner, whose plan reads all of them.
-            return Outcome(cooldown_ns=cooldown_for(self._count_dependents(obj.metadata.uid)))
+            return ReconcileResult(cooldown_ns=cooldown_ns_for(self._count_dependents(obj.metadata.uid)))
         owners = {
             reference.uid: await self._state(obj, reference) for reference in obj.metadata.ownerReferences
         }
         has_dependents = bool(self._count_dependents(obj.metadata.uid))
         plan = garbage_collector.plan_dependent(DependentObserved(obj, owners, has_dependents))
         if plan.remove_owners:
-            await all_of([partial(self._remove_owner, obj, uid) for uid in plan.remove_owners])
+            await run_in_batches([partial(self._remove_owner, obj, uid) for uid in plan.remove_owners])
         elif plan.delete:
             await self._delete(obj, plan.delete)
         return DONE
@@ -277,12 +287,14 @@ class GarbageCollector:
             else:
                 revision = int(obj.metadata.resourceVersion)
             caches = tuple(self._caches.values())
-            await all_of([partial(cache.wait_revision, revision) for cache in caches], len(caches))
+            await run_in_batches([partial(cache.wait_revision, revision) for cache in caches], len(caches))
             plan = self._plan_owner(obj)
         orphans = [each for each in plan.orphan if not isinstance(each, RemoteObject)]
         if plan.finish == FINALIZER_ORPHAN:
             orphans += await self._apis.dependents_now(obj.metadata)
-        await all_of([partial(self._remove_owner, dependent, obj.metadata.uid) for dependent in orphans])
+        await run_in_batches(
+            [partial(self._remove_owner, dependent, obj.metadata.uid) for dependent in orphans]
+        )
         for dependent in plan.queue:
             self.queue.add(_key(dependent))
         if plan.finish:

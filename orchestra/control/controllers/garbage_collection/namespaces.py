@@ -4,7 +4,12 @@ from collections.abc import Mapping, Sequence
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.control.controllers.aggregation.apis import AggregatedApis, Emptied
-from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome, cooldown_for
+from orchestra.control.controllers.framework.contract import (
+    DONE,
+    ControllerContext,
+    ReconcileResult,
+    cooldown_ns_for,
+)
 from orchestra.control.controllers.framework.writes import unless_gone
 from orchestra.control.controllers.garbage_collection.plans import namespaces
 from orchestra.control.controllers.garbage_collection.plans.namespaces import NamespaceObserved
@@ -74,12 +79,12 @@ class NamespacesReconciler:
         if namespace is not None and namespace.metadata.HasField("deletionTimestamp"):
             self.queue.add(namespace.metadata.name)
 
-    async def reconcile(self, key: str) -> Outcome:
+    async def reconcile(self, key: str) -> ReconcileResult:
         """Takes the next step of the deletion. It reads the store: caches may not show the newest objects."""
         if key in self._marked_ns:
             begin_ns = namespaces.begins_at(self._marked_ns[key], self._last_deletion_ns)
             if (wait_ns := begin_ns - self._clock.monotonic_ns()) > 0:
-                return Outcome(wait_ns)
+                return ReconcileResult(wait_ns)
             del self._marked_ns[key]
         namespace = self._namespaces.get("", key)
         if namespace is None or not namespace.metadata.HasField("deletionTimestamp"):
@@ -104,10 +109,10 @@ class NamespacesReconciler:
             return DONE
         left = {kind: (await self._objects.list(kind, key)).items for kind in plan.delete}
         if not any(left.values()) and not any(elsewhere):
-            return Outcome(0)
+            return ReconcileResult(0)
         await self._report(namespace, left, elsewhere)
         # Each removed object queues the namespace.
-        return Outcome(RECHECK_NS, min(RECHECK_NS, _COOLDOWN_FACTOR * cooldown_for(deleted)))
+        return ReconcileResult(RECHECK_NS, min(RECHECK_NS, _COOLDOWN_FACTOR * cooldown_ns_for(deleted)))
 
     async def _report(
         self, namespace: core.Namespace, left: Mapping[Kind, Sequence[ApiObject]], elsewhere: Emptied

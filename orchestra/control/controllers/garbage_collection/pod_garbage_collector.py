@@ -10,14 +10,14 @@ from orchestra.control.controllers.framework.contract import (
     DONE,
     ControllerContext,
     Key,
-    Outcome,
+    ReconcileResult,
     key_of,
-    until,
+    requeue_at,
 )
 from orchestra.control.controllers.framework.writes import (
-    all_of,
     delete_options,
-    note_disruption,
+    mark_job_pod_disrupted,
+    run_in_batches,
     unless_gone,
 )
 from orchestra.control.controllers.garbage_collection.plans.pod_garbage_collector import (
@@ -85,12 +85,12 @@ class PodGarbageCollector:
                 self._safe_at_ns.pop(pod.metadata.uid, None)
                 self.queue.add(key_of(pod))
 
-    async def reconcile(self, key: Key) -> Outcome:
+    async def reconcile(self, key: Key) -> ReconcileResult:
         """Removes one pod if it is garbage, or the surplus of finished pods."""
         if key == FINISHED:
             pods = [self._pods.get(*each) for each in self._finished.surplus(_SURPLUS_AT_ONCE)]
             why = f"more than {FINISHED_PODS_MAX} finished pods"
-            await all_of([partial(self._remove, pod, why) for pod in pods if pod is not None])
+            await run_in_batches([partial(self._remove, pod, why) for pod in pods if pod is not None])
             return DONE
         pod = self._pods.get(*key)
         if pod is None:
@@ -102,13 +102,13 @@ class PodGarbageCollector:
             why = f"The pod is deleted after {UNKNOWN_NODE_SECONDS} s unless its node joins: {reason}"
             self._recorder.record(pod, "Warning", "NodeNotFound", why)
             now_ns = self._clock.monotonic_ns()
-            return until(now_ns + min(left_ns, UNKNOWN_NODE_SECONDS * NS_PER_SECOND), now_ns)
+            return requeue_at(now_ns + min(left_ns, UNKNOWN_NODE_SECONDS * NS_PER_SECOND), now_ns)
         if is_fenced(pod) and not is_finished(pod):
             return await self._remove_fenced(pod, reason)
         await self._remove(pod, reason)
         return DONE
 
-    async def _remove_fenced(self, pod: core.Pod, reason: str) -> Outcome:
+    async def _remove_fenced(self, pod: core.Pod, reason: str) -> ReconcileResult:
         """Deleting a Node stops no machine. The pod stays until its agent or its lease has ended it."""
         if not is_deleting(pod):
             await unless_gone(self._objects.delete(POD, *key_of(pod), delete_options(pod)))
@@ -117,7 +117,7 @@ class PodGarbageCollector:
             over_ns = now_ns + safe_after_ns(self._context.lease_ns)
             safe_ns = self._safe_at_ns.setdefault(pod.metadata.uid, over_ns)
             if now_ns < safe_ns:
-                return until(safe_ns, now_ns)
+                return requeue_at(safe_ns, now_ns)
             await self._remove(pod, reason)
         return DONE
 
@@ -138,5 +138,5 @@ class PodGarbageCollector:
         log.info("removing pod", pod=f"{namespace}/{name}", why=reason)
         if pod.spec.nodeName and not is_finished(pod):
             self._recorder.record(pod, "Warning", "DeletionByPodGC", f"The pod is deleted: {reason}")
-        await note_disruption(self._objects, pod, "DeletionByPodGC", reason)
+        await mark_job_pod_disrupted(self._objects, pod, "DeletionByPodGC", reason)
         await unless_gone(self._objects.delete(POD, namespace, name, options))

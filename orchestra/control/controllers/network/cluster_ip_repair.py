@@ -7,7 +7,13 @@ has written or deleted a Service, and after a user has deleted an IPAddress.
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import Forbidden
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Key, Outcome, key_of
+from orchestra.control.controllers.framework.contract import (
+    DONE,
+    ControllerContext,
+    Key,
+    ReconcileResult,
+    key_of,
+)
 from orchestra.control.controllers.framework.writes import delete_options, unless_gone
 from orchestra.objects.kinds import IP_ADDRESS, SERVICE, SERVICE_CIDR
 from orchestra.objects.network.cluster_ips import addresses_of, holder_of, is_allocated, is_complete
@@ -53,7 +59,7 @@ class ClusterIpsReconciler:
         for key in self.all_keys():
             self.queue.add(key)
 
-    async def reconcile(self, key: Key) -> Outcome:
+    async def reconcile(self, key: Key) -> ReconcileResult:
         """Gives the Service the addresses that it lacks, and frees those that it does not use."""
         service = self._services.get(*key)
         records = self._records.by_index(_BY_HOLDER, "/".join(key))
@@ -67,7 +73,7 @@ class ClusterIpsReconciler:
         except Forbidden as error:
             if service is not None:
                 self._recorder.record(service, "Warning", "ClusterIPNotAllocated", error.message)
-            return Outcome(_FULL_RETRY_NS)
+            return ReconcileResult(_FULL_RETRY_NS)
         after = addresses_of(live)
         for record in records:
             if is_allocated(record) and record.metadata.name not in after:

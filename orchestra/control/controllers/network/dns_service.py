@@ -3,7 +3,13 @@
 from ipaddress import ip_address
 
 from orchestra.aio.workqueue import WorkQueue
-from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Key, Outcome, key_of
+from orchestra.control.controllers.framework.contract import (
+    DONE,
+    ControllerContext,
+    Key,
+    ReconcileResult,
+    key_of,
+)
 from orchestra.control.controllers.framework.writes import OwnWrites
 from orchestra.objects.kinds import IP_ADDRESS, NAMESPACE, SERVICE, SERVICE_CIDR, ApiObject
 from orchestra.objects.network.cluster_ips import addresses_of, holder_of
@@ -38,10 +44,10 @@ class DnsServiceReconciler:
         if key_of(latest(old, new)) in (DNS_SERVICE, ("", KUBERNETES), ("", DNS_SERVICE[0])):
             self.queue.add(DNS_SERVICE)
 
-    async def reconcile(self, key: Key) -> Outcome:
+    async def reconcile(self, key: Key) -> ReconcileResult:
         """Creates the Service, at the usual address if that is free."""
         services, cidrs, namespaces, addresses = self.informers
-        await self._writes.seen(key, services)
+        await self._writes.wait_until_cached(key, services)
         default = cidrs.get("", KUBERNETES)
         if default is None or namespaces.get("", key[0]) is None:
             return DONE

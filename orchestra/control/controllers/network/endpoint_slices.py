@@ -19,14 +19,14 @@ from orchestra.control.controllers.framework.contract import (
     DONE,
     ControllerContext,
     Key,
-    Outcome,
-    cooldown_for,
+    ReconcileResult,
+    cooldown_ns_for,
     key_of,
-    until,
+    requeue_at,
 )
-from orchestra.control.controllers.framework.selector_index import Selectors
-from orchestra.control.controllers.framework.status_throttle import SlowLane
-from orchestra.control.controllers.framework.writes import OwnWrites, all_of, unless_gone
+from orchestra.control.controllers.framework.selector_index import ControllerSelectors
+from orchestra.control.controllers.framework.status_throttle import StatusThrottle
+from orchestra.control.controllers.framework.writes import OwnWrites, run_in_batches, unless_gone
 from orchestra.control.controllers.network.plans import endpoint_slices
 from orchestra.control.controllers.network.plans.endpoint_slices import (
     EndpointsObserved,
@@ -97,9 +97,9 @@ async def write_slices(
         await unless_gone(writes.delete(key, found))
 
     # Updates first: they take out stopping pods.
-    updated = await all_of([partial(writes.update, key, changed) for changed in plan.update])
-    await all_of([partial(delete, found) for found in plan.delete])
-    return updated + await all_of([partial(writes.create, key, new) for new in plan.create])
+    updated = await run_in_batches([partial(writes.update, key, changed) for changed in plan.update])
+    await run_in_batches([partial(delete, found) for found in plan.delete])
+    return updated + await run_in_batches([partial(writes.create, key, new) for new in plan.create])
 
 
 class EndpointsReconciler:
@@ -113,10 +113,10 @@ class EndpointsReconciler:
         self._pods = context.informers.of(POD)
         self._slices = context.informers.of(ENDPOINT_SLICE)
         self._slices.add_index(BY_SERVICE, service_of)
-        self._selectors = Selectors(context.selections, self._pod_changed)
+        self._selectors = ControllerSelectors(context.selections, self._pod_changed)
         self._progress: dict[Key, _Progress] = {}
         self._pace = TokenBucketLimiter(context.settings.slice_writes_per_second, _BURST_SECONDS, _GATHER_NS)
-        self._lane = SlowLane(context.clock, context.bursts.is_on, self.queue.add)
+        self._lane = StatusThrottle(context.clock, context.bursts.is_active, self.queue.add)
         self._sleepers = sleepers
         sleepers.on_service = self._plan_anew
         self._cut_off = cut_off
@@ -149,7 +149,7 @@ class EndpointsReconciler:
 
     def _plan_anew(self, key: Key) -> None:
         self._progress.pop(key, None)
-        self._lane.leave(key)
+        self._lane.forget(key)
         self.queue.add(key)
 
     def _service_changed(self, old: core.Service | None, new: core.Service | None) -> None:
@@ -198,9 +198,9 @@ class EndpointsReconciler:
         if zone != before:
             self._pods_changed_on(name)
 
-    async def reconcile(self, key: Key) -> Outcome:
+    async def reconcile(self, key: Key) -> ReconcileResult:
         """Updates, deletes and creates slices until they show the Service's pods."""
-        await self._writes.seen(key, self._slices)
+        await self._writes.wait_until_cached(key, self._slices)
         service = self._services.get(*key)
         slices = [s for s in self._slices.by_index(BY_SERVICE, f"{key[0]}/{key[1]}") if is_managed(s)]
         if service is None:
@@ -216,11 +216,11 @@ class EndpointsReconciler:
             return DONE
         due_ns = progress.written_ns + min(progress.rest_ns, progress.patience_ns)
         if is_patch and not wakes and due_ns > self._now_ns():
-            return until(due_ns, self._now_ns())
+            return requeue_at(due_ns, self._now_ns())
         can_wait = is_patch and not wakes and progress.patience_ns == _GATHER_NS and _serves(slices)
-        if can_wait and not self._lane.admits(key):
+        if can_wait and not self._lane.may_write(key):
             return DONE
-        self._lane.leave(key)
+        self._lane.forget(key)
         changed = progress.changed
         progress.versions = None
         progress.changed = {}
@@ -237,7 +237,7 @@ class EndpointsReconciler:
         for found in plan.delete:
             del versions[found.metadata.name]
         progress.versions = versions | _versions(service, written)
-        return Outcome(cooldown_ns=cooldown_for(sum(len(each.endpoints) for each in slices)))
+        return ReconcileResult(cooldown_ns=cooldown_ns_for(sum(len(each.endpoints) for each in slices)))
 
     def _observe(
         self,

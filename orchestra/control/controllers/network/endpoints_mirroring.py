@@ -11,11 +11,11 @@ from orchestra.control.controllers.framework.contract import (
     DONE,
     ControllerContext,
     Key,
-    Outcome,
-    cooldown_for,
+    ReconcileResult,
+    cooldown_ns_for,
     key_of,
 )
-from orchestra.control.controllers.framework.status_throttle import SlowLane
+from orchestra.control.controllers.framework.status_throttle import StatusThrottle
 from orchestra.control.controllers.framework.writes import OwnWrites, unless_gone
 from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of, write_slices
 from orchestra.control.controllers.network.plans import endpoints_mirroring
@@ -52,7 +52,7 @@ class MirroringReconciler:
         self._pace = TokenBucketLimiter(max(1, context.settings.slice_writes_per_second // 2), _BURST_SECONDS)
         # The Services that have waited for their turn.
         self._waited: set[Key] = set()
-        self._lane = SlowLane(context.clock, context.bursts.is_on, self.queue.add)
+        self._lane = StatusThrottle(context.clock, context.bursts.is_active, self.queue.add)
         self._services = context.informers.of(SERVICE)
         self._endpoints = context.informers.of(ENDPOINTS)
         self._slices = context.informers.of(ENDPOINT_SLICE)
@@ -73,9 +73,9 @@ class MirroringReconciler:
             if found is not None and (is_managed(found) or _is_mirror(found)):
                 self.queue.add((found.metadata.namespace, found.metadata.labels.get(SERVICE_NAME_LABEL, "")))
 
-    async def reconcile(self, key: Key) -> Outcome:
+    async def reconcile(self, key: Key) -> ReconcileResult:
         """Derives one Service's Endpoints from its slices, or its slices from its Endpoints."""
-        await self._writes.seen(key, self._endpoints, self._slices)
+        await self._writes.wait_until_cached(key, self._endpoints, self._slices)
         has_waited = key in self._waited
         self._waited.discard(key)
         service = self._services.get(*key)
@@ -83,7 +83,7 @@ class MirroringReconciler:
         slices = self._slices.by_index(BY_SERVICE, "/".join(key))
         await self._mirror(key, service, found, list(filter(_is_mirror, slices)))
         if service is None:
-            self._lane.leave(key)
+            self._lane.forget(key)
             if (
                 found is not None
                 and found.metadata.labels.get(endpoints_mirroring.FILLED_BY_LABEL)
@@ -94,19 +94,19 @@ class MirroringReconciler:
         managed = list(filter(is_managed, slices))
         if not managed or not keeps_slices(service) or service.metadata.HasField("deletionTimestamp"):
             return DONE
-        if not has_waited and not self._lane.admits(key):
+        if not has_waited and not self._lane.may_write(key):
             return DONE
         if not has_waited and self._pace.spend(self._now_ns(), 0):
             self._waited.add(key)
             wait_ns = self._pace.spend(self._now_ns())
-            return Outcome(wait_ns, wait_ns)
+            return ReconcileResult(wait_ns, wait_ns)
         wanted = await run_time_sliced(endpoints_mirroring.filling(service, managed, found))
-        cooldown_ns = _COOLDOWN_FACTOR * cooldown_for(sum(len(each.endpoints) for each in managed))
+        cooldown_ns = _COOLDOWN_FACTOR * cooldown_ns_for(sum(len(each.endpoints) for each in managed))
         if wanted == found:
-            return Outcome(cooldown_ns=cooldown_ns)
+            return ReconcileResult(cooldown_ns=cooldown_ns)
         self._pace.spend(self._now_ns(), int(not has_waited))
         await (self._writes.create if found is None else self._writes.update)(key, wanted)
-        return Outcome(cooldown_ns=max(cooldown_ns, _COOLDOWN_NS_MIN))
+        return ReconcileResult(cooldown_ns=max(cooldown_ns, _COOLDOWN_NS_MIN))
 
     async def _mirror(
         self,

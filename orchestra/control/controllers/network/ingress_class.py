@@ -5,7 +5,7 @@ from typing import Final
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists
-from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome
+from orchestra.control.controllers.framework.contract import DONE, ControllerContext, ReconcileResult
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import INGRESS_CLASS
 from orchestra.objects.network import ingress_classes as classes
@@ -31,7 +31,7 @@ class IngressClassReconciler:
         """The name of the class."""
         return [classes.OWN_CLASS]
 
-    async def reconcile(self, key: str) -> Outcome:
+    async def reconcile(self, key: str) -> ReconcileResult:
         """Creates the class, or gives or takes its default annotation."""
         found = self._classes.get("", key)
         wanted = copy_of(_BUILT_IN if found is None else found)

@@ -4,7 +4,13 @@ from collections.abc import Awaitable, Callable, Sequence
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Key, Outcome, key_of
+from orchestra.control.controllers.framework.contract import (
+    DONE,
+    ControllerContext,
+    Key,
+    ReconcileResult,
+    key_of,
+)
 from orchestra.control.controllers.framework.writes import OwnWrites
 from orchestra.objects import intstr
 from orchestra.objects.kinds import ENDPOINTS, NAMESPACE, SERVICE, SERVICE_CIDR, ApiObject
@@ -20,7 +26,7 @@ _LABELS = {"component": "apiserver", "provider": "kubernetes"}
 _PORT_NAME = "https"
 _PORT = 443
 # The controller polls, because no object changes when a master comes or goes.
-_AGAIN = Outcome(NS_PER_SECOND)
+_AGAIN = ReconcileResult(NS_PER_SECOND)
 
 
 def _metadata() -> meta.ObjectMeta:
@@ -61,11 +67,11 @@ class ApiServiceReconciler:
         if key_of(latest(old, new)) in (API_SERVICE, ("", KUBERNETES), ("", API_SERVICE[0])):
             self.queue.add(API_SERVICE)
 
-    async def reconcile(self, key: Key) -> Outcome:
+    async def reconcile(self, key: Key) -> ReconcileResult:
         """Creates or corrects the Service and its Endpoints, so that they list the running masters."""
         services, endpoints, cidrs, namespaces = self.informers
         masters = await self._masters()
-        await self._writes.seen(key, services, endpoints)
+        await self._writes.wait_until_cached(key, services, endpoints)
         default = cidrs.get("", KUBERNETES)
         service = services.get(*key)
         found = endpoints.get(*key)

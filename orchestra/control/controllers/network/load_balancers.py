@@ -9,7 +9,13 @@ from functools import partial
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import ApiError
-from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Key, Outcome, key_of
+from orchestra.control.controllers.framework.contract import (
+    DONE,
+    ControllerContext,
+    Key,
+    ReconcileResult,
+    key_of,
+)
 from orchestra.control.controllers.network.plans.load_balancers import (
     PoolObserved,
     has_foreign_ingress,
@@ -124,7 +130,7 @@ class LoadBalancersReconciler:
     def _is_wished(self, address: Address) -> bool:
         return bool(self._services.by_index(_BY_WISH, str(address)))
 
-    async def reconcile(self, key: Key) -> Outcome:
+    async def reconcile(self, key: Key) -> ReconcileResult:
         """Writes the Service's addresses to its status, or says why it has none."""
         if key == _POOL_KEY:
             await self._forget_former_pool()

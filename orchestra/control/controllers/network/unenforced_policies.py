@@ -5,7 +5,12 @@ from typing import Final
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome, until
+from orchestra.control.controllers.framework.contract import (
+    DONE,
+    ControllerContext,
+    ReconcileResult,
+    requeue_at,
+)
 from orchestra.objects.kinds import NETWORK_POLICY, NODE, POD
 from orchestra.objects.pods.network import POLICY_NOT_ENFORCED, why_no_policies
 from orchestra.objects.pods.phases import FINISHED
@@ -64,7 +69,7 @@ class UnenforcedPoliciesReconciler:
         if self._policies and new is not None and new.spec.nodeName in self._unable:
             self.queue.add(new.spec.nodeName)
 
-    async def reconcile(self, key: str) -> Outcome:
+    async def reconcile(self, key: str) -> ReconcileResult:
         """Warns of the selected pods on one node."""
         now_ns = self._now_ns()
         repeat_ns, warned = self._warned.pop(key, (now_ns, set()))
@@ -80,7 +85,7 @@ class UnenforcedPoliciesReconciler:
         if not warned:
             return DONE
         self._warned[key] = repeat_ns, warned
-        return until(repeat_ns, now_ns, cooldown_ns=NS_PER_SECOND)
+        return requeue_at(repeat_ns, now_ns, cooldown_ns=NS_PER_SECOND)
 
     def _warn(self, pod: core.Pod, why: str, warned: set[str]) -> None:
         where = f'pod "{pod.metadata.name}" on node "{pod.spec.nodeName}"'

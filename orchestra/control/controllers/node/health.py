@@ -122,7 +122,9 @@ class NodeHealth:
             return now_ns + self._grace_ns
         since_ns = max(self._started_ns, self._liveness.opened_ns, self._added_ns.get(name, 0))
         extensions = GRACE_EXTENSIONS_MAX + len(self._nodes) // NODES_PER_EXTENSION
-        begins_ns = min(max(since_ns, self._liveness.arrived_ns), since_ns + extensions * self._grace_ns)
+        begins_ns = min(
+            max(since_ns, self._liveness.last_new_node_ns), since_ns + extensions * self._grace_ns
+        )
         return begins_ns + self._grace_ns + self._liveness.slack_ns
 
     def _track(self, name: str, now_ns: int) -> None:

@@ -9,8 +9,13 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS
-from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome, until
-from orchestra.control.controllers.framework.writes import OwnWrites, all_of, unless_gone
+from orchestra.control.controllers.framework.contract import (
+    DONE,
+    ControllerContext,
+    ReconcileResult,
+    requeue_at,
+)
+from orchestra.control.controllers.framework.writes import OwnWrites, run_in_batches, unless_gone
 from orchestra.control.controllers.node.health import NodeHealth
 from orchestra.control.controllers.node.plans import lifecycle
 from orchestra.control.controllers.node.plans.lifecycle import AgentState, Disruption, NodeObserved, NodePlan
@@ -98,23 +103,25 @@ class NodesReconciler:
         self.queue.add(node)
         self._health.changed(node)
 
-    async def reconcile(self, key: str) -> Outcome:
+    async def reconcile(self, key: str) -> ReconcileResult:
         """Updates the node's condition and taints, and queues its evictions once their time has come."""
         await self._cut_off_lost()
-        await self._writes.seen(key, self._nodes, self._pods)
+        await self._writes.wait_until_cached(key, self._nodes, self._pods)
         if (planned := self._plan(key)) is None:
             return DONE
         observed, plan = planned
         if not observed.is_cut_off:
             # Pods come first, so that Services stop using them as soon as possible.
-            await all_of([partial(self.evictions.make_unready, self._writes, pod) for pod in plan.unready])
+            await run_in_batches(
+                [partial(self.evictions.make_unready, self._writes, pod) for pod in plan.unready]
+            )
         if plan.condition is not None:
             await self._write_condition(key, observed.node, plan.condition)
         if plan.taints is not None:
             await self._write_taints(key, observed.node, plan.taints)
         if plan.evict or (observed.is_cut_off and plan.unready):
             self.evictions.queue.add(key)
-        return until(plan.requeue_at_ns, self._clock.monotonic_ns())
+        return requeue_at(plan.requeue_at_ns, self._clock.monotonic_ns())
 
     async def _cut_off_lost(self) -> None:
         """Cuts many lost nodes off before any is written, so that a Service drops all their pods together."""

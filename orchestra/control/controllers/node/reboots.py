@@ -8,7 +8,13 @@ from typing import Final
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import TooManyRequests
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Key, Outcome, key_of
+from orchestra.control.controllers.framework.contract import (
+    DONE,
+    ControllerContext,
+    Key,
+    ReconcileResult,
+    key_of,
+)
 from orchestra.control.controllers.framework.writes import OwnWrites, delete_options, unless_gone
 from orchestra.control.controllers.node.plans.reboots import Cluster, Step, plan
 from orchestra.objects.copying import copy_of
@@ -81,9 +87,9 @@ class RebootsReconciler:
         if new is not None and _is_concerned(new):
             self.queue.add(_ALL)
 
-    async def reconcile(self, key: Key) -> Outcome:
+    async def reconcile(self, key: Key) -> ReconcileResult:
         """Takes the plan's next steps."""
-        await self._writes.seen(key, self._nodes, self._pods)
+        await self._writes.wait_until_cached(key, self._nodes, self._pods)
         if not any([_is_concerned(node) async for node in self._nodes.iterate()]):
             return DONE
         # A write with an unknown outcome may have begun a reboot, or evicted a pod.
@@ -94,7 +100,7 @@ class RebootsReconciler:
         steps = plan(self._cluster(running, away))
         for step in steps:
             await self._take(step)
-        return Outcome(_BUSY_NS if steps else _WINDOW_NS, _COOLDOWN_NS)
+        return ReconcileResult(_BUSY_NS if steps else _WINDOW_NS, _COOLDOWN_NS)
 
     def _cluster(self, masters: int, away: Sequence[str]) -> Cluster:
         now = self._clock.wall_ns() // NS_PER_SECOND

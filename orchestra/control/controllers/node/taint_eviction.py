@@ -5,8 +5,19 @@ from functools import partial
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome, sooner, until
-from orchestra.control.controllers.framework.writes import OwnWrites, all_of, note_disruption, unless_gone
+from orchestra.control.controllers.framework.contract import (
+    DONE,
+    ControllerContext,
+    ReconcileResult,
+    earliest_requeue,
+    requeue_at,
+)
+from orchestra.control.controllers.framework.writes import (
+    OwnWrites,
+    mark_job_pod_disrupted,
+    run_in_batches,
+    unless_gone,
+)
 from orchestra.control.controllers.node.health import NodeHealth
 from orchestra.control.controllers.node.plans.lifecycle import AgentState, Eviction, NodeObserved, NodePlan
 from orchestra.control.controllers.node.unreachable_nodes import CutOffNodes
@@ -51,9 +62,9 @@ class EvictionsReconciler:
         """Returns no key: the node controller looks at every node when it starts."""
         return []
 
-    async def reconcile(self, key: str) -> Outcome:
+    async def reconcile(self, key: str) -> ReconcileResult:
         """Evicts a node's pods that are due. If it is cut off, those that stay become unready afterwards."""
-        await self._writes.seen(key, *self.informers)
+        await self._writes.wait_until_cached(key, *self.informers)
         if (planned := self._plan(key)) is None:
             return DONE
         observed, plan = planned
@@ -65,15 +76,16 @@ class EvictionsReconciler:
             # Such a pod starts again if its node comes back. Its deletion would lock the cluster for good.
             kept = await irreplaceable(self._objects, [each.pod for each in plan.evict], self._cut_off)
         due = [each for each in plan.evict if each.pod.metadata.uid not in kept]
-        count = sum(await all_of([partial(self._evict, observed, each) for each in due]))
+        count = sum(await run_in_batches([partial(self._evict, observed, each) for each in due]))
         if observed.is_cut_off:
             if count:
                 message = f"Marking for deletion {count} Pod{'s' * (count > 1)} of node {key}"
                 self._recorder.record(observed.node, "Normal", _EVICTED, message)
             staying = (*plan.unready, *(each.pod for each in plan.evict if each.pod.metadata.uid in kept))
-            await all_of([partial(self.make_unready, self._writes, pod) for pod in staying])
-        return sooner(
-            Outcome(_KEPT_NS) if kept else DONE, until(plan.requeue_at_ns, self._clock.monotonic_ns())
+            await run_in_batches([partial(self.make_unready, self._writes, pod) for pod in staying])
+        return earliest_requeue(
+            ReconcileResult(_KEPT_NS) if kept else DONE,
+            requeue_at(plan.requeue_at_ns, self._clock.monotonic_ns()),
         )
 
     async def make_unready(self, writes: OwnWrites[str], pod: core.Pod) -> None:
@@ -100,7 +112,9 @@ class EvictionsReconciler:
         pod = eviction.pod
         node = observed.node.metadata.name
         grace_s = 0 if eviction.force else eviction.grace_s
-        await note_disruption(self._objects, pod, "DeletionByTaintManager", f"evicted from node {node}")
+        await mark_job_pod_disrupted(
+            self._objects, pod, "DeletionByTaintManager", f"evicted from node {node}"
+        )
         if await unless_gone(self._writes.delete(node, pod, grace_seconds=grace_s)) is None:
             return False
         if not observed.is_cut_off:

@@ -1,4 +1,5 @@
-"""Pure helpers that the plans and controllers of several subjects share.
+"""Pure helpers about pods and owner references that several controllers share.
 
-The plan of a single controller is beside that controller, for example in `workloads/plans`.
+A *plan* is a controller's decision, computed by a pure function from cached objects. The plans of a single
+controller are beside that controller, for example in `workloads/plans`.
 """

@@ -11,30 +11,30 @@ from orchestra.objects.workloads import jobs
 from orchestra.pb import core
 
 
-def is_tracked(pod: core.Pod) -> bool:
-    """Whether the pod has the finalizer that keeps it until it is counted."""
+def has_tracking_finalizer(pod: core.Pod) -> bool:
+    """Whether the pod has the finalizer that keeps it until its Job has counted it."""
     return jobs.TRACKING_FINALIZER in pod.metadata.finalizers
 
 
-def track(pod: core.Pod) -> bool:
+def add_tracking_finalizer(pod: core.Pod) -> bool:
     """Adds the finalizer in place. Returns False if the pod has it already, or is being deleted."""
-    if is_tracked(pod) or is_deleting(pod):
+    if has_tracking_finalizer(pod) or is_deleting(pod):
         return False
     pod.metadata.finalizers.append(jobs.TRACKING_FINALIZER)
     return True
 
 
-def untrack(pod: core.Pod) -> bool:
-    """Removes the finalizer, in place; False if it is not there."""
-    if not is_tracked(pod):
+def remove_tracking_finalizer(pod: core.Pod) -> bool:
+    """Removes the finalizer in place. Returns False if the pod does not have it."""
+    if not has_tracking_finalizer(pod):
         return False
     pod.metadata.finalizers[:] = [each for each in pod.metadata.finalizers if each != jobs.TRACKING_FINALIZER]
     return True
 
 
-def is_over(pod: core.Pod) -> bool:
+def has_ended(pod: core.Pod) -> bool:
     """Whether the pod has finished, or is deleted and kept only by finalizers.
 
-    In the second case the Job must not wait, because an agent may never report the pod's end.
+    In the second case the Job must not wait for a final phase, because the pod's node may never report one.
     """
     return is_finished(pod) or (is_deleting(pod) and not pod.metadata.deletionGracePeriodSeconds)

@@ -1,8 +1,10 @@
-"""Which pods a node that is shutting down loses, and when: critical pods last.
+"""Graceful node shutdown: decides which pods to evict from a machine that is shutting down, and when.
 
-They are deleted gracefully, so that each leaves its Services before it stops, and is replaced on another
-node.
-Source: Kubernetes, "Node Shutdowns", and pkg/kubelet/nodeshutdown.
+Ordinary pods are evicted first, and critical pods last. They are deleted gracefully, so that each pod leaves
+its Services before it stops, and is replaced on another node. The node lifecycle controller performs the
+deletions.
+
+Source: Kubernetes' documentation "Node Shutdowns", and pkg/kubelet/nodeshutdown.
 """
 
 from collections.abc import Sequence
@@ -22,23 +24,24 @@ class ShutdownDeadlines:
 
     # When the critical pods are evicted too.
     critical_at_ns: int
-    # When the machine is down.
+    # When the machine will be down.
     ends_ns: int
 
 
 def pods_to_evict(
     pods: Sequence[core.Pod], deadlines: ShutdownDeadlines, now_ns: int
 ) -> tuple[tuple[core.Pod, int], ...]:
-    """The pods to delete now, each with its grace period in seconds.
+    """Returns the pods to delete now, each with its grace period in seconds.
 
-    Critical pods follow once no others are left. Static pods are stopped by their node.
+    Critical pods are due once no ordinary pods are left, or at `critical_at_ns`. The mirror pods of static
+    pods are skipped, because the node's agent stops static pods itself.
     """
-    present = [pod for pod in pods if not is_finished(pod) and not mirrored_hash(pod)]
-    ordinary = [pod for pod in present if not is_critical(pod)]
+    unfinished = [pod for pod in pods if not is_finished(pod) and not mirrored_hash(pod)]
+    ordinary = [pod for pod in unfinished if not is_critical(pod)]
     due = ordinary
     until_ns = deadlines.critical_at_ns
     if not ordinary or now_ns >= deadlines.critical_at_ns:
-        due = present
+        due = unfinished
         until_ns = deadlines.ends_ns
-    left_s = max(1, (until_ns - now_ns) // NS_PER_SECOND)
-    return tuple((pod, min(default_grace_seconds(pod), left_s)) for pod in due if not is_deleting(pod))
+    seconds_left = max(1, (until_ns - now_ns) // NS_PER_SECOND)
+    return tuple((pod, min(default_grace_seconds(pod), seconds_left)) for pod in due if not is_deleting(pod))

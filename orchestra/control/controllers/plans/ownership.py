@@ -1,4 +1,8 @@
-"""Owner references: who controls an object, and what a workload adopts and releases by its selector.
+"""Owner references: which object controls another, and which objects a workload adopts or releases.
+
+An *orphan* is an object without a controller reference. A workload, such as a ReplicaSet, *adopts* the
+orphans that its selector matches, and *releases* its own objects once the selector no longer matches them.
+These functions only decide; `workloads.dependents.Dependents` writes the changes.
 
 Source: Kubernetes' pkg/controller/controller_ref_manager.go.
 """
@@ -19,7 +23,7 @@ class HasMetadata(Protocol):
 
     @property
     def metadata(self) -> meta.ObjectMeta:
-        """Its metadata."""
+        """The object's metadata."""
         ...
 
 
@@ -27,20 +31,19 @@ T = TypeVar("T", bound=HasMetadata)
 
 
 @dataclass(frozen=True, slots=True)
-class Claim(Generic[T]):
-    """A decision about the objects that a workload may own.
+class OwnershipPlan(Generic[T]):
+    """Which objects a workload adopts, releases and owns."""
 
-    adopt: orphans that its selector matches. release: its objects that the selector matches no more.
-    owned: those that it has after that.
-    """
-
+    # The orphans that the workload's selector matches.
     adopt: tuple[T, ...]
+    # The workload's objects that its selector no longer matches.
     release: tuple[T, ...]
+    # The objects that the workload controls after both changes.
     owned: tuple[T, ...]
 
 
 def controller_of(metadata: meta.ObjectMeta) -> meta.OwnerReference | None:
-    """The reference to the object's controller, None for an orphan."""
+    """Returns the reference to the object's controller, or None for an orphan."""
     for reference in metadata.ownerReferences:
         if reference.controller:
             return reference
@@ -48,7 +51,7 @@ def controller_of(metadata: meta.ObjectMeta) -> meta.OwnerReference | None:
 
 
 def controller_reference(owner: ApiObject) -> meta.OwnerReference:
-    """The reference that makes `owner` an object's controller."""
+    """Returns an owner reference that makes `owner` the controller of an object."""
     kind = kind_of(owner)
     return meta.OwnerReference(
         apiVersion=kind.api_version,
@@ -61,19 +64,19 @@ def controller_reference(owner: ApiObject) -> meta.OwnerReference:
 
 
 def selector_of(owner: WorkloadObject) -> Selector:
-    """A workload's selector. A ReplicationController without one has the labels of its template."""
+    """Returns a workload's selector. For a ReplicationController it defaults to the template's labels."""
     if isinstance(owner, core.ReplicationController):
         return selector_from_map(dict(owner.spec.selector or owner.spec.template.metadata.labels))
     return selector_from(owner.spec.selector)
 
 
-def claim(
+def plan_ownership(
     owner: WorkloadObject, objects: Iterable[T], may_adopt: Callable[[T], bool] = lambda _: True
-) -> Claim[T]:
-    """Decides which of the objects a workload owns. It ignores objects of other controllers.
+) -> OwnershipPlan[T]:
+    """Decides which objects a workload adopts, releases and owns, ignoring other owners' objects.
 
     An owner that is being deleted adopts and releases nothing, and no object that is being deleted is
-    adopted. may_adopt: further conditions.
+    adopted. `may_adopt` is an additional condition that an orphan must meet.
     """
     selector = selector_of(owner)
     deleting = owner.metadata.HasField("deletionTimestamp")
@@ -86,7 +89,8 @@ def claim(
         if controller is not None and controller.uid != owner.metadata.uid:
             continue
         if controller is None and MIRROR in metadata.annotations:
-            # A node makes mirrors up. Counted as replicas, they would have real pods deleted.
+            # A node can create mirror pods with any labels. If they counted as replicas, the workload would
+            # delete real pods as surplus.
             continue
         matches = selector.matches(metadata.labels)
         if controller is not None:
@@ -97,11 +101,11 @@ def claim(
         elif matches and not deleting and not metadata.HasField("deletionTimestamp") and may_adopt(obj):
             adopt.append(obj)
             owned.append(obj)
-    return Claim(tuple(adopt), tuple(release), tuple(owned))
+    return OwnershipPlan(tuple(adopt), tuple(release), tuple(owned))
 
 
 def add_controller(metadata: meta.ObjectMeta, owner: ApiObject) -> bool:
-    """Makes `owner` the controller of an object, in place; False if it has one or is being deleted."""
+    """Makes `owner` the object's controller, in place. Returns False if it has one or is being deleted."""
     if controller_of(metadata) is not None or metadata.HasField("deletionTimestamp"):
         return False
     metadata.ownerReferences.append(controller_reference(owner))
@@ -109,7 +113,7 @@ def add_controller(metadata: meta.ObjectMeta, owner: ApiObject) -> bool:
 
 
 def remove_owner(metadata: meta.ObjectMeta, owner_uid: str) -> bool:
-    """Removes the reference to an owner, in place; False if there is none."""
+    """Removes the reference to an owner in place. Returns False if there is no such reference."""
     kept = [reference for reference in metadata.ownerReferences if reference.uid != owner_uid]
     if len(kept) == len(metadata.ownerReferences):
         return False

@@ -1,11 +1,15 @@
-"""Properties of pods that workload controllers depend on, and the actions of their plans on pods."""
+"""Pure helpers about pods for the workload and Job controllers.
+
+They answer whether a pod is active, ready or available, and in which order surplus pods are deleted.
+`PodActions` is the form in which a controller's plan, its pure decision function, returns changes to pods.
+"""
 
 from collections.abc import Mapping
 from dataclasses import field
 
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.controllers.plans.ownership import Claim, controller_reference
+from orchestra.control.controllers.plans.ownership import OwnershipPlan, controller_reference
 from orchestra.objects.kinds.families import WorkloadObject
 from orchestra.objects.pods.labels import labels_of
 from orchestra.objects.pods.phases import FINISHED
@@ -20,22 +24,23 @@ _PHASE_ORDER: Mapping[str, int] = {"Pending": 0, "Unknown": 1, "Running": 2}
 
 @dataclass(frozen=True, slots=True)
 class PodActions:
-    """The actions of a plan on the pods of one workload. workloads.PodControl carries them out.
+    """The changes to make to the pods of one workload. `workloads.pod_control.PodControl` performs them."""
 
-    create: new pods; equal ones are the same message. delete: pods to stop gracefully.
-    remove: finished pods to remove. reset_ready: pods whose Ready condition has a time in the future, set by
-    a master with a fast clock; it becomes the present time.
-    """
-
-    claim: Claim[core.Pod] = field(default_factory=lambda: Claim((), (), ()))
+    # The pods to adopt and to release.
+    claim: OwnershipPlan[core.Pod] = field(default_factory=lambda: OwnershipPlan((), (), ()))
+    # The pods to create. Identical pods are the same message object, repeated.
     create: tuple[core.Pod, ...] = ()
+    # The active pods to delete gracefully.
     delete: tuple[core.Pod, ...] = ()
+    # The finished pods to delete, which need no grace period.
     remove: tuple[core.Pod, ...] = ()
+    # The pods whose Ready condition has a time in the future, because a master with a fast clock wrote it.
+    # That time is reset to the present.
     reset_ready: tuple[core.Pod, ...] = ()
 
 
 def pod_from_template(owner: WorkloadObject) -> core.Pod:
-    """The pod of a workload's template, controlled by the workload. The store generates its name."""
+    """Builds a pod from a workload's template, controlled by the workload. The store generates its name."""
     template = owner.spec.template
     pod = core.Pod()
     pod.spec.CopyFrom(template.spec)
@@ -51,11 +56,11 @@ def pod_from_template(owner: WorkloadObject) -> core.Pod:
     return pod
 
 
-def pod_matters(old: core.Pod | None, new: core.Pod | None) -> bool:
+def is_relevant_pod_change(old: core.Pod | None, new: core.Pod | None) -> bool:
     """Whether a change of a pod can change what its workload does or reports."""
     if old is None or new is None:
         return True
-    # The most frequent changes first. Maps are slow to compare.
+    # The most frequent changes are checked first, and labels last, because maps are slow to compare.
     return (
         condition(old, "Ready") != condition(new, "Ready")
         or is_deleting(old) != is_deleting(new)
@@ -66,15 +71,16 @@ def pod_matters(old: core.Pod | None, new: core.Pod | None) -> bool:
 
 
 def condition(pod: core.Pod, type_: str) -> core.PodCondition | None:
-    """The pod's condition of a type, None if it has none."""
-    for found in pod.status.conditions[:]:
-        if found.type == type_:
-            return found
+    """Returns the pod's condition of a type, or None if it has none."""
+    # Iterating over a slice is faster than iterating over the repeated field itself.
+    for candidate in pod.status.conditions[:]:
+        if candidate.type == type_:
+            return candidate
     return None
 
 
 def is_finished(pod: core.Pod) -> bool:
-    """Whether the pod has succeeded or failed: none of its containers starts again."""
+    """Whether the pod has succeeded or failed, so that none of its containers will start again."""
     return pod.status.phase in FINISHED
 
 
@@ -89,7 +95,7 @@ def is_active(pod: core.Pod) -> bool:
 
 
 def ready_since_ns(pod: core.Pod) -> int | None:
-    """When the pod became ready (wall time), None if it is not ready or the time is missing."""
+    """Returns the wall time at which the pod became ready, or None if it is not ready or has no such time."""
     ready = condition(pod, "Ready")
     if ready is None or ready.status != "True" or not ready.HasField("lastTransitionTime"):
         return None
@@ -97,7 +103,10 @@ def ready_since_ns(pod: core.Pod) -> int | None:
 
 
 def available_at_ns(pod: core.Pod, min_ready_seconds: int) -> int | None:
-    """When a ready pod becomes available (wall time): once ready for min_ready_seconds. None: not ready."""
+    """Returns the wall time at which the pod has been ready for `min_ready_seconds`; None if unready.
+
+    Without `min_ready_seconds`, a ready pod is available at once, and the result is 0.
+    """
     if not is_ready(pod):
         return None
     if min_ready_seconds <= 0:
@@ -112,13 +121,13 @@ def is_available(pod: core.Pod, min_ready_seconds: int, now_ns: int) -> bool:
     return at is not None and at <= now_ns
 
 
-def restarts(pod: core.Pod) -> int:
-    """The restart count of the container that restarted most."""
+def max_restart_count(pod: core.Pod) -> int:
+    """Returns the highest restart count among the pod's containers."""
     return max((status.restartCount for status in pod.status.containerStatuses), default=0)
 
 
 def deletion_cost(pod: core.Pod) -> int:
-    """The pod's deletion cost annotation; 0 if it is missing or no 32-bit integer."""
+    """Returns the pod's deletion cost annotation, or 0 if it is missing or is not a 32-bit integer."""
     value = pod.metadata.annotations.get(DELETION_COST_ANNOTATION, "0")
     try:
         cost = int(value)
@@ -128,15 +137,23 @@ def deletion_cost(pod: core.Pod) -> int:
 
 
 def deletion_rank(pod: core.Pod, neighbours: int, available: bool = True) -> tuple[int | str, ...]:
-    """A sort key: the pod to delete first comes first.
+    """Returns a sort key by which the pod that should be deleted first comes first.
 
-    The order: unassigned, pending, not ready, not yet `available`, lower deletion cost, more pods of the same
-    workload on its node (`neighbours`), ready for a shorter time, more restarts, newer.
-    Source: Kubernetes, ActivePodsWithRanks, which does not know availability. Without it a rollout with
-    minReadySeconds would lose an available pod where it counts on losing an unavailable one.
+    The criteria, in order: not scheduled, pending, not ready, not yet `available`, lower deletion cost, more
+    pods of the same workload on its node (`neighbours`), ready for a shorter time, more restarts, newer.
+
+    Source: Kubernetes' ActivePodsWithRanks, which ignores availability. Without that criterion, a rollout
+    with minReadySeconds could lose an available pod when it expects to lose an unavailable one.
     """
     since = ready_since_ns(pod)
     ready = is_ready(pod)
+    if not ready:
+        ready_time_rank = 0
+    elif since is None:
+        # A ready pod without a time counts as the most recently ready.
+        ready_time_rank = -(2**63)
+    else:
+        ready_time_rank = -since
     return (
         1 if pod.spec.nodeName else 0,
         _PHASE_ORDER.get(pod.status.phase, 0),
@@ -144,8 +161,8 @@ def deletion_rank(pod: core.Pod, neighbours: int, available: bool = True) -> tup
         1 if available else 0,
         deletion_cost(pod),
         -neighbours,
-        0 if not ready else -(2**63) if since is None else -since,
-        -restarts(pod),
+        ready_time_rank,
+        -max_restart_count(pod),
         -ns_of(pod.metadata.creationTimestamp),
         pod.metadata.name,
     )

@@ -6,7 +6,7 @@ from functools import partial
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.long_work import compute_in_thread
 from orchestra.aio.workqueue import WorkQueue
-from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome
+from orchestra.control.controllers.framework.contract import DONE, ControllerContext, ReconcileResult
 from orchestra.control.controllers.framework.writes import OwnWrites
 from orchestra.objects.kinds import VALIDATING_ADMISSION_POLICY
 from orchestra.pb import admissionregistration
@@ -35,9 +35,9 @@ class PolicyStatusReconciler:
         """Every policy."""
         return [each.metadata.name for each in self._policies.list()]
 
-    async def reconcile(self, key: str) -> Outcome:
+    async def reconcile(self, key: str) -> ReconcileResult:
         """Checks a policy whose spec is newer than its status."""
-        await self._writes.seen(key, self._policies)
+        await self._writes.wait_until_cached(key, self._policies)
         policy = self._policies.get("", key)
         if policy is None or policy.status.observedGeneration >= policy.metadata.generation:
             return DONE

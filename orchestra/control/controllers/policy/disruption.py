@@ -8,12 +8,12 @@ from orchestra.control.controllers.framework.contract import (
     DONE,
     ControllerContext,
     Key,
-    Outcome,
-    cooldown_for,
+    ReconcileResult,
+    cooldown_ns_for,
     key_of,
-    until,
+    requeue_at,
 )
-from orchestra.control.controllers.framework.selector_index import Selectors
+from orchestra.control.controllers.framework.selector_index import ControllerSelectors
 from orchestra.control.controllers.framework.writes import unless_gone
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import KINDS, POD, POD_DISRUPTION_BUDGET, ApiObject, Kind, kind_of
@@ -42,7 +42,7 @@ class BudgetsReconciler:
         self._owners: dict[Kind, Informer[Any]] = {
             kind: context.informers.of(kind) for kind in KINDS if kind.scalable
         }
-        self._selectors = Selectors(context.selections, lambda key, old, new: self.queue.add(key))
+        self._selectors = ControllerSelectors(context.selections, lambda key, old, new: self.queue.add(key))
         self._budgets.subscribe(self._budget_changed)
         for owners in self._owners.values():
             owners.subscribe(self._owner_changed)
@@ -65,7 +65,7 @@ class BudgetsReconciler:
             for budget in filter(budgets.needs_replicas, self._budgets.list(key_of(latest(old, new))[0])):
                 self.queue.add(key_of(budget))
 
-    async def reconcile(self, key: Key) -> Outcome:
+    async def reconcile(self, key: Key) -> ReconcileResult:
         """Writes the budget's status if it has changed."""
         budget = self._budgets.get(*key)
         if budget is None:
@@ -89,7 +89,7 @@ class BudgetsReconciler:
             if problem := budgets.problem_of(status):
                 self._recorder.record(budget, "Warning", "CalculateExpectedPodCountFailed", problem)
         expiries = (ns_of(since) + budgets.DISRUPTED_NS for since in status.disruptedPods.values())
-        return until(min(expiries, default=None), now_ns, cooldown_ns=cooldown_for(len(selected)))
+        return requeue_at(min(expiries, default=None), now_ns, cooldown_ns=cooldown_ns_for(len(selected)))
 
 
 def _counted(owner: ApiObject) -> object:

@@ -8,8 +8,12 @@ from typing import Any, Final
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists, Conflict, NotFound, PreconditionFailed
-from orchestra.control.controllers.framework.contract import ControllerContext, Outcome, cooldown_for
-from orchestra.control.controllers.framework.writes import OwnWrites, all_of
+from orchestra.control.controllers.framework.contract import (
+    ControllerContext,
+    ReconcileResult,
+    cooldown_ns_for,
+)
+from orchestra.control.controllers.framework.writes import OwnWrites, run_in_batches
 from orchestra.control.controllers.policy.plans.flow_control import (
     is_outdated_default,
     revised,
@@ -42,14 +46,14 @@ class FlowControlReconciler:
         """The only key."""
         return [_ALL]
 
-    async def reconcile(self, key: str) -> Outcome:
+    async def reconcile(self, key: str) -> ReconcileResult:
         """Writes the levels first, so that no default schema dangles."""
         levels, schemas = self.informers
         for cache, defaults in ((levels, LEVELS), (schemas, SCHEMAS)):
-            await self._writes.seen(_ALL, *self.informers)
+            await self._writes.wait_until_cached(_ALL, *self.informers)
             names = sorted({*defaults, *(each.metadata.name for each in cache.list())})
-            await all_of(partial(self._keep, cache, defaults, name) for name in names)
-        return Outcome(cooldown_ns=cooldown_for(len(schemas) + len(levels)))
+            await run_in_batches(partial(self._keep, cache, defaults, name) for name in names)
+        return ReconcileResult(cooldown_ns=cooldown_ns_for(len(schemas) + len(levels)))
 
     async def _keep(self, cache: Informer[Any], defaults: Mapping[str, ObjectWithSpec], name: str) -> None:
         stored = cache.get("", name)

@@ -10,10 +10,10 @@ from orchestra.control.controllers.framework.contract import (
     DONE,
     ControllerContext,
     Key,
-    Outcome,
-    cooldown_for,
+    ReconcileResult,
+    cooldown_ns_for,
     key_of,
-    until,
+    requeue_at,
 )
 from orchestra.objects.kinds import RESOURCE_QUOTA, ApiObject, Kind, kind_of
 from orchestra.objects.policies import quotas
@@ -84,7 +84,7 @@ class QuotasReconciler:
                     count.changes[name] = count.changes.get(name, (old, new))[0], new
                 self.queue.add(key)
 
-    async def reconcile(self, key: Key) -> Outcome:
+    async def reconcile(self, key: Key) -> ReconcileResult:
         """Writes the quota's status if it has changed.
 
         No charge is lost. The caches include all charges up to the quota's revision, and a later charge makes
@@ -117,4 +117,4 @@ class QuotasReconciler:
         counted = quotas.with_use(quota, used)
         if counted.status != quota.status:
             await self._context.objects.update(counted, subresource="status")
-        return until(min(filter(None, ends), default=None), now_ns, cooldown_ns=cooldown_for(size))
+        return requeue_at(min(filter(None, ends), default=None), now_ns, cooldown_ns=cooldown_ns_for(size))

@@ -12,9 +12,9 @@ from orchestra.base.versions import orchestra_version_of
 from orchestra.control.controllers.framework.contract import (
     DONE,
     ControllerContext,
-    Outcome,
-    cooldown_for,
-    until,
+    ReconcileResult,
+    cooldown_ns_for,
+    requeue_at,
 )
 from orchestra.control.controllers.framework.runner import Controller
 from orchestra.control.controllers.framework.writes import OwnWrites
@@ -149,9 +149,9 @@ class SleepReconciler:
             if (pod := self._pods.get(changed.metadata.namespace, endpoint.targetRef.name)) is not None:
                 self._pod_changed(None, pod)
 
-    async def reconcile(self, key: str) -> Outcome:
+    async def reconcile(self, key: str) -> ReconcileResult:
         """Takes the next step of a workload's plan."""
-        await self._writes.seen(key, *self.informers)
+        await self._writes.wait_until_cached(key, *self.informers)
         sleeper = self._sleepers.by_uid.get(key)
         now_ns = self._clock.monotonic_ns()
         if sleeper is None:
@@ -191,11 +191,11 @@ class SleepReconciler:
                 raise
             self._recorder.record(workload, "Warning", "CannotSleep", f"It cannot be scaled to 0: {error}")
             known.memory = Memory(now_ns, retry_ns=now_ns + _REFUSED_NS)
-            return Outcome(0)
+            return ReconcileResult(0)
         # A cooldown would delay a wake, or the return of withdrawn endpoints.
         is_starting = not observed.is_asleep and not observed.is_settled
-        cooldown_ns = cooldown_for(len(pods)) if is_starting else 0
-        return until(plan.again_ns, self._clock.monotonic_ns(), cooldown_ns=cooldown_ns)
+        cooldown_ns = cooldown_ns_for(len(pods)) if is_starting else 0
+        return requeue_at(plan.again_ns, self._clock.monotonic_ns(), cooldown_ns=cooldown_ns)
 
     def _pods_of(self, sleeper: Sleeper) -> list[core.Pod]:
         """The workload's pods that have neither ended nor are being deleted."""

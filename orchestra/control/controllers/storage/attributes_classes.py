@@ -1,7 +1,7 @@
 """Lets a deleted VolumeAttributesClass go once no claim and no volume names it."""
 
 from orchestra.aio.workqueue import WorkQueue
-from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome
+from orchestra.control.controllers.framework.contract import DONE, ControllerContext, ReconcileResult
 from orchestra.control.controllers.framework.writes import OwnWrites, unless_gone
 from orchestra.control.controllers.storage.plans.volumes import without_finalizer
 from orchestra.objects.kinds import (
@@ -43,9 +43,9 @@ class AttributesClassesReconciler:
         if old is not None and old.spec.volumeAttributesClassName:
             self.queue.add(old.spec.volumeAttributesClassName)
 
-    async def reconcile(self, key: str) -> Outcome:
+    async def reconcile(self, key: str) -> ReconcileResult:
         """Takes the finalizer from a deleted class that is not in use."""
-        await self._writes.seen(key, self._classes)
+        await self._writes.wait_until_cached(key, self._classes)
         found = self._classes.get("", key)
         if found is None or not found.metadata.HasField("deletionTimestamp"):
             return DONE

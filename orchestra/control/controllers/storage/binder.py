@@ -4,7 +4,13 @@ from collections.abc import Iterable
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import NotFound
-from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Key, Outcome, key_of
+from orchestra.control.controllers.framework.contract import (
+    DONE,
+    ControllerContext,
+    Key,
+    ReconcileResult,
+    key_of,
+)
 from orchestra.control.controllers.framework.writes import OwnWrites
 from orchestra.control.controllers.plans.pods import is_finished
 from orchestra.control.controllers.storage.plans.claims import Surroundings, plan_claim
@@ -87,10 +93,10 @@ class VolumesReconciler:
         elif old is None or old.metadata.labels != new.metadata.labels:
             self._add(self._caches.claims_for(UNBOUND))
 
-    async def reconcile(self, key: Key) -> Outcome:
+    async def reconcile(self, key: Key) -> ReconcileResult:
         """Takes one step, and queues the key again if the step wrote something."""
         caches = self._caches
-        await self._writes.seen(key, caches.claims, caches.volumes)
+        await self._writes.wait_until_cached(key, caches.claims, caches.volumes)
         if key[0]:
             claim = caches.claims.get(*key)
             if claim is None:
@@ -111,7 +117,7 @@ class VolumesReconciler:
             await self._writes.update(key, step.obj, "status" if step.verb == "status" else "")
         if step.event is not None:
             self._recorder.record(obj, *step.event)
-        return Outcome(0) if step.verb else DONE
+        return ReconcileResult(0) if step.verb else DONE
 
     async def _plan_claim(self, claim: storage.PersistentVolumeClaim) -> Step:
         caches = self._caches

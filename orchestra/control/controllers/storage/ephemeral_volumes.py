@@ -2,7 +2,13 @@
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists, Forbidden, Invalid
-from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Key, Outcome, key_of
+from orchestra.control.controllers.framework.contract import (
+    DONE,
+    ControllerContext,
+    Key,
+    ReconcileResult,
+    key_of,
+)
 from orchestra.control.controllers.plans.ownership import controller_reference
 from orchestra.control.controllers.plans.pods import is_active
 from orchestra.objects.pods.static_pods import mirrored_hash
@@ -50,7 +56,7 @@ class EphemeralVolumesReconciler:
             and self._caches.claims.get(pod.metadata.namespace, claim_name(pod, volume)) is None
         ]
 
-    async def reconcile(self, key: Key) -> Outcome:
+    async def reconcile(self, key: Key) -> ReconcileResult:
         """Creates the claims that a pod lacks."""
         pod = self._caches.pods.get(*key)
         if pod is None:

@@ -6,7 +6,7 @@ from typing import Final
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists
-from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome
+from orchestra.control.controllers.framework.contract import DONE, ControllerContext, ReconcileResult
 from orchestra.objects import volumes
 from orchestra.objects.kinds import STORAGE_CLASS
 from orchestra.objects.volumes.copies import REPLICATED_CLASS, REPLICATED_PARAMETERS
@@ -38,7 +38,7 @@ class StorageClassesReconciler:
         if old is not None and new is None and old.metadata.name in BUILT_IN:
             self.queue.add(old.metadata.name)
 
-    async def reconcile(self, key: str) -> Outcome:
+    async def reconcile(self, key: str) -> ReconcileResult:
         """Creates a class if it is missing. `local` is the default unless another one is."""
         if self._classes.get("", key) is not None:
             return DONE

@@ -8,7 +8,12 @@ from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import ApiError, BadRequest, Conflict
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome, until
+from orchestra.control.controllers.framework.contract import (
+    DONE,
+    ControllerContext,
+    ReconcileResult,
+    requeue_at,
+)
 from orchestra.control.controllers.framework.writes import OwnWrites, unless_gone
 from orchestra.control.controllers.plans.pods import is_finished
 from orchestra.control.controllers.storage.plans.copies import failovers, move_groups, replicas
@@ -116,7 +121,7 @@ class VolumeCopiesReconciler:
                     memory.ended_ns = self._context.clock.monotonic_ns()
                 self._wake(volume.metadata.name)
 
-    async def _stand(self, key: str, seen: Seen) -> Outcome:
+    async def _stand(self, key: str, seen: Seen) -> ReconcileResult:
         """Writes the volume's standing, and why it does not fail over."""
         why = failovers.why_none(seen) if seen.is_replicated else ""
         wanted = {STANDING: replicas.standing(seen), NO_FAILOVER: why}
@@ -138,11 +143,11 @@ class VolumeCopiesReconciler:
             return DONE
         # No event says that other pods have made room on a node.
         self.queue.add(seen.volume.metadata.name)
-        return Outcome(_RECHECK_NS)
+        return ReconcileResult(_RECHECK_NS)
 
-    async def reconcile(self, key: str) -> Outcome:
+    async def reconcile(self, key: str) -> ReconcileResult:
         """Takes one step, which may be a long copy."""
-        await self._writes.seen(key, self._volumes, self._pods)
+        await self._writes.wait_until_cached(key, self._volumes, self._pods)
         name = key.removesuffix(_STANDING_KEY)
         seen = self._sights.see(self._volumes.get("", name))
         if seen is None or not (
@@ -157,7 +162,7 @@ class VolumeCopiesReconciler:
             self.queue.add(name + _STANDING_KEY)
         step = plan(seen)
         if isinstance(step, Wait):
-            return until(step.until_ns, seen.now_ns)
+            return requeue_at(step.until_ns, seen.now_ns)
         for pod in step.pods if isinstance(step, Stop | Run) else ():
             if await unless_gone(self._writes.delete(key, pod)):
                 self._recorder.record(pod, "Normal", "VolumeHeld", f"Deleted to move or restore volume {key}")
@@ -175,7 +180,7 @@ class VolumeCopiesReconciler:
                     memory.begun_ns = seen.now_ns
                     memory.full.discard(step.nodes[-1])
                     self._wake(key)
-        return Outcome(0)
+        return ReconcileResult(0)
 
     async def _run(self, seen: Seen, run: Run, memory: Memory, results: list[CopyResult]) -> None:
         """Runs a step's commands, and appends their results to `results`.

@@ -96,7 +96,7 @@ class PodBackoff:
                 self._deleting.discard(metadata.uid)
 
     def _owner_changed(self, old: WorkloadObject | None, new: WorkloadObject | None) -> None:
-        if old is None or self._context.is_waiting:
+        if old is None or self._context.is_standby:
             return
         if new is None:
             self._states.pop(old.metadata.uid, None)
@@ -112,7 +112,7 @@ class PodBackoff:
             self._deleting.discard(old.metadata.uid)
             return
         # A master that follows cannot tell the leader's deletions from failures.
-        owner = None if self._context.is_waiting else self._dependents.owner_of(old)
+        owner = None if self._context.is_standby else self._dependents.owner_of(old)
         if owner is not None:
             self._ended(owner, new if new is not None else old)
 

@@ -5,7 +5,7 @@ from collections.abc import Container, Sequence
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.control.controllers.framework.contract import ControllerContext, Key, key_of
 from orchestra.control.controllers.framework.writes import OwnWrites, unless_gone
-from orchestra.control.controllers.plans.ownership import claim
+from orchestra.control.controllers.plans.ownership import plan_ownership
 from orchestra.control.controllers.workloads.dependents import Dependents
 from orchestra.control.controllers.workloads.plans.controller_revisions import present, surplus
 from orchestra.objects.kinds import CONTROLLER_REVISION, Kind
@@ -36,7 +36,7 @@ class History:
         Raises: Conflict or AlreadyExists when the cache is behind.
         """
         key = key_of(owner)
-        claimed = claim(owner, self._dependents.of(owner))
+        claimed = plan_ownership(owner, self._dependents.of(owner))
         await self._dependents.claim(owner, claimed)
         history = oldest_first(claimed.owned)
         newest = present(owner, history, lambda name: self.cache.get(key[0], name) is not None)

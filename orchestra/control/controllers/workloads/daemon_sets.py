@@ -6,14 +6,14 @@ from orchestra.control.controllers.framework.contract import (
     DONE,
     ControllerContext,
     Key,
-    Outcome,
-    cooldown_for,
+    ReconcileResult,
+    cooldown_ns_for,
     key_of,
-    until,
+    requeue_at,
 )
 from orchestra.control.controllers.framework.writes import OwnWrites, is_namespace_terminating
-from orchestra.control.controllers.plans.ownership import claim, controller_of
-from orchestra.control.controllers.plans.pods import is_active, pod_matters
+from orchestra.control.controllers.plans.ownership import controller_of, plan_ownership
+from orchestra.control.controllers.plans.pods import is_active, is_relevant_pod_change
 from orchestra.control.controllers.workloads.controller_revisions import History
 from orchestra.control.controllers.workloads.dependents import Dependents
 from orchestra.control.controllers.workloads.plans import backoff
@@ -43,7 +43,9 @@ class DaemonSetReconciler:
         self._clock = context.clock
         self._recorder = context.recorder("daemonset-controller")
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
-        self._dependents = Dependents(context, DAEMON_SET, POD, self.queue, self._writes, pod_matters)
+        self._dependents = Dependents(
+            context, DAEMON_SET, POD, self.queue, self._writes, is_relevant_pod_change
+        )
         self._history = History(context, DAEMON_SET, self.queue, self._writes)
         self._control = PodControl(context, self._dependents, self._writes, None, self._recorder)
         self._owners = self._dependents.owners
@@ -111,17 +113,17 @@ class DaemonSetReconciler:
         if waits:
             self._recorder.record(daemon.owner, "Warning", backoff.REASON, backoff.message_of(cause))
 
-    async def reconcile(self, key: Key) -> Outcome:
+    async def reconcile(self, key: Key) -> ReconcileResult:
         """Creates, replaces and deletes pods, and counts the nodes in the status."""
-        await self._writes.seen(key, *self.informers)
+        await self._writes.wait_until_cached(key, *self.informers)
         owner = self._owners.get(*key)
         if owner is None or owner.metadata.HasField("deletionTimestamp"):
             self._rollouts.pop(key, None)
             return DONE
-        orphans = claim(owner, self._dependents.orphans_for(owner), is_active)
+        orphans = plan_ownership(owner, self._dependents.orphans_for(owner), is_active)
         if orphans.adopt:
             await self._dependents.claim(owner, orphans)
-            return Outcome(0)
+            return ReconcileResult(0)
         history = await self._history.ensure(owner)
         rollout = self._rollout(owner, hash_of(history[-1]))
         async for name in iterate_time_sliced(rollout.stale(self._clock.monotonic_ns())):
@@ -132,7 +134,9 @@ class DaemonSetReconciler:
             )
         await self._carry_out(owner, rollout)
         await self._history.truncate(owner, history, rollout.revisions)
-        return until(rollout.next_ns(), self._clock.monotonic_ns(), cooldown_ns=cooldown_for(len(rollout)))
+        return requeue_at(
+            rollout.next_ns(), self._clock.monotonic_ns(), cooldown_ns=cooldown_ns_for(len(rollout))
+        )
 
     def _rollout(self, owner: apps.DaemonSet, revision: str) -> DaemonRollout:
         """Returns the rollout of the DaemonSet's present spec. A new rollout plans every node again."""

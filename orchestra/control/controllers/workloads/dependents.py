@@ -8,7 +8,7 @@ from orchestra.base.errors import Conflict
 from orchestra.control.controllers.framework.contract import ControllerContext, Key, key_of
 from orchestra.control.controllers.framework.writes import OwnWrites, unless_gone
 from orchestra.control.controllers.plans.ownership import (
-    Claim,
+    OwnershipPlan,
     add_controller,
     controller_of,
     remove_owner,
@@ -114,7 +114,7 @@ class Dependents(Generic[OwnerT_co, ObjectT_co]):
                 if selector_of(owner).matches(orphan.metadata.labels):
                     self._queue.add(key_of(owner))
 
-    async def claim(self, owner: WorkloadObject, claim: Claim[ObjectT]) -> None:
+    async def claim(self, owner: WorkloadObject, claim: OwnershipPlan[ObjectT]) -> None:
         """Adopts and releases.
 
         Raises: Conflict when the owner is being deleted, or another controller was first.

@@ -10,9 +10,9 @@ from orchestra.control.controllers.framework.contract import (
     DONE,
     ControllerContext,
     Key,
-    Outcome,
+    ReconcileResult,
     key_of,
-    until,
+    requeue_at,
 )
 from orchestra.control.controllers.framework.writes import OwnWrites, is_namespace_terminating, unless_gone
 from orchestra.control.controllers.plans.ownership import controller_of
@@ -66,9 +66,9 @@ class DeploymentReconciler:
         if deployment is not None and not deployment_scaling.is_rolling(deployment):
             self.queue.add(key_of(deployment))
 
-    async def reconcile(self, key: Key) -> Outcome:
+    async def reconcile(self, key: Key) -> ReconcileResult:
         """Takes one step of the rollout."""
-        await self._writes.seen(key, *self.informers)
+        await self._writes.wait_until_cached(key, *self.informers)
         deployment = self._deployments.get(*key)
         if deployment is None:
             return DONE
@@ -93,7 +93,7 @@ class DeploymentReconciler:
                 await self._writes.mutate(key, deployment, _set_revision(plan.revision))
         if plan.status is not None:
             await self._writes.write_status(key, deployment, plan.status)
-        return until(plan.requeue_at_ns, self._clock.wall_ns())
+        return requeue_at(plan.requeue_at_ns, self._clock.wall_ns())
 
     def _observe(self, deployment: apps.Deployment) -> DeploymentObserved:
         sets = self._dependents.of(deployment)

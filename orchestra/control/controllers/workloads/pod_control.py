@@ -12,8 +12,8 @@ from orchestra.base.records import dataclass
 from orchestra.control.controllers.framework.contract import ControllerContext, Key, key_of
 from orchestra.control.controllers.framework.writes import (
     OwnWrites,
-    all_of,
     is_namespace_terminating,
+    run_in_batches,
     unless_gone,
 )
 from orchestra.control.controllers.plans.pods import PodActions, condition
@@ -69,12 +69,12 @@ class PodControl:
         Raises: Conflict when a pod cannot be adopted.
         """
         await self._dependents.claim(owner, actions.claim)
-        await all_of([partial(self._reset_ready, owner, pod) for pod in actions.reset_ready])
+        await run_in_batches([partial(self._reset_ready, owner, pod) for pod in actions.reset_ready])
         changes = PodChanges()
         try:
-            await all_of([partial(self._delete, owner, pod, changes) for pod in actions.delete])
+            await run_in_batches([partial(self._delete, owner, pod, changes) for pod in actions.delete])
             await self._create(owner, actions.create, changes)
-            await all_of([partial(self._remove, owner, pod) for pod in actions.remove])
+            await run_in_batches([partial(self._remove, owner, pod) for pod in actions.remove])
         except ApiError as error:
             changes.error = error
         return changes

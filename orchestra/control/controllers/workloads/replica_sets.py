@@ -10,16 +10,16 @@ from orchestra.control.controllers.framework.contract import (
     DONE,
     ControllerContext,
     Key,
-    Outcome,
-    cooldown_for,
+    ReconcileResult,
+    cooldown_ns_for,
+    earliest_requeue,
     key_of,
-    sooner,
-    until,
+    requeue_at,
 )
-from orchestra.control.controllers.framework.status_throttle import SlowLane
+from orchestra.control.controllers.framework.status_throttle import StatusThrottle
 from orchestra.control.controllers.framework.writes import OwnWrites, is_namespace_terminating
 from orchestra.control.controllers.plans.ownership import controller_of
-from orchestra.control.controllers.plans.pods import is_active, pod_matters
+from orchestra.control.controllers.plans.pods import is_active, is_relevant_pod_change
 from orchestra.control.controllers.workloads.backoff import PodBackoff
 from orchestra.control.controllers.workloads.dependents import Dependents
 from orchestra.control.controllers.workloads.plans import backoff, replica_sets
@@ -56,26 +56,26 @@ class ReplicasReconciler:
         self._kind = kind
         self._clock = context.clock
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
-        self._dependents = Dependents(context, kind, POD, self.queue, self._writes, pod_matters)
+        self._dependents = Dependents(context, kind, POD, self.queue, self._writes, is_relevant_pod_change)
         self._owners = self._dependents.owners
         self._pods = self._dependents.cache
         recorder = context.recorder(_COMPONENTS[kind])
         self._backoff = PodBackoff(context, self._dependents, replica_sets.wanted_replicas, recorder)
         self._control = PodControl(context, self._dependents, self._writes, self._backoff, recorder)
         self._census = PodCensus(self._pods)
-        self._lane = SlowLane(context.clock, context.bursts.is_on, self.queue.add)
+        self._lane = StatusThrottle(context.clock, context.bursts.is_active, self.queue.add)
         self.informers = (self._owners, self._pods, context.informers.of(NODE))
 
     def all_keys(self) -> list[Key]:
         """Every object of the kind."""
         return [key_of(owner) for owner in self._owners.list()]
 
-    async def reconcile(self, key: Key) -> Outcome:
+    async def reconcile(self, key: Key) -> ReconcileResult:
         """Creates and deletes pods until there are as many as wanted, and reports them in the status."""
-        await self._writes.seen(key, self._owners, self._pods)
+        await self._writes.wait_until_cached(key, self._owners, self._pods)
         owner = self._owners.get(*key)
         if owner is None:
-            self._lane.leave(key)
+            self._lane.forget(key)
             return DONE
         state = self._backoff.of(owner)
         observed = await self._observe(owner, state.held)
@@ -95,10 +95,12 @@ class ReplicasReconciler:
         if changes.error is not None:
             raise changes.error
         if plan.is_burst:
-            return Outcome(0)
-        cooldown_ns = cooldown_for(max(plan.counts.replicas, len(observed.pods)))
-        available = until(plan.requeue_at_ns, self._clock.wall_ns(), cooldown_ns=cooldown_ns)
-        return sooner(available, until(self._backoff.next_ns(owner), self._clock.monotonic_ns()))
+            return ReconcileResult(0)
+        cooldown_ns = cooldown_ns_for(max(plan.counts.replicas, len(observed.pods)))
+        available = requeue_at(plan.requeue_at_ns, self._clock.wall_ns(), cooldown_ns=cooldown_ns)
+        return earliest_requeue(
+            available, requeue_at(self._backoff.next_ns(owner), self._clock.monotonic_ns())
+        )
 
     async def _observe(self, owner: ReplicaSetLike, held: int) -> ReplicasObserved:
         if (counted := self._census.of(owner.metadata.uid, replica_sets.PODS_A_STEP)) is not None:
@@ -148,9 +150,14 @@ class ReplicasReconciler:
         status = replica_sets.status(owner, active, terminating, failure, self._clock.wall_ns())
         key = key_of(owner)
         is_changed = status != owner.status
-        if is_changed and not plan.complete and self._can_wait(owner, status) and not self._lane.admits(key):
+        if (
+            is_changed
+            and not plan.complete
+            and self._can_wait(owner, status)
+            and not self._lane.may_write(key)
+        ):
             return
-        self._lane.leave(key)
+        self._lane.forget(key)
         if is_changed:
             await self._writes.write_status(key, owner, status)
 

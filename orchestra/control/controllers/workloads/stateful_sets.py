@@ -9,14 +9,20 @@ from orchestra.control.controllers.framework.contract import (
     DONE,
     ControllerContext,
     Key,
-    Outcome,
-    cooldown_for,
+    ReconcileResult,
+    cooldown_ns_for,
+    earliest_requeue,
     key_of,
-    sooner,
-    until,
+    requeue_at,
 )
-from orchestra.control.controllers.framework.writes import OwnWrites, all_of, is_namespace_terminating
-from orchestra.control.controllers.plans.pods import PodActions, is_active, is_deleting, is_ready, pod_matters
+from orchestra.control.controllers.framework.writes import OwnWrites, is_namespace_terminating, run_in_batches
+from orchestra.control.controllers.plans.pods import (
+    PodActions,
+    is_active,
+    is_deleting,
+    is_ready,
+    is_relevant_pod_change,
+)
 from orchestra.control.controllers.workloads.backoff import PodBackoff
 from orchestra.control.controllers.workloads.controller_revisions import History
 from orchestra.control.controllers.workloads.dependents import Dependents
@@ -39,7 +45,9 @@ class StatefulSetReconciler:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
         self._clock = context.clock
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
-        self._dependents = Dependents(context, STATEFUL_SET, POD, self.queue, self._writes, pod_matters)
+        self._dependents = Dependents(
+            context, STATEFUL_SET, POD, self.queue, self._writes, is_relevant_pod_change
+        )
         self._sets = self._dependents.owners
         self._pods = self._dependents.cache
         self._recorder = recorder = context.recorder("statefulset-controller")
@@ -62,9 +70,9 @@ class StatefulSetReconciler:
             if self._sets.get(*key) is not None:
                 self.queue.add(key)
 
-    async def reconcile(self, key: Key) -> Outcome:
+    async def reconcile(self, key: Key) -> ReconcileResult:
         """Takes one step, and reports it in the status."""
-        await self._writes.seen(key, *self.informers)
+        await self._writes.wait_until_cached(key, *self.informers)
         owner = self._sets.get(*key)
         if owner is None or owner.metadata.HasField("deletionTimestamp"):
             return DONE
@@ -83,8 +91,12 @@ class StatefulSetReconciler:
         if changes.error is not None:
             raise changes.error
         await self._history.truncate(owner, history, {status.currentRevision, *map(revision_of, pods)})
-        available = until(plan.requeue_at_ns, self._clock.wall_ns(), cooldown_ns=cooldown_for(len(pods)))
-        return sooner(available, until(self._backoff.next_ns(owner), self._clock.monotonic_ns()))
+        available = requeue_at(
+            plan.requeue_at_ns, self._clock.wall_ns(), cooldown_ns=cooldown_ns_for(len(pods))
+        )
+        return earliest_requeue(
+            available, requeue_at(self._backoff.next_ns(owner), self._clock.monotonic_ns())
+        )
 
     def _unhindered(
         self, owner: apps.StatefulSet, actions: PodActions
@@ -118,7 +130,7 @@ class StatefulSetReconciler:
             create.append(pod)
 
         try:
-            await all_of([partial(prepare, pod) for pod in actions.create])
+            await run_in_batches([partial(prepare, pod) for pod in actions.create])
             for pod in unplaced:
                 await self._claims.create(owner, pod)
         except ApiError as error:

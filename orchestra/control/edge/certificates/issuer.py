@@ -18,7 +18,7 @@ from orchestra.base.errors import (
 )
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.controllers.framework.contract import DONE, Outcome, until
+from orchestra.control.controllers.framework.contract import DONE, ReconcileResult, requeue_at
 from orchestra.control.controllers.framework.writes import OwnWrites
 from orchestra.control.edge.certificates import certificate_secrets, desired_certificates, plan
 from orchestra.control.edge.certificates.acme_client import Connect
@@ -112,9 +112,9 @@ class Keeper:
         elif key in self._askers.secrets:
             self.queue.add(key)
 
-    async def reconcile(self, key: SecretKey) -> Outcome:
+    async def reconcile(self, key: SecretKey) -> ReconcileResult:
         """Issues a certificate or starts an order if one is due, and notes how the Secret stands."""
-        await self._writes.seen(key, self._secrets)
+        await self._writes.wait_until_cached(key, self._secrets)
         standing, at = await self._keep(key) if key in self._askers.secrets else (None, None)
         if standing is None or standing.issuer in ("", CLUSTER):
             self._retried.discard(key)
@@ -125,7 +125,7 @@ class Keeper:
         if self.standings.get(key) != standing:
             self.standings[key] = standing
             self.standing_changed(key)
-        return until(at * NS_PER_SECOND if at else None, self._objects.clock.wall_ns())
+        return requeue_at(at * NS_PER_SECOND if at else None, self._objects.clock.wall_ns())
 
     def _read(self, key: SecretKey) -> tuple[core.Secret | None, Held | None, bool]:
         """A Secret, its certificate, and whether it is ours to write."""
@@ -293,7 +293,7 @@ class Keeper:
 
     async def store(self, key: SecretKey, issuer: str, chain: bytes, site_key: bytes) -> bool:
         """Writes an ordered certificate, unless the Secret is not ours any more. Raises: ApiError."""
-        await self._writes.seen(key, self._secrets)
+        await self._writes.wait_until_cached(key, self._secrets)
         secret, _, is_ours = self._read(key)
         if not is_ours or key not in self.wanted:
             return False

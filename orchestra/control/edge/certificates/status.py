@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from urllib.parse import urlsplit
 
 from orchestra.aio.workqueue import WorkQueue
-from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome
+from orchestra.control.controllers.framework.contract import DONE, ControllerContext, ReconcileResult
 from orchestra.control.controllers.framework.writes import unless_gone
 from orchestra.control.edge.certificates.desired_certificates import summary
 from orchestra.control.edge.certificates.requesters import Askers, Ref, SecretKey
@@ -66,7 +66,7 @@ class StandingsReconciler:
         for ref in self._askers.secrets.get(key, ()):
             self.queue.add(ref)
 
-    async def reconcile(self, key: Ref) -> Outcome:
+    async def reconcile(self, key: Ref) -> ReconcileResult:
         """Records what is news, and writes the annotation if it differs."""
         asker = self._askers.objects.get(key)
         (uid, told) = self._told.pop(key, ("", []))

@@ -10,7 +10,7 @@ from typing import Final
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists, Forbidden, InternalError, Invalid
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.controllers.framework.contract import DONE, Outcome
+from orchestra.control.controllers.framework.contract import DONE, ReconcileResult
 from orchestra.control.controllers.framework.writes import unless_gone
 from orchestra.control.edge.context import Edge
 from orchestra.control.edge.front_services import is_ours
@@ -88,7 +88,7 @@ class StatusReconciler:
         """Returns none, because the planner has queued all keys."""
         return []
 
-    async def reconcile(self, key: Ref) -> Outcome:
+    async def reconcile(self, key: Ref) -> ReconcileResult:
         """Writes what differs from an object's plan. A plan that is outdated queues its key again."""
         cache = self._caches.get(key.kind)
         if cache is None or self._planner.is_due(key):
@@ -121,7 +121,7 @@ class StatusReconciler:
             # In the experimental channel of release 1.1, features are plain strings.
             await self._write(obj, lambda before: {"conditions": status(before)["conditions"]})
 
-    async def _keep_gateway(self, key: Ref, obj: custom.CustomObject | None, now: str) -> Outcome:
+    async def _keep_gateway(self, key: Ref, obj: custom.CustomObject | None, now: str) -> ReconcileResult:
         plan = self._planner.gateways.get(key)
         if plan is None and obj is not None and self._is_orphaned(key, obj):
             # The definition's default says that the Gateway waits for a controller.
@@ -145,7 +145,7 @@ class StatusReconciler:
         # No event says that a certificate has expired.
         if (change := next_change(plan, now_ns // NS_PER_SECOND)) is not None:
             delays_ns.append(change * NS_PER_SECOND - now_ns)
-        return Outcome(min(delays_ns, default=None), _COOLDOWN_NS)
+        return ReconcileResult(min(delays_ns, default=None), _COOLDOWN_NS)
 
     def _is_orphaned(self, key: Ref, obj: custom.CustomObject) -> bool:
         """Whether a Gateway that was ours has no class now, so that no controller corrects its status."""

@@ -5,7 +5,7 @@ from typing import Final
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists
-from orchestra.control.controllers.framework.contract import DONE, Key, Outcome, key_of
+from orchestra.control.controllers.framework.contract import DONE, Key, ReconcileResult, key_of
 from orchestra.control.edge.context import Edge
 from orchestra.control.edge.ingress.translation import HTTP, HTTPS
 from orchestra.control.edge.route_table import Routes
@@ -101,7 +101,7 @@ class FrontsReconciler:
         if new is None and old is not None and key_of(old) == SERVICE_KEY:
             self.queue.add(SERVICE_KEY)
 
-    async def reconcile(self, key: Key) -> Outcome:
+    async def reconcile(self, key: Key) -> ReconcileResult:
         """Stores the default certificate unless a user has, or keeps the Service."""
         edge = self._edge
         metadata = meta.ObjectMeta(namespace=key[0], name=key[1])

@@ -9,7 +9,7 @@ from typing import Any, Final
 from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.controllers.framework.contract import DONE, Key, Outcome, key_of
+from orchestra.control.controllers.framework.contract import DONE, Key, ReconcileResult, key_of
 from orchestra.control.edge.context import Edge
 from orchestra.control.edge.ingress.fronts import SECRET_KEY, FrontsReconciler
 from orchestra.control.edge.ingress.status import StatusReconciler
@@ -115,7 +115,7 @@ class RoutingReconciler:
         for key in keys:
             self.queue.add(key)
 
-    async def reconcile(self, key: Key) -> Outcome:
+    async def reconcile(self, key: Key) -> ReconcileResult:
         """Puts the Ingress's routes into the table, or removes them."""
         self._behind.pop(key, None)
         self._working += 1
@@ -134,7 +134,7 @@ class RoutingReconciler:
             if not self._behind and not self._working:
                 self.caught_up.set()
 
-    async def _serve(self, key: Key, ingress: networking.Ingress) -> Outcome:
+    async def _serve(self, key: Key, ingress: networking.Ingress) -> ReconcileResult:
         translation = too_large(ingress)
         certificates = {}
         self._depend(key, _needs(ingress) if translation is None else ())
@@ -152,7 +152,7 @@ class RoutingReconciler:
                 translation.problems.append(Problem("InvalidCertificate", message))
         self._status.serve(key, ingress, translation)
         change = min(filter(None, (each.next_change(now) for each in usable.values())), default=None)
-        return DONE if change is None else Outcome(change * NS_PER_SECOND - now_ns)
+        return DONE if change is None else ReconcileResult(change * NS_PER_SECOND - now_ns)
 
     async def _certificates(self, ingress: networking.Ingress) -> dict[str, Checked | str]:
         found: dict[str, Checked | str] = {}

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.records import dataclass
-from orchestra.control.controllers.framework.contract import DONE, Key, Outcome, key_of
+from orchestra.control.controllers.framework.contract import DONE, Key, ReconcileResult, key_of
 from orchestra.control.edge.context import Edge
 from orchestra.control.edge.front_services import is_ours
 from orchestra.control.edge.ingress.fronts import SERVICE_KEY
@@ -249,7 +249,7 @@ class StatusReconciler:
         status = networking.IngressStatus() if served.is_refused else reach.status
         return Reach(status, tuple(dict.fromkeys(problems)))
 
-    async def reconcile(self, key: Key) -> Outcome:
+    async def reconcile(self, key: Key) -> ReconcileResult:
         """Writes the status if it differs, and tells of new problems."""
         ingress = self._ingresses.get(*key)
         served = self._served.get(key)

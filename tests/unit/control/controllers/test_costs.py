@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from typing import Any
 
-from orchestra.control.controllers.framework.selector_index import Selectors
+from orchestra.control.controllers.framework.selector_index import ControllerSelectors
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.controllers.network.plans import endpoint_slices as plans
 from orchestra.control.controllers.node.plans.lifecycle import Disruption
@@ -151,7 +151,7 @@ async def test_beyond_the_pace_new_pods_are_gathered_and_stopping_ones_are_not()
 async def test_selectors_follow_the_labels_of_pods() -> None:
     async with cluster(1) as world:
         heard: list[tuple[str, bool, bool]] = []
-        selectors = Selectors(
+        selectors = ControllerSelectors(
             world.group.context.selections, lambda key, old, new: heard.append((key[1], bool(old), bool(new)))
         )
         for name in ("a", "b"):

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager, suppress
 import pytest
 
 from orchestra.base.errors import ApiError, BadRequest, Unavailable
-from orchestra.control.controllers.framework.selector_index import PodSelections
+from orchestra.control.controllers.framework.selector_index import PodSelectorIndex
 from orchestra.control.insight.overview import overview
 from orchestra.control.insight.publisher import Board
 from orchestra.control.insight.sources import Masters, Sources
@@ -44,7 +44,7 @@ class Seen:
 
 @asynccontextmanager
 async def board_of(hub, objects):
-    board = Board(Sources(hub, PodSelections(hub.informers.of(POD)), lambda: None), Masters("m1"), objects)
+    board = Board(Sources(hub, PodSelectorIndex(hub.informers.of(POD)), lambda: None), Masters("m1"), objects)
     task = asyncio.create_task(board.run())
     yield board
     task.cancel()

@@ -16,7 +16,7 @@ from orchestra.control.controllers.batch.plans.job_pods import (
     ending_of,
     index_of,
 )
-from orchestra.control.controllers.plans.job_tracking import is_tracked
+from orchestra.control.controllers.plans.job_tracking import has_tracking_finalizer
 from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.indexes import Indexes
 from orchestra.pb import batch, core
@@ -47,7 +47,7 @@ def tally_of(job: batch.Job, pods: Sequence[core.Pod]) -> Tally:
     status = job.status
     uncounted = job.status.uncountedTerminatedPods
     uids = {*uncounted.succeeded, *uncounted.failed}
-    tracked = [pod for pod in pods if is_tracked(pod)]
+    tracked = [pod for pod in pods if has_tracking_finalizer(pod)]
     noted = [pod for pod in tracked if pod.metadata.uid in uids]
     fresh = [end for pod in tracked if pod.metadata.uid not in uids and (end := ending_of(job, pod))]
     failed = status.failed + len(uncounted.failed) + sum(end.counts_as_failed for end in fresh)

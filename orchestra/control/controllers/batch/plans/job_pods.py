@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from enum import Enum
 
 from orchestra.base.records import dataclass
-from orchestra.control.controllers.plans.job_tracking import is_over, track
+from orchestra.control.controllers.plans.job_tracking import add_tracking_finalizer, has_ended
 from orchestra.control.controllers.plans.pods import is_active, is_deleting, pod_from_template
 from orchestra.objects.generic.lifecycle import GENERATED_NAME_LENGTH_MAX, GENERATED_SUFFIX_LENGTH
 from orchestra.objects.pods.fencing import is_fenced
@@ -69,7 +69,7 @@ def keeps_its_place(job: batch.Job, pod: core.Pod) -> bool:
 
 def ending_of(job: batch.Job, pod: core.Pod) -> Ending | None:
     """Returns how the pod has ended, or None while it may still do its work."""
-    if not is_over(pod) and (not is_deleting(pod) or keeps_its_place(job, pod)):
+    if not has_ended(pod) and (not is_deleting(pod) or keeps_its_place(job, pod)):
         return None
     if is_deleting(pod) and STOPPED in pod.metadata.annotations:
         return Ending(pod, Verdict.STOPPED)
@@ -134,7 +134,7 @@ def new_pod(job: batch.Job, index: int | None = None, failures: tuple[int, int] 
     """Builds a pod of the Job. `failures` is stored on it, for `earlier_failures` to read back."""
     pod = pod_from_template(job)
     metadata = pod.metadata
-    track(pod)
+    add_tracking_finalizer(pod)
     if index is None:
         return pod
     room = GENERATED_NAME_LENGTH_MAX - GENERATED_SUFFIX_LENGTH - len(f"-{index}-")

@@ -17,7 +17,7 @@ from orchestra.control.controllers.batch.plans.job_pods import (
     new_pod,
     retry_at,
 )
-from orchestra.control.controllers.plans.job_tracking import is_over
+from orchestra.control.controllers.plans.job_tracking import has_ended
 from orchestra.control.controllers.plans.pods import deletion_rank, is_active, is_deleting, is_ready
 from orchestra.objects.copying import copy_of
 from orchestra.objects.workloads import jobs
@@ -49,7 +49,7 @@ def plan(job: batch.Job, pods: Sequence[core.Pod], streak: Streak, now: int) -> 
     """
     tally = job_counts.tally_of(job, pods)
     active = [pod for pod in pods if is_active(pod)]
-    terminating = [pod for pod in pods if is_deleting(pod) and not is_over(pod)]
+    terminating = [pod for pod in pods if is_deleting(pod) and not has_ended(pod)]
     step = JobPlan(copy_of(job.status), streak.after(tally.fresh, now))
     status = step.status
     _suspend_or_start(job, status, now)

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 from itertools import islice
 from typing import TypeVar
 
-from orchestra.control.controllers.plans.ownership import Claim
+from orchestra.control.controllers.plans.ownership import OwnershipPlan
 from orchestra.control.controllers.plans.pods import PodActions
 from orchestra.control.controllers.workloads.plans import backoff, daemon_sets
 from orchestra.control.controllers.workloads.plans.daemon_sets import Daemon, DaemonPlan
@@ -133,7 +133,7 @@ class DaemonRollout:
         else:
             delete += turns.values()
         return PodActions(
-            Claim((), tuple(pod for plan in acting.values() for pod in plan.release), ()),
+            OwnershipPlan((), tuple(pod for plan in acting.values() for pod in plan.release), ()),
             create=tuple(map(self.daemon.pod_for, create)),
             delete=tuple(delete),
             remove=tuple(pod for plan in acting.values() for pod in plan.remove),

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from orchestra.base.records import dataclass
 from orchestra.control.controllers.node.plans import lifecycle
-from orchestra.control.controllers.plans.ownership import claim
+from orchestra.control.controllers.plans.ownership import plan_ownership
 from orchestra.control.controllers.plans.pods import (
     is_active,
     is_available,
@@ -144,7 +144,7 @@ def plan(
     `pods` are the DaemonSet's pods on that node, and `now_ns` is wall time. `held` means that a new pod has
     to wait because of the back-off.
     """
-    claimed = claim(daemon.owner, pods)
+    claimed = plan_ownership(daemon.owner, pods)
     seconds = daemon.owner.spec.minReadySeconds
     active = sorted(filter(is_active, claimed.owned), key=_rank)
     available = [pod for pod in active if is_available(pod, seconds, now_ns)]

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Literal
 
 from orchestra.base.records import dataclass
-from orchestra.control.controllers.plans.ownership import Claim, claim, controller_of
+from orchestra.control.controllers.plans.ownership import OwnershipPlan, controller_of, plan_ownership
 from orchestra.control.controllers.plans.pods import is_finished
 from orchestra.control.controllers.workloads.plans import (
     deployment_revisions,
@@ -57,7 +57,7 @@ class DeploymentPlan:
     requeue_at_ns: wall time of the progress deadline.
     """
 
-    claim: Claim[apps.ReplicaSet]
+    claim: OwnershipPlan[apps.ReplicaSet]
     create: apps.ReplicaSet | None = None
     changes: tuple[Change, ...] = ()
     delete: tuple[apps.ReplicaSet, ...] = ()
@@ -73,7 +73,7 @@ class _Planner:
     def __init__(self, observed: DeploymentObserved, now_ns: int) -> None:
         self.deployment = observed.deployment
         self.pods = observed.pods
-        self.claim = claim(observed.deployment, observed.replica_sets)
+        self.claim = plan_ownership(observed.deployment, observed.replica_sets)
         self.now_ns = now_ns
         self.drafts = [Draft.of(found) for found in self.claim.owned]
         found = deployment_revisions.find_new(self.deployment, self.claim.owned)

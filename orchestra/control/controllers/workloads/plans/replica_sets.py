@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from orchestra.base.records import dataclass
 from orchestra.base.steps import Steps, batches, finish
-from orchestra.control.controllers.plans.ownership import Claim, claim, selector_of
+from orchestra.control.controllers.plans.ownership import OwnershipPlan, plan_ownership, selector_of
 from orchestra.control.controllers.plans.pods import (
     PodActions,
     available_at_ns,
@@ -135,7 +135,7 @@ def planning(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan]:
     for number, pods in enumerate(batches(observed.pods, PODS_A_STEP)):
         if number:
             yield
-        claimed = claim(owner, pods, lambda pod: not is_finished(pod))
+        claimed = plan_ownership(owner, pods, lambda pod: not is_finished(pod))
         first = len(active)
         adopt += claimed.adopt
         release += claimed.release
@@ -154,7 +154,7 @@ def planning(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan]:
     create = min(max(0, missing - held - sum(is_fenced(pod) for pod in terminating)), BURST_MAX)
     return ReplicasPlan(
         PodActions(
-            Claim(tuple(adopt), tuple(release), tuple(owned)),
+            OwnershipPlan(tuple(adopt), tuple(release), tuple(owned)),
             create=(pod_from_template(owner),) * create if create else (),
             delete=(yield from _surplus(observed, active, -missing, now_ns)) if missing < 0 else (),
             remove=_oldest(finished, len(finished) - (FINISHED_MAX if wanted else 0)),

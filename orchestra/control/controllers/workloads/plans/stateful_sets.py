@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping, Sequence
 from itertools import islice
 
 from orchestra.base.records import dataclass
-from orchestra.control.controllers.plans.ownership import claim
+from orchestra.control.controllers.plans.ownership import plan_ownership
 from orchestra.control.controllers.plans.pods import (
     PodActions,
     is_active,
@@ -82,7 +82,7 @@ def plan(observed: SetObserved, now_ns: int) -> SetPlan:
     owner = observed.owner
     seconds = observed.owner.spec.minReadySeconds
     members = [pod for pod in observed.pods if split_ordinal(pod.metadata.name)[0] == owner.metadata.name]
-    claimed = claim(owner, members)
+    claimed = plan_ownership(owner, members)
     ordinals = _Ordinals(
         observed, {split_ordinal(pod.metadata.name)[1]: pod for pod in claimed.owned}, now_ns
     )

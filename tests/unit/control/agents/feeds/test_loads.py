@@ -81,7 +81,7 @@ class Leader:
         await asyncio.sleep(0.5)
 
     def cpu(self, uid: str) -> int | None:
-        load = self.loads.of(uid)
+        load = self.loads.load_of(uid)
         return load and load.containers["main"][0]
 
 

@@ -16,7 +16,7 @@ def test_connect_heartbeat_disconnect() -> None:
     liveness.heartbeat("n1", 20)
     state = liveness.state("n1")
     assert state is not None
-    assert (state.connected, state.since_ns, state.heard_ns) == (True, 10, 20)
+    assert (state.connected, state.since_ns, state.last_message_ns) == (True, 10, 20)
     assert state.suspect_since_ns() is None
     liveness.disconnected("n1", None, 30)
     state = liveness.state("n1")

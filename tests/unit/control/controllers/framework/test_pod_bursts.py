@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from orchestra.base.clock import ManualClock
-from orchestra.control.controllers.framework.contract import DONE, Outcome
+from orchestra.control.controllers.framework.contract import DONE, ReconcileResult
 from orchestra.control.controllers.framework.pod_bursts import COOLDOWN_NS_MAX, PodBursts
 from orchestra.control.controllers.framework.runner import Controller
 from tests.unit.control.controllers.framework.test_runner import Scripted
@@ -38,7 +38,7 @@ def test_a_master_that_cannot_keep_up_has_a_burst_at_a_low_rate(per_second):
         for _ in range(seconds):
             change(bursts, per_second)
             clock.advance(1)
-        return bursts.is_on(), bursts.cooldown_ns() > 0
+        return bursts.is_active(), bursts.cooldown_ns() > 0
 
     assert after(14) == (False, False), "the start of a hundred pods is no burst"
     assert after(4) == after(60) == (True, True)
@@ -49,7 +49,7 @@ def test_a_master_that_cannot_keep_up_has_a_burst_at_a_low_rate(per_second):
     assert after(14) == (False, False)
 
 
-@pytest.mark.parametrize(("outcome", "seconds"), [(DONE, 0.5), (Outcome(0), 0)])
+@pytest.mark.parametrize(("outcome", "seconds"), [(DONE, 0.5), (ReconcileResult(0), 0)])
 async def test_a_key_waits_for_the_cooldown_unless_it_has_work_left(outcome, seconds):
     reconciler, loop = Scripted(outcome), asyncio.get_running_loop()
     task = asyncio.create_task(Controller("test", reconciler, 1, lambda: COOLDOWN_NS_MAX).run())

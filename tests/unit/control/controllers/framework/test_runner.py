@@ -7,9 +7,9 @@ import pytest
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import Conflict, InternalError
-from orchestra.control.controllers.framework.contract import DONE, Outcome
+from orchestra.control.controllers.framework.contract import DONE, ReconcileResult
 from orchestra.control.controllers.framework.runner import Controller
-from orchestra.control.controllers.framework.writes import all_of
+from orchestra.control.controllers.framework.writes import run_in_batches
 
 
 class Reconciler:
@@ -28,14 +28,14 @@ class Reconciler:
 class Scripted(Reconciler):
     """Raises or returns one item of the script for each call, then DONE."""
 
-    def __init__(self, *script: Exception | Outcome) -> None:
+    def __init__(self, *script: Exception | ReconcileResult) -> None:
         super().__init__("a")
         self.script = list(script)
         self.calls: list[str] = []
         self.begun = asyncio.Event()
         self.finished = asyncio.Event()
 
-    async def reconcile(self, key: str) -> Outcome:
+    async def reconcile(self, key: str) -> ReconcileResult:
         self.calls.append(key)
         self.begun.set()
         if not self.script:
@@ -51,10 +51,12 @@ class Scripted(Reconciler):
     ("answer", "errors"),
     [
         (Conflict("changed"), 0), (InternalError("broken"), 1), (ValueError("a defect"), 1),
-        (Outcome(1_000_000), 0),
+        (ReconcileResult(1_000_000), 0),
     ],
 )  # fmt: skip
-async def test_every_outcome_leads_to_another_reconcile(answer: Exception | Outcome, errors: int) -> None:
+async def test_every_outcome_leads_to_another_reconcile(
+    answer: Exception | ReconcileResult, errors: int
+) -> None:
     reconciler = Scripted(answer)
     controller = Controller("test", reconciler, 2)
     async with asyncio.timeout(30), Supervisor("test") as supervisor:
@@ -70,7 +72,7 @@ async def test_a_key_is_reconciled_by_one_worker_at_a_time() -> None:
     finished = asyncio.Event()
 
     class Slow(Reconciler):
-        async def reconcile(self, key: str) -> Outcome:
+        async def reconcile(self, key: str) -> ReconcileResult:
             nonlocal done
             assert key not in busy
             busy.add(key)
@@ -92,7 +94,7 @@ async def test_a_key_is_reconciled_by_one_worker_at_a_time() -> None:
 
 async def test_a_controller_that_always_has_work_does_not_starve_other_tasks() -> None:
     class Restless(Reconciler):
-        async def reconcile(self, key: str) -> Outcome:
+        async def reconcile(self, key: str) -> ReconcileResult:
             self.queue.add(key)
             return DONE
 
@@ -117,9 +119,9 @@ async def test_all_of_stops_after_a_failure() -> None:
         return run
 
     with pytest.raises(Conflict):
-        await all_of([act(n) for n in range(10)], limit=3)  # type: ignore[misc]
+        await run_in_batches([act(n) for n in range(10)], limit=3)  # type: ignore[misc]
     assert begun == [0, 1, 2]
-    assert await all_of([act(n) for n in (5, 6)]) == [5, 6]  # type: ignore[misc]
+    assert await run_in_batches([act(n) for n in (5, 6)]) == [5, 6]  # type: ignore[misc]
 
 
 async def test_a_crash_of_one_controller_does_not_stop_another() -> None:
@@ -144,7 +146,7 @@ async def test_a_crash_of_one_controller_does_not_stop_another() -> None:
 
 
 async def test_changes_during_the_cooldown_cost_one_reconcile() -> None:
-    reconciler = Scripted(Outcome(cooldown_ns=50_000_000))
+    reconciler = Scripted(ReconcileResult(cooldown_ns=50_000_000))
     controller = Controller("test", reconciler, 2)
     async with asyncio.timeout(30), Supervisor("test") as supervisor:
         supervisor.start("controller", controller.run)

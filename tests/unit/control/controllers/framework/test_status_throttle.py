@@ -6,7 +6,7 @@ import pytest
 
 from orchestra.base.clock import ManualClock
 from orchestra.control.controllers.framework import pod_bursts, status_throttle
-from orchestra.control.controllers.framework.status_throttle import SlowLane
+from orchestra.control.controllers.framework.status_throttle import StatusThrottle
 from orchestra.objects.kinds import POD, REPLICA_SET, SERVICE
 from tests.unit.control.controllers.cluster import replica_set, set_ready
 from tests.unit.control.controllers.framework.test_pod_bursts import change
@@ -17,13 +17,13 @@ from tests.unit.control.controllers.test_costs import add_pod, cluster
 @pytest.mark.parametrize("lasts", [True, False])
 async def test_keys_are_called_in_order_and_all_at_the_end_of_the_burst_or_of_their_patience(lasts):
     clock, called, is_burst = ManualClock(), [], True
-    lane = SlowLane(clock, lambda: is_burst, called.append)
-    assert [key for key in range(1000) if lane.admits(key)] == list(range(100))
-    lane.leave(100)
+    lane = StatusThrottle(clock, lambda: is_burst, called.append)
+    assert [key for key in range(1000) if lane.may_write(key)] == list(range(100))
+    lane.forget(100)
     clock.advance(1)
     await asyncio.sleep(1)
     assert called == list(range(101, 111))
-    assert (lane.admits(101), lane.admits(101)) == (True, False)
+    assert (lane.may_write(101), lane.may_write(101)) == (True, False)
     is_burst = lasts
     clock.advance(30 * lasts)
     await asyncio.sleep(1)

@@ -202,7 +202,7 @@ async def test_no_failover_follows_a_planned_stop_without_a_last_copy(site, stop
     await running(site, a="twice")
     site.write("a", "paid")
     if stop == "goodbye":
-        site.liveness.said_goodbye("n1")
+        site.liveness.mark_leaving("n1")
     elif stop == "terminating":
         await site.objects.delete(POD, "default", "db", meta.DeleteOptions(gracePeriodSeconds=30))
     else:

@@ -8,7 +8,7 @@ from orchestra.control.controllers.batch.plans import cron_jobs
 from orchestra.control.controllers.batch.plans.job_counts import STEP_MAX
 from orchestra.control.controllers.batch.plans.job_pods import Streak, earlier_failures, index_of, new_pod
 from orchestra.control.controllers.batch.plans.jobs import plan
-from orchestra.control.controllers.plans.job_tracking import untrack
+from orchestra.control.controllers.plans.job_tracking import remove_tracking_finalizer
 from orchestra.objects.kinds import CRON_JOB, JOB
 from orchestra.objects.pods.fencing import AT_MOST_ONE
 from orchestra.objects.workloads import jobs
@@ -65,7 +65,7 @@ def test_pods_are_counted_once_although_steps_are_cut_short() -> None:
         assert len(step.untrack) <= STEP_MAX
         job.status.CopyFrom(step.status)
         for pod in step.untrack[:let_go]:
-            untrack(pod)
+            remove_tracking_finalizer(pod)
     assert (job.status.succeeded, job.status.failed, jobs.finished_condition(job).type) == (
         STEP_MAX + 1,
         1,
