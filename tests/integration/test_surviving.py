@@ -174,7 +174,7 @@ async def test_a_pod_that_is_being_stopped_has_the_rest_of_its_grace(tmp_path: P
         ends: list[int] = []
 
         def note_end(agent: Agent) -> None:
-            ends.extend(c.stop_at_ns for worker in agent.parts.registry for c in worker.state.containers)
+            ends.extend(c.grace_ends_ns for worker in agent.parts.registry for c in worker.state.containers)
 
         async def first(agent: Agent) -> None:
             await master.client.create(deaf)

@@ -56,9 +56,9 @@ class MasterHandler:
         retagged = parts.images.follow_tags(orders)
         if retagged:
             # Containers that are waiting for one of these images retry at once.
-            for worker in parts.registry.open():
+            for worker in parts.registry.active_workers():
                 if not retagged.isdisjoint(images_of(worker.pod.spec)):
-                    worker.retry_refused()
+                    worker.retry_blocked_starts()
         for order in orders.orders:
             if order.object.HasField("node_resources"):
                 parts.allocatable.set_extended(order.object.node_resources.extended)

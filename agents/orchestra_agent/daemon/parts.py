@@ -36,9 +36,9 @@ from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.event_correlator import EventCorrelator
 from orchestra_agent.pods.managers.address_change import AddressChangeHandler
 from orchestra_agent.pods.managers.allocatable import Allocatable
-from orchestra_agent.pods.managers.evictions import Evictions
+from orchestra_agent.pods.managers.evictions import EvictionManager
 from orchestra_agent.pods.managers.lease import NodeLease
-from orchestra_agent.pods.managers.static_pods import StaticPods
+from orchestra_agent.pods.managers.static_pods import StaticPodManager
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.server.monitoring.metering import PodMeter
@@ -147,14 +147,14 @@ class AgentParts:
             services=self.node_port_proxy.catalog.services,
             resources_for=self.allocatable.resources_for,
             pod_resized=self.allocatable.retry_resizes,
-            leased=lease.wait_until_held,
+            wait_for_lease=lease.wait_until_held,
             address_assigned=self.address.assigned,
             tokens=self.tokens,
             images=self.images,
             mount_namespace=runtime.mount_namespace,
             network=self.network.pods,
-            loopback_places=self.fallback.places,
-            write_names=self.fallback.write_names,
+            loopback_addresses=self.fallback.places,
+            write_service_names=self.fallback.write_names,
         )
         self.address_change = AddressChangeHandler(self.address, self.registry, self.reporter.record)
         self.lease = lease
@@ -177,7 +177,7 @@ class AgentParts:
             self.scale_to_zero,
         )
         self.context.prepare_proxy = self.ingress.prepare
-        self.static_pods = StaticPods(
+        self.static_pods = StaticPodManager(
             settings.manifest_dir or settings.data_dir / "manifests",
             settings.name,
             self.registry,
@@ -186,8 +186,8 @@ class AgentParts:
             partial(self.reporter.record, None),
         )
         self.pod_meter = PodMeter(runtime, self.clock)
-        self.evictions = Evictions(self.context, self.registry, self.reporter.node_changed)
-        self.context.pressures = self.evictions.current
+        self.evictions = EvictionManager(self.context, self.registry, self.reporter.node_changed)
+        self.context.pressure_conditions = self.evictions.current
         self.status = NodeStatus(
             settings,
             runtime,

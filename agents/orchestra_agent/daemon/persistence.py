@@ -15,7 +15,7 @@ from orchestra_agent.daemon.updates import UpdateHandler
 from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from orchestra_agent.pod_model.lifecycle.unknown_exits import REBOOTED, SPAWNER_LOST
-from orchestra_agent.pod_model.spec.configs import Configs
+from orchestra_agent.pod_model.spec.configs import ConfigCache
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 
 # The shortest interval between writes of the Services and endpoints. Pods that keep failing must not wear out
@@ -32,7 +32,7 @@ class Persistence:
 
     store: NodeStateStore
     updates: UpdateHandler
-    configs: Configs
+    configs: ConfigCache
     volumes: VolumeCatalog
     catalog: ServiceCatalog
     session: MasterSession

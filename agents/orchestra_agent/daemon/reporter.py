@@ -17,7 +17,7 @@ from orchestra_agent.pod_model.lifecycle import instructions
 from orchestra_agent.pods.event_correlator import EventCorrelator
 from orchestra_agent.pods.managers.address_change import AddressChangeHandler
 from orchestra_agent.pods.managers.allocatable import Allocatable
-from orchestra_agent.pods.managers.static_pods import StaticPods
+from orchestra_agent.pods.managers.static_pods import StaticPodManager
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.settings import AgentSettings
 
@@ -31,7 +31,7 @@ class ReporterDependencies(Protocol):
     registry: PodRegistry
     session: MasterSession
     settings: AgentSettings
-    static_pods: StaticPods
+    static_pods: StaticPodManager
     status: NodeStatus
     store: NodeStateStore
 

@@ -93,4 +93,4 @@ class AgentShutdown:
 
     def _is_any_running(self) -> bool:
         """Whether any container runs on this node. Otherwise the spawner does not call the master."""
-        return any(container.runs for worker in self.registry for container in worker.state.containers)
+        return any(container.is_running for worker in self.registry for container in worker.state.containers)

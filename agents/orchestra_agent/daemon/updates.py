@@ -118,7 +118,9 @@ class UpdateHandler:
                     pod=worker.title,
                 )  # fmt: skip
                 # `undrained` means not to wait until other nodes have stopped routing to the pod.
-                await self._registry.tell(worker, events.Delete(worker.state.plan.grace_ns, undrained=True))
+                await self._registry.tell(
+                    worker, events.PodDeleted(worker.state.plan.grace_ns, skip_drain=True)
+                )
 
     def _start(self, pod: core.Pod) -> None:
         """Starts a pod. A status from the node's disk is preferred, because it is newer than the master's."""
@@ -130,7 +132,9 @@ class UpdateHandler:
         if stored is not None and stored is not pod:
             with_status = core.Pod(metadata=pod.metadata, spec=pod.spec, status=stored.status)
         now_ns = self._context.clock.wall_ns()
-        machine = checkpoint.from_status(with_status, self._context.backoff, now_ns, self._unknown_exit)
+        machine = checkpoint.machine_from_status(
+            with_status, self._context.backoff, now_ns, self._unknown_exit
+        )
         self._registry.add(new_worker(pod, self._context, machine))
 
     async def _start_assigned(self, pod: core.Pod) -> None:
@@ -143,7 +147,7 @@ class UpdateHandler:
     async def _stop_unlisted(self, uid: str) -> None:
         if (worker := self._registry.get(uid)) is not None:
             log.info("stopping a pod that the master does not list", pod=worker.title)
-            await self._registry.tell(worker, events.Delete(worker.state.plan.grace_ns, undrained=True))
+            await self._registry.tell(worker, events.PodDeleted(worker.state.plan.grace_ns, skip_drain=True))
 
     async def run(self) -> None:
         """Ends the grace period that follows each restore of the cluster from a backup. Never returns."""
@@ -215,7 +219,7 @@ class UpdateHandler:
         if not self._network.is_mode_known:
             return
         for worker in self._registry:
-            if worker.network.is_stranded:
+            if worker.network.has_stale_address:
                 why = f"Pod has lost its address {worker.network.addresses[0]}: the node's network changed"
                 await self._registry.tell(worker, events.PodFailed("PodNetworkLost", why))
 
@@ -241,7 +245,7 @@ class UpdateHandler:
         """Stops the pods that are missing from a complete snapshot, then starts the snapshot's new pods."""
         # Ended pods may be kept in a compact ("packed") form, without a worker. The unlisted ones need their
         # workers back to be removed.
-        self._registry.unpack(but=initial.pods)
+        self._registry.unpack(except_uids=initial.pods)
         for worker in self._registry:
             if worker.uid not in initial.pods and not is_static(worker.pod):
                 self._context.volumes.unlist(worker.uid)
@@ -290,7 +294,7 @@ class UpdateHandler:
         if removed:
             if worker is not None:
                 self._context.volumes.unlist(uid)
-                await self._registry.tell(worker, events.Delete(_ORPHAN_GRACE_NS, undrained=True))
+                await self._registry.tell(worker, events.PodDeleted(_ORPHAN_GRACE_NS, skip_drain=True))
             return
         if self._initial is not None:
             self._initial.pods.add(uid)

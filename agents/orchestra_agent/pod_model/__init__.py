@@ -1,5 +1,5 @@
-"""Pure decisions about pods: what a manifest means on this node, and what a pod does next.
+"""The node agent's decisions about pods: what a manifest means on this node, and what a pod does next.
 
-`spec` interprets manifests, and `lifecycle` is the state machine. The package `pods` carries out the results.
-Code here must not do I/O or read a clock.
+`spec` interprets manifests, and `lifecycle` is the state machine of a pod. The package `pods` carries out the
+results. This package is pure: its code must not do I/O or read a clock.
 """

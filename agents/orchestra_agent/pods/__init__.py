@@ -1,7 +1,7 @@
-"""Runs the pods of this node, each with a worker of its own.
+"""The part of the node agent that runs pods, like the kubelet's pod workers.
 
-A worker (`worker.py`) carries out the instructions of its pod's state machine, which is in `pod_model`, and
-sends it the outcomes as events. The state machine makes all decisions, such as when to restart a container. A
-worker uses `sandboxes`, `containers` and `probing`. `registry.py` lists the workers, and `managers` acts on
-all of them.
+Start reading at `worker.py`. Each pod has a worker, which carries out the instructions of the pod's state
+machine (in `pod_model`) and sends their outcomes back as events. The state machine makes all decisions, such
+as when to restart a container. A worker uses the packages `sandboxes`, `containers` and `probing`.
+`registry.py` holds all workers, and the package `managers` acts on all of them.
 """

@@ -1,4 +1,8 @@
-"""Saves a pod's checkpoints in the runtime, which outlives the agent."""
+"""Saves a pod's checkpoint in the container runtime, whose process outlives the node agent.
+
+A checkpoint is the pod's state as text, from which a restarted agent continues to run the pod. Each pod's
+worker (`worker.py`) has one writer.
+"""
 
 from orchestra_agent.runtime.contract import Runtime
 
@@ -9,16 +13,20 @@ class CheckpointWriter:
     def __init__(self, runtime: Runtime, uid: str) -> None:
         self._runtime = runtime
         self._uid = uid
+        # The checkpoint that was saved last.
         self._saved = ""
-        # Exits that the runtime can forget once the next checkpoint is saved.
+        # The runtime keeps each container's exit for a restarted agent, until a checkpoint includes that
+        # exit. These are the containers whose exits the next checkpoint includes.
         self._exited: list[str] = []
 
     def add_exit(self, container: str) -> None:
-        """Tells that the next checkpoint contains this container's exit."""
+        """Notes that the next checkpoint includes the exit of `container`, named `<pod uid>/<name>/<run>`."""
         self._exited.append(container)
 
     def save(self, checkpoint: str) -> None:
-        """Gives the runtime the checkpoint, unless nothing has changed."""
+        """Sends the checkpoint to the runtime, unless it is unchanged and there are no new exits."""
         if checkpoint != self._saved or self._exited:
-            exited, self._exited, self._saved = self._exited, [], checkpoint
+            exited = self._exited
+            self._exited = []
+            self._saved = checkpoint
             self._runtime.save_checkpoint(self._uid, checkpoint, exited)

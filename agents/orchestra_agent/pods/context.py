@@ -1,4 +1,8 @@
-"""What the agent provides to every pod worker: settings, runtime, ports, clock, reporting."""
+"""The dependencies that the node agent shares with all pod workers: settings, runtime, network, reporting.
+
+A pod worker (`worker.py`) is the task that runs one pod. `daemon/parts.py` creates the one `WorkerContext`.
+The master is the control plane, to which the agent reports.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
@@ -16,9 +20,9 @@ from orchestra_agent.network.pod_network.links import PodLinks
 from orchestra_agent.pod_model.lifecycle import instructions
 from orchestra_agent.pod_model.lifecycle.plans import BackoffPlan
 from orchestra_agent.pod_model.lifecycle.resize import NodeResources
-from orchestra_agent.pod_model.spec.configs import Configs
+from orchestra_agent.pod_model.spec.configs import ConfigCache
 from orchestra_agent.pod_model.spec.environment import NodeFacts
-from orchestra_agent.pod_model.spec.service_variables import Places, no_places
+from orchestra_agent.pod_model.spec.service_variables import LoopbackLookup, no_loopback_addresses
 from orchestra_agent.runtime.contract import Runtime
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
@@ -26,33 +30,33 @@ from orchestra_agent.volumes.tokens.node_tokens import NodeTokens
 
 
 class Reporter(Protocol):
-    """Sends what workers report to the master."""
+    """Sends the statuses and Events of pods to the master."""
 
     def report(self, report: wire.PodReport) -> None:
         """Sends a pod's new status."""
         ...
 
     def record(self, pod: core.Pod, event: instructions.RecordEvent) -> None:
-        """Sends an event about a pod."""
+        """Sends a Kubernetes Event about a pod."""
         ...
 
     def finished(self, uid: str) -> None:
-        """Removes a pod: its processes and files are gone."""
+        """Removes a deleted pod from the agent, after its processes and files are gone."""
         ...
 
     @property
     def connected(self) -> bool:
-        """Whether a master is connected, which can drain a pod before it stops."""
+        """Whether a master is connected, and so can take a pod out of its Services before the pod stops."""
         ...
 
 
-def _set() -> asyncio.Event:
+def _already_set_event() -> asyncio.Event:
     event = asyncio.Event()
     event.set()
     return event
 
 
-async def _always(*_: object) -> None:
+async def _do_nothing(*_: object) -> None:
     return
 
 
@@ -66,52 +70,65 @@ def _no_services(namespace: str) -> Iterable[core.Service]:
 
 @dataclass(slots=True)
 class WorkerContext:
-    """Shared by all pod workers of an agent. A reload replaces `settings`.
+    """The objects and callbacks that all pod workers of an agent share. The default callbacks do nothing."""
 
-    services: the Services of a namespace that this node serves.
-    resources_for: (uid) -> the node's resources, and how much of them other pods than this one have.
-    pressures: the types of the node's pressure conditions that are true now.
-    pod_resized: called when a pod's allocation has changed, which may make room for the resize of another.
-    leased: waits until the node holds a lease, which pods need that must never run twice.
-    address_assigned: set while the machine has the node's address.
-    loopback_places, write_names: see Fallback. mount_namespace: see LocalRuntime.
-    prepare_proxy: writes the configuration before each start of a proxy's container. Raises: OSError.
-    """
-
+    # Replaced when the agent reloads its configuration.
     settings: AgentSettings
     runtime: Runtime
+    # The node's name, address and allocatable resources.
     node: NodeFacts
+    # The node's ports that pods use.
     ports: PortReservations
     reporter: Reporter
     clock: Clock
+    # The delays of the crash-loop back-off.
     backoff: BackoffPlan
-    configs: Configs = field(default_factory=Configs)
+    # The ConfigMaps and Secrets that the pods refer to.
+    configs: ConfigCache = field(default_factory=ConfigCache)
+    # Returns the Services of a namespace that this node proxies.
     services: Callable[[str], Iterable[core.Service]] = _no_services
+    # Takes a pod's uid. Returns the node's allocatable resources, and how much of them all other pods
+    # request.
     resources_for: Callable[[str], NodeResources] = _unlimited
-    pressures: Callable[[], set[str]] = set
+    # Returns the types of the node's pressure conditions that are true now, such as MemoryPressure.
+    pressure_conditions: Callable[[], set[str]] = set
+    # Called when a pod's allocated resources have changed, which may make room for another pod's resize.
     pod_resized: Callable[[], None] = lambda: None
-    leased: Callable[[], Awaitable[None]] = _always
-    address_assigned: asyncio.Event = field(default_factory=_set)
+    # Waits until the node holds its lease: the masters' promise not to start the node's pods elsewhere for
+    # some time. Pods that must never run twice wait for it before they start.
+    wait_for_lease: Callable[[], Awaitable[None]] = _do_nothing
+    # Set while the node's IP address is assigned to one of the machine's network interfaces.
+    address_assigned: asyncio.Event = field(default_factory=_already_set_event)
+    # The pods' ServiceAccount tokens.
     tokens: NodeTokens = field(default_factory=NodeTokens)
+    # Connects pods to the pod network.
     network: PodLinks = field(default_factory=PodLinks)
-    loopback_places: Places = no_places
-    write_names: Callable[[core.Pod], Awaitable[None]] = _always
-    prepare_proxy: Callable[[core.Pod], Awaitable[None]] = _always
+    # For pods that cannot reach cluster IPs: returns the loopback addresses at which a Service is proxied.
+    loopback_addresses: LoopbackLookup = no_loopback_addresses
+    # For the same pods: writes the names of Services into the pod's /etc/hosts.
+    write_service_names: Callable[[core.Pod], Awaitable[None]] = _do_nothing
+    # Writes the configuration of the node's ingress proxy before each start of its container. Raises:
+    # OSError.
+    prepare_proxy: Callable[[core.Pod], Awaitable[None]] = _do_nothing
+    # The node's image store. With None, no images are pulled.
     images: Images | None = None
+    # The path of the runtime's mount namespace, or "" if it has none of its own.
     mount_namespace: str = ""
+    # The PersistentVolumes that the node's pods use.
     volumes: VolumeCatalog = field(default_factory=VolumeCatalog)
-    # How much longer than in a small cluster the master may take to drain a pod.
+    # How much longer than usual the master may need to take a deleted pod out of its Services on all nodes.
+    # The master sets it for large clusters.
     drain_delay_ns: int = 0
-    # The uids of the starting pods whose reports wait.
-    unreported: set[str] = field(default_factory=set)
+    # The uids of the starting pods whose Pending status is being held back (see `reporting.py`).
+    delayed_reports: set[str] = field(default_factory=set)
 
     @property
     def why_no_images(self) -> str:
-        """Why containers run from the node's files although they name a public image; "" if they do not."""
+        """Why this node runs containers on its own files instead of their images, or "" if it runs images."""
         if self.settings.ignores_images:
             return "this node's agent runs with --images=ignore"
         return "" if self.runtime.isolation == NAMESPACES else ONLY_FOLDERS
 
     def record(self, pod: core.Pod, event_type: str, reason: str, message: str) -> None:
-        """Sends an event about a pod as a whole. event_type: Normal or Warning."""
+        """Sends a Kubernetes Event about a pod as a whole. `event_type` is Normal or Warning."""
         self.reporter.record(pod, instructions.RecordEvent(event_type, reason, message, ""))

@@ -1,4 +1,8 @@
-"""Builds the agent's Kubernetes Events. A repeated event raises the count of the first one."""
+"""Builds the Kubernetes Events that the node agent sends, like client-go's EventCorrelator.
+
+When an Event repeats, the first Event's name is reused and its count increases. `daemon/reporter.py` sends
+the results to the control plane.
+"""
 
 import os
 from collections import OrderedDict
@@ -9,76 +13,81 @@ from orchestra.objects.times import time_from_ns
 from orchestra.pb import core
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
-_KEYS_MAX = 1024
+_CACHED_EVENTS_MAX = 1024
+# An Event's name is the object's name and a random suffix, which together must fit in 253 characters.
 _NAME_MAX = 230
-_TIMES_MAX = 2**31 - 1
-# The limit of events.k8s.io/v1.
+# A count is an int32.
+_COUNT_MAX = 2**31 - 1
+# The limit that the API events.k8s.io/v1 sets for a message.
 _MESSAGE_MAX = 1024
 
 
 def _field_of(pod: core.Pod, container: str) -> str:
-    """The list of the pod's spec that has the container."""
-    if any(found.name == container for found in pod.spec.initContainers):
+    """Returns the name of the field in the pod's spec that lists the container."""
+    if any(each.name == container for each in pod.spec.initContainers):
         return "initContainers"
-    if any(found.ephemeralContainerCommon.name == container for found in pod.spec.ephemeralContainers):
+    if any(each.ephemeralContainerCommon.name == container for each in pod.spec.ephemeralContainers):
         return "ephemeralContainers"
     return "containers"
 
 
 class EventCorrelator:
-    """The events of one agent. Bound: remembers the 1,024 newest different ones."""
+    """Builds the Events of one agent. It remembers the 1,024 newest distinct Events, to count repetitions."""
 
     def __init__(self, node: str, clock: Clock) -> None:
         self._node = node
         self._clock = clock
-        self._known: OrderedDict[tuple[str, ...], core.Event] = OrderedDict()
+        # By (the object's uid, container, type, reason, message), the oldest first.
+        self._cache: OrderedDict[tuple[str, ...], core.Event] = OrderedDict()
 
     def event(self, about: core.Pod | core.Service | None, event: RecordEvent) -> core.Event:
-        """The Event to send. about: None for the node itself."""
+        """Returns the Event to send. `about` is the involved object, or None for the node itself."""
         event = replace(event, message=event.message[:_MESSAGE_MAX])
         uid = about.metadata.uid if about is not None else ""
         key = (uid, event.container, event.type, event.reason, event.message)
         now = time_from_ns(self._clock.wall_ns())
-        known = self._known.get(key)
-        if known is None:
-            known = self._new(about, event) if about is not None else self._about_node(event)
-            known.firstTimestamp.CopyFrom(now)
-            self._known[key] = known
-            if len(self._known) > _KEYS_MAX:
-                self._known.popitem(last=False)
-        known.count += 1
-        known.lastTimestamp.CopyFrom(now)
+        cached = self._cache.get(key)
+        if cached is None:
+            cached = self._new_event(about, event) if about is not None else self._new_node_event(event)
+            cached.firstTimestamp.CopyFrom(now)
+            self._cache[key] = cached
+            if len(self._cache) > _CACHED_EVENTS_MAX:
+                self._cache.popitem(last=False)
+        cached.count += 1
+        cached.lastTimestamp.CopyFrom(now)
         copy = core.Event()
-        copy.CopyFrom(known)
+        copy.CopyFrom(cached)
         if event.times > 1:
-            # The leader keeps its own count, and adds that of a series to it.
-            copy.series.count = min(event.times, _TIMES_MAX)
+            # This Event stands for several occurrences. The control plane keeps its own count for each Event,
+            # and adds `series.count` to it.
+            copy.series.count = min(event.times, _COUNT_MAX)
         return copy
 
-    def _about_node(self, event: RecordEvent) -> core.Event:
-        node = core.Pod()
-        node.metadata.name = self._node
-        node.metadata.namespace = "default"
-        found = self._new(node, event)
-        found.involvedObject.Clear()
-        found.involvedObject.kind = "Node"
-        found.involvedObject.apiVersion = "v1"
-        found.involvedObject.name = self._node
-        return found
+    def _new_node_event(self, event: RecordEvent) -> core.Event:
+        # A stand-in pod supplies the Event's name and namespace. The involved object is then replaced.
+        stand_in = core.Pod()
+        stand_in.metadata.name = self._node
+        stand_in.metadata.namespace = "default"
+        node_event = self._new_event(stand_in, event)
+        node_event.involvedObject.Clear()
+        node_event.involvedObject.kind = "Node"
+        node_event.involvedObject.apiVersion = "v1"
+        node_event.involvedObject.name = self._node
+        return node_event
 
-    def _new(self, of: core.Pod | core.Service, event: RecordEvent) -> core.Event:
-        meta = of.metadata
-        found = core.Event(reason=event.reason, message=event.message, type=event.type, count=0)
-        found.metadata.namespace = meta.namespace
-        found.metadata.name = f"{meta.name[:_NAME_MAX]}.{os.urandom(8).hex()}"
-        about = found.involvedObject
-        about.kind = "Pod" if isinstance(of, core.Pod) else "Service"
-        about.apiVersion = "v1"
-        about.namespace = meta.namespace
-        about.name = meta.name
-        about.uid = meta.uid
-        if event.container and isinstance(of, core.Pod):
-            about.fieldPath = f"spec.{_field_of(of, event.container)}{{{event.container}}}"
-        found.source.component = found.reportingComponent = "kubelet"
-        found.source.host = found.reportingInstance = self._node
-        return found
+    def _new_event(self, involved: core.Pod | core.Service, event: RecordEvent) -> core.Event:
+        meta = involved.metadata
+        new_event = core.Event(reason=event.reason, message=event.message, type=event.type, count=0)
+        new_event.metadata.namespace = meta.namespace
+        new_event.metadata.name = f"{meta.name[:_NAME_MAX]}.{os.urandom(8).hex()}"
+        reference = new_event.involvedObject
+        reference.kind = "Pod" if isinstance(involved, core.Pod) else "Service"
+        reference.apiVersion = "v1"
+        reference.namespace = meta.namespace
+        reference.name = meta.name
+        reference.uid = meta.uid
+        if event.container and isinstance(involved, core.Pod):
+            reference.fieldPath = f"spec.{_field_of(involved, event.container)}{{{event.container}}}"
+        new_event.source.component = new_event.reportingComponent = "kubelet"
+        new_event.source.host = new_event.reportingInstance = self._node
+        return new_event

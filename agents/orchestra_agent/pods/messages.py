@@ -1,4 +1,7 @@
-"""The messages that the rest of the agent sends to a pod's worker."""
+"""The messages that the rest of the node agent sends to a pod's worker, the task that runs one pod.
+
+Besides the two classes here, any event of the pod's state machine is a valid message.
+"""
 
 from orchestra.base.records import dataclass
 from orchestra.pb import core
@@ -8,30 +11,31 @@ from orchestra_agent.runtime.contract import Exit
 
 @dataclass(frozen=True, slots=True)
 class PodChanged:
-    """The master has sent a new manifest."""
+    """The control plane has sent a new version of the pod."""
 
     pod: core.Pod
 
 
 @dataclass(frozen=True, slots=True)
 class AddressChanged:
-    """The node's address has changed."""
+    """The node's IP address has changed."""
 
 
 Message = events.Event | PodChanged | AddressChanged
 
 
-def exit_event(found: Exit) -> events.Exited:
-    """Converts the runtime's Exit into the state machine's event."""
-    _, container, run = found.container.split("/")
+def exit_event(runtime_exit: Exit) -> events.Exited:
+    """Converts the container runtime's notice of an exit into the state machine's event."""
+    # The runtime names a container `<pod uid>/<name>/<run>`, where the run counts its starts from 1.
+    _, container, run = runtime_exit.container.split("/")
     return events.Exited(
         container,
         int(run),
-        found.code,
-        found.signal,
-        found.exited_ns,
-        found.message,
-        oom_killed=found.oom_killed,
-        started_ns=found.started_ns,
-        user=found.user,
+        runtime_exit.code,
+        runtime_exit.signal,
+        runtime_exit.exited_ns,
+        runtime_exit.message,
+        oom_killed=runtime_exit.oom_killed,
+        started_ns=runtime_exit.started_ns,
+        user=runtime_exit.user,
     )

@@ -1,4 +1,9 @@
-"""Packs a pod that has ended, and is kept for its logs, into bytes. Its worker takes far more memory."""
+"""Saves memory by replacing the worker of a finished pod with a few serialized bytes.
+
+A finished pod, such as a Job's, stays on its node until it is deleted, so that its logs can be read. Its
+worker, the object and task that ran it, takes far more memory than its state does. `registry.py` packs such
+pods, and unpacks one when it is needed again.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class PackedPod:
-    """The checkpoint and the last report of an idle worker."""
+    """The compressed checkpoint (the serialized state) and the last status report of an idle worker."""
 
     __slots__ = ("_checkpoint", "_context", "_report")
 
@@ -25,7 +30,7 @@ class PackedPod:
         self._context = worker.context
 
     def pod_report(self) -> wire.PodReport:
-        """The pod's final status, which a master may not have yet."""
+        """Returns the pod's final status, which the control plane may not have received yet."""
         return wire.PodReport.FromString(self._report)
 
     def unpack(self) -> PodWorker:

@@ -1,7 +1,7 @@
 """Decides whether a node that is short of memory, disk space or process IDs admits a new pod.
 
-The scheduler avoids such a node, but a DaemonSet's pods and pods with `nodeName` still arrive. Each would be
-evicted again. A pod's worker calls this before it starts anything.
+The scheduler avoids such a node, but a DaemonSet's pods and pods with `nodeName` still arrive, only to be
+evicted. A pod's worker (`worker.py`) calls this before it starts anything.
 
 Source: Kubernetes' pkg/kubelet/eviction/eviction_manager.go (Admit).
 """
@@ -18,7 +18,10 @@ _MEMORY_TAINT: Final = "node.kubernetes.io/memory-pressure"
 
 
 def pressure_failure(pod: core.Pod, conditions: Collection[str]) -> tuple[str, str] | None:
-    """Returns the reason and the message with which a node with these conditions rejects a pod, or None."""
+    """Returns the reason and the message with which the node rejects a pod, or None if it admits the pod.
+
+    `conditions` has the types of the node's pressure conditions that are true, such as DiskPressure.
+    """
     if not conditions or is_never_evicted(pod):
         return None
     if set(conditions) == {"MemoryPressure"}:

@@ -1,4 +1,10 @@
-"""The pods on this node, each with its worker."""
+"""The node agent's registry of the pods on its node, each with its worker (the task that runs the pod).
+
+The rest of the agent finds workers here, and sends them messages through `tell`.
+
+A pod that has ended stays on the node until it is deleted. To save memory, older ones are packed: the worker
+is replaced by its serialized state (`packed.py`), and is rebuilt when it is needed again.
+"""
 
 from __future__ import annotations
 
@@ -22,50 +28,56 @@ if TYPE_CHECKING:
     from orchestra_agent.pods.packed import PackedPod
     from orchestra_agent.pods.worker import PodWorker
 
-# Beyond the pods' grace: time for a busy node to kill processes and delete files.
-CLEAR_SECONDS = 8.0
-# So many pods that have ended keep their workers: the newest are likely to be read or deleted soon.
+# How long `stop_all` waits beyond the grace period, so that a busy node can kill processes and delete files.
+CLEANUP_SECONDS = 8.0
+# This many ended pods keep their workers, because the newest are likely to be read or deleted soon.
 ENDED_WORKERS_MAX = 16
+# The most pods that one call packs, so that the event loop is not blocked for long.
 _PACKED_AT_ONCE = 100
 
 
 class PodRegistry:
-    """The workers by pod uid. Bound: the pods that the master binds to this node.
+    """The workers of the node's pods, by pod uid.
 
-    Pods that have ended are packed. Iteration leaves those out, and get() gives one its worker back.
+    `len` counts all pods. Iteration skips packed pods, and `get` unpacks a pod if necessary.
     """
 
     def __init__(self, supervisor: Supervisor) -> None:
         self._supervisor = supervisor
+        # Each pod is either in `_workers` or in `_packed`.
         self._workers: dict[str, PodWorker] = {}
-        self._open: dict[str, PodWorker] = {}
-        # The oldest end first.
+        # The workers whose pods had not ended at the last call of `active_workers`.
+        self._active: dict[str, PodWorker] = {}
+        # The workers whose pods have ended and may be packed, in the order in which that was noticed.
         self._ended: dict[str, PodWorker] = {}
         self._packed: dict[str, PackedPod] = {}
-        # The task of each pod's last worker. A packed one may still be stopping when the next starts.
-        self._names: dict[str, str] = {}
+        # The name of the supervisor's task for each pod's latest worker. An unpacked worker gets a name with
+        # a serial number, because the task of the packed worker may still be stopping.
+        self._task_names: dict[str, str] = {}
         self._serials = itertools.count()
-        self._changed = asyncio.Event()
-        # The uid of a mirror pod in the API -> the uid of its static pod here.
+        # Set when a pod is removed.
+        self._pod_removed = asyncio.Event()
+        # The uid of each static pod, by the uid of its mirror pod in the API.
         self._mirrors: dict[str, str] = {}
 
     def __len__(self) -> int:
-        return len(self._names)
+        return len(self._task_names)
 
     def __iter__(self) -> Iterator[PodWorker]:
         return iter(tuple(self._workers.values()))
 
-    def open(self) -> list[PodWorker]:
-        """The pods that have not ended. Packs the oldest of the others."""
-        for uid in [uid for uid, each in self._open.items() if each.state.stage is Stage.CLOSED]:
-            self._ended[uid] = self._open.pop(uid)
+    def active_workers(self) -> list[PodWorker]:
+        """Returns the workers of the pods that have not ended. It also packs the oldest ended pods."""
+        for uid in [uid for uid, each in self._active.items() if each.state.stage is Stage.CLOSED]:
+            self._ended[uid] = self._active.pop(uid)
         self._pack_oldest()
-        return list(self._open.values())
+        return list(self._active.values())
 
     def _pack_oldest(self) -> None:
         surplus = min(len(self._ended) - ENDED_WORKERS_MAX, _PACKED_AT_ONCE)
         for uid, worker in list(itertools.islice(self._ended.items(), max(0, surplus))):
             if worker.state.deleted or is_static(worker.pod):
+                # These pods are never packed.
                 del self._ended[uid]
             elif worker.is_idle:
                 from orchestra_agent.pods.packed import PackedPod
@@ -73,96 +85,101 @@ class PodRegistry:
                 self._packed[uid] = PackedPod(worker)
                 del self._ended[uid], self._workers[uid]
                 worker.mailbox.close()
-                self._supervisor.forget(self._names[uid])
+                self._supervisor.forget(self._task_names[uid])
 
     def is_packed(self, uid: str) -> bool:
-        """Whether the pod is here without a worker."""
+        """Whether the pod is on this node, but currently has no worker."""
         return uid in self._packed
 
-    def unpack(self, but: Container[str] = ()) -> None:
-        """Gives all pods their workers back, except those with one of these uids."""
-        for uid in [uid for uid in self._packed if uid not in but]:
+    def unpack(self, except_uids: Container[str] = ()) -> None:
+        """Rebuilds the workers of all packed pods, except for the pods with these uids."""
+        for uid in [uid for uid in self._packed if uid not in except_uids]:
             self.get(uid)
 
     def reports(self) -> list[wire.PodReport]:
-        """The status of every pod here."""
+        """Returns the status of every pod on this node, including packed pods."""
         return [each.pod_report() for each in self] + [each.pod_report() for each in self._packed.values()]
 
     def get(self, uid: str) -> PodWorker | None:
-        """The worker of a pod, None if the pod is not here. uid: the pod's, or its mirror's."""
+        """Returns the worker of a pod, or None if it is not on this node. `uid` may be a mirror pod's."""
         if uid in self._packed:
             return self.add(self._packed.pop(uid).unpack())
         return self._workers.get(self._mirrors.get(uid, uid))
 
-    def add_mirror(self, uid: str, hash_: str) -> PodWorker | None:
-        """Maps a mirror pod to its static pod, which it returns. hash_: the static pod's uid."""
-        worker = self._workers.get(hash_)
+    def add_mirror(self, uid: str, static_uid: str) -> PodWorker | None:
+        """Maps a mirror pod's uid to its static pod. Returns the static pod's worker, if it exists."""
+        worker = self._workers.get(static_uid)
         if worker is not None:
-            self._mirrors = {each: known for each, known in self._mirrors.items() if known != hash_}
-            self._mirrors[uid] = hash_
+            self._mirrors = {
+                mirror: static for mirror, static in self._mirrors.items() if static != static_uid
+            }
+            self._mirrors[uid] = static_uid
         return worker
 
     def remove_mirror(self, uid: str) -> PodWorker | None:
-        """Unmaps a mirror pod. Returns its static pod; None if `uid` is no mirror's."""
+        """Forgets a mirror pod. Returns its static pod's worker, or None if `uid` is not a mirror pod's."""
         return self._workers.get(self._mirrors.pop(uid, ""))
 
     def on_host_network(self) -> list[core.Pod]:
-        """The manifests of the pods that have not ended, and have no network of their own."""
-        return [worker.pod for worker in self.open() if not worker.network.is_own]
+        """Returns the manifests of the pods that have not ended and that share the node's network."""
+        return [worker.pod for worker in self.active_workers() if not worker.network.has_own_namespace]
 
     def pods(self) -> list[core.Pod]:
-        """The manifests of the pods that have not ended."""
-        return [worker.pod for worker in self.open()]
+        """Returns the manifests of the pods that have not ended."""
+        return [worker.pod for worker in self.active_workers()]
 
     def uids(self) -> set[str]:
-        """The uids of all pods here. Thread-safe."""
-        return set(self._names)
+        """Returns the uids of all pods on this node. It may be called from any thread."""
+        return set(self._task_names)
 
     def add(self, worker: PodWorker) -> PodWorker:
         """Adds a pod and starts its worker."""
-        self._workers[worker.uid] = self._open[worker.uid] = worker
-        again = f"/{next(self._serials)}" if worker.uid in self._names else ""
-        name = self._names[worker.uid] = f"pod/{worker.uid}{again}"
+        self._workers[worker.uid] = self._active[worker.uid] = worker
+        suffix = f"/{next(self._serials)}" if worker.uid in self._task_names else ""
+        name = self._task_names[worker.uid] = f"pod/{worker.uid}{suffix}"
         self._supervisor.start(name, worker.run, queue_length=lambda: len(worker.mailbox))
         return worker
 
     def remove(self, uid: str) -> None:
-        """Removes a pod that has finished."""
+        """Removes a deleted pod whose processes and files are gone."""
         self._workers.pop(uid, None)
-        self._open.pop(uid, None)
+        self._active.pop(uid, None)
         self._ended.pop(uid, None)
-        self._supervisor.forget(self._names.pop(uid, ""))
-        self._changed.set()
+        self._supervisor.forget(self._task_names.pop(uid, ""))
+        self._pod_removed.set()
 
     async def tell(self, worker: PodWorker, message: Message) -> None:
-        """Sends a message to a worker. Does nothing if its pod has finished."""
+        """Sends a message to a worker. Does nothing if its pod has been removed."""
         if worker.mailbox.closed and not worker.state.deleted:
-            # It was packed while the caller waited for something.
+            # The pod was packed since the caller got this worker, so the message needs a new worker.
             worker = self.get(worker.uid) or worker
         with contextlib.suppress(MailboxClosed):
             await worker.tell(message)
 
     async def tell_by_uid(self, uid: str, message: Message) -> None:
-        """Sends a message to the worker of the pod with this uid. Does nothing if the pod has finished."""
+        """Sends a message to the worker of the pod with this uid. Does nothing if the pod is gone."""
         worker = self.get(uid)
         if worker is not None:
             await self.tell(worker, message)
 
     async def wait_until_gone(self, matches: Callable[[PodWorker], bool], seconds: float) -> bool:
-        """Waits until no pod matches. False after `seconds` with some left."""
+        """Waits until all matching pods are removed. Returns False if some are left after `seconds`."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 while any(map(matches, self)):
-                    self._changed.clear()
-                    await self._changed.wait()
+                    self._pod_removed.clear()
+                    await self._pod_removed.wait()
         return not any(map(matches, self))
 
     async def stop_all(
         self, grace_s: float, matches: Callable[[PodWorker], bool] = lambda worker: True
     ) -> None:
-        """Stops matching pods. Bound: `grace_s` + CLEAR_SECONDS; some may be left then."""
+        """Stops and removes the matching pods, without waiting until their Services stop routing to them.
+
+        It returns after at most `grace_s` + CLEANUP_SECONDS, even if some pods are left.
+        """
         self.unpack()
         for worker in filter(matches, self):
             grace_ns = min(worker.state.plan.grace_ns, int(grace_s * NS_PER_SECOND))
-            await self.tell(worker, events.Delete(grace_ns, undrained=True))
-        await self.wait_until_gone(matches, grace_s + CLEAR_SECONDS)
+            await self.tell(worker, events.PodDeleted(grace_ns, skip_drain=True))
+        await self.wait_until_gone(matches, grace_s + CLEANUP_SECONDS)

@@ -1,4 +1,9 @@
-"""Builds one pod's status, and decides when to report it."""
+"""Builds one pod's status, and decides when to report it to the master (the control plane).
+
+Each pod's worker (`worker.py`) has one `StatusReporter`. Changes are reported at once, except that the
+Pending status of a starting pod is held back briefly. Most pods are running by then, which saves the master a
+write.
+"""
 
 import asyncio
 
@@ -8,30 +13,34 @@ from orchestra.pb import core
 from orchestra_agent.pod_model.lifecycle.states import PodState
 from orchestra_agent.pod_model.lifecycle.status import StatusFacts, is_preparing, status_of
 from orchestra_agent.pods.context import WorkerContext
-from orchestra_agent.pods.sandboxes.network_attachment import Attachment
+from orchestra_agent.pods.sandboxes.network_attachment import NetworkAttachment
 
-# The report of a starting pod waits this long. Most pods run by then, which saves the master a write.
-_PENDING_REPORT_S = 0.15
-# Where many pods start at once it waits longer: by this time for each of the others, up to the maximum.
-_FOR_EACH_OTHER_S = 0.03
-_FOR_OTHERS_MAX_S = 3.0
+# How long the status of a starting pod is held back.
+_PENDING_DELAY_S = 0.15
+# When many pods start at once, the delay grows by this time for each other pod, up to the maximum.
+_DELAY_PER_OTHER_POD_S = 0.03
+_EXTRA_DELAY_MAX_S = 3.0
 
 
 class StatusReporter:
-    """Reports the status of one pod to the masters."""
+    """Reports the status of one pod to the master."""
 
-    def __init__(self, pod: core.Pod, state: PodState, network: Attachment, context: WorkerContext) -> None:
+    def __init__(
+        self, pod: core.Pod, state: PodState, network: NetworkAttachment, context: WorkerContext
+    ) -> None:
         # The pod's newest manifest.
         self.pod = pod
         self._state = state
         self._network = network
         self._context = context
+        # The status that was built last.
         self._status = core.PodStatus()
         self._status.CopyFrom(pod.status)
-        self._pending: asyncio.TimerHandle | None = None
+        # The timer of a report that is being held back.
+        self._timer: asyncio.TimerHandle | None = None
 
     def build(self, *, finished: bool = False) -> wire.PodReport:
-        """The report with the current status."""
+        """Builds a report with the current status. `finished` means that a deleted pod is completely gone."""
         facts = StatusFacts(self._context.node.address, self._network.ports)
         meta = self.pod.metadata
         self._status = status_of(self._state, self.pod, facts, self._status, self._context.clock.wall_ns())
@@ -41,27 +50,28 @@ class StatusReporter:
             uid=meta.uid,
             status=self._status,
             finished=finished,
+            # The master needs a static pod's manifest in order to create its mirror pod.
             manifest=self.pod if is_static(self.pod) else None,
         )
 
     def send(self) -> None:
-        """Reports at once, or soon while the pod is starting."""
+        """Reports the status at once, or after a short delay if the pod is still starting."""
         if not is_preparing(self._state):
             self._send_now()
-        elif self._pending is None:
-            self._context.unreported.add(self.pod.metadata.uid)
-            self._pending = asyncio.get_running_loop().call_later(_PENDING_REPORT_S, self._wait_for_others)
+        elif self._timer is None:
+            self._context.delayed_reports.add(self.pod.metadata.uid)
+            self._timer = asyncio.get_running_loop().call_later(_PENDING_DELAY_S, self._extend_delay)
 
-    def _wait_for_others(self) -> None:
-        seconds = min((len(self._context.unreported) - 1) * _FOR_EACH_OTHER_S, _FOR_OTHERS_MAX_S)
-        self._pending = asyncio.get_running_loop().call_later(seconds, self._send_now)
+    def _extend_delay(self) -> None:
+        seconds = min((len(self._context.delayed_reports) - 1) * _DELAY_PER_OTHER_POD_S, _EXTRA_DELAY_MAX_S)
+        self._timer = asyncio.get_running_loop().call_later(seconds, self._send_now)
 
     def cancel(self) -> None:
-        """Drops a report that waits."""
-        if self._pending is not None:
-            self._pending.cancel()
-            self._pending = None
-            self._context.unreported.discard(self.pod.metadata.uid)
+        """Cancels a report that is being held back."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+            self._context.delayed_reports.discard(self.pod.metadata.uid)
 
     def _send_now(self) -> None:
         self.cancel()

@@ -1,36 +1,50 @@
-"""Explains to users why a command could not be started in a container."""
+"""Builds the message that tells a user why a command could not be started in a container.
 
+It is used for a container's own command, for probes and hooks, and for `kubectl exec`.
+"""
+
+import errno
 import json
 import os
 from collections.abc import Sequence
 
 from orchestra_agent.runtime.contract import RuntimeFailure
 
-_ENOENT = 2
+# The errno module has this constant only on Linux.
+_ELIBACC = 79
+# The text that follows the program's name, for each error of execve(2).
 _REASONS = {
-    1: " is not permitted",
-    8: ": not a program this machine can run (wrong architecture, or no #! line)",
-    13: " is not executable",
-    79: " exists, but its interpreter does not: check its #! line (Windows line ends?) and its architecture",
+    errno.EPERM: " is not permitted",
+    errno.ENOEXEC: ": not a program this machine can run (wrong architecture, or no #! line)",
+    errno.EACCES: " is not executable",
+    # The container runtime reports ELIBACC in place of ENOENT if the program's file exists.
+    _ELIBACC: (
+        " exists, but its interpreter does not: check its #! line (Windows line ends?) and its architecture"
+    ),
 }
 
 
 def explain_start_error(error: RuntimeFailure, command: Sequence[str], *, in_image: bool = False) -> str:
-    """The message for a failed start. command: with its arguments."""
-    if error.stage == "working directory" and error.errno == _ENOENT:
-        # Only without namespaces: with them the directory is made in the container's own layer.
+    """Returns the message for a failed start.
+
+    `command` is the program with its arguments. `in_image` tells whether the container's root file system is
+    its image, rather than the node's own files. `error.stage` names the step of the start that has failed.
+    """
+    if error.stage == "working directory" and error.errno == errno.ENOENT:
+        # This happens only on a node whose containers have no Linux namespaces. With namespaces, a missing
+        # working directory is created in the container's writable layer.
         return f"{error.stage}: {error} (create it on the node, or use a volume)"
     if error.stage != "exec":
         return f"{error.stage}: {error}" if error.stage else str(error)
     program = next(iter(command), "")
-    if error.errno == _ENOENT:
+    if error.errno == errno.ENOENT:
         where = "no such file" if "/" in program else "executable file not found in $PATH"
         return f'exec: "{program}": {where}{_hint(program, in_image)}'
     return f'exec: "{program}"' + _REASONS.get(error.errno, f": {error}")
 
 
 def _hint(program: str, in_image: bool) -> str:
-    """A hint for common mistakes."""
+    """Returns a hint at the likely reason why a program was not found, or ""."""
     words = program.split()
     if len(words) > 1:
         return f" (no shell splits it: write {json.dumps(words)})"

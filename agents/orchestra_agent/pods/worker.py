@@ -1,6 +1,15 @@
-"""One pod's worker: an actor that carries out the instructions of the pod's state machine.
+"""The worker of one pod: an actor in the node agent that does all I/O for the pod.
 
-The outcomes go back to the machine as events, through the worker's mailbox.
+The pod's state machine (`pod_model/lifecycle/machine.py`) makes the decisions. The worker feeds it events and
+carries out the instructions that it returns, mostly in background tasks. Their outcomes come back as events,
+through the worker's mailbox (`tell` adds a message, and `receive` handles it). `registry.py` starts the
+workers.
+
+- A run is one start of a container. The first is number 1, and each restart is the next.
+- A checkpoint is the pod's serialized state. The container runtime keeps it, so that a restarted agent can
+  take over the running pod.
+- A pod's stages are described in `states.Stage`. OPENING and CLOSED refer to its sandbox.
+- The master is the control plane.
 """
 
 import asyncio
@@ -10,6 +19,7 @@ from typing import Any, assert_never
 
 from orchestra.aio.actor import Actor
 from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.pods.fencing import needs_lease
 from orchestra.objects.pods.readiness import is_marked_node_lost, is_ready, readiness_gate_statuses
 from orchestra.objects.pods.references import config_references
@@ -18,20 +28,20 @@ from orchestra.pb import core
 from orchestra_agent.node import user_ids
 from orchestra_agent.pod_model.lifecycle import checkpoint, events, instructions, resize
 from orchestra_agent.pod_model.lifecycle.machine import PodMachine
-from orchestra_agent.pod_model.lifecycle.plans import NS, ephemeral_plan, plan_of
+from orchestra_agent.pod_model.lifecycle.plans import ephemeral_plan, plan_of
 from orchestra_agent.pod_model.lifecycle.states import Phase, Stage
-from orchestra_agent.pod_model.spec.admission import refusal
-from orchestra_agent.pod_model.spec.configs import Key
+from orchestra_agent.pod_model.spec.admission import unsupported_pod_failure
+from orchestra_agent.pod_model.spec.configs import ConfigKey
 from orchestra_agent.pod_model.spec.environment import HostPort
 from orchestra_agent.pods.checkpoint_writer import CheckpointWriter
 from orchestra_agent.pods.containers.pod_images import PodImages
-from orchestra_agent.pods.containers.resizing import Resizing
-from orchestra_agent.pods.containers.runner import Runs
+from orchestra_agent.pods.containers.resizing import PodResizer
+from orchestra_agent.pods.containers.runner import ContainerRunner
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.messages import AddressChanged, Message, PodChanged
 from orchestra_agent.pods.pressure_admission import pressure_failure
 from orchestra_agent.pods.reporting import StatusReporter
-from orchestra_agent.pods.sandboxes.network_attachment import Attachment
+from orchestra_agent.pods.sandboxes.network_attachment import NetworkAttachment
 from orchestra_agent.pods.sandboxes.sandbox import PodSandbox
 from orchestra_agent.pods.timers import Timers
 from orchestra_agent.runtime.contract import RuntimeFailure, RuntimeLost
@@ -43,15 +53,14 @@ from orchestra_agent.volumes.tokens.pod_tokens import PodTokens
 log = get_logger("agent.pod")
 
 _MAILBOX_BOUND = 1024
-# A resize in progress may be waiting for one of these.
-_RUN_CHANGES = (events.Started, events.StartFailed, events.Exited)
+# The events after which a resize in progress may be able to continue.
+_RESIZE_TRIGGERS = (events.Started, events.StartFailed, events.Exited)
 
 
 class PodWorker(Actor[Message]):
-    """One pod on this node. Give `run` to a supervisor.
+    """Runs one pod on this node. The actor starts when a supervisor calls its `run` method.
 
-    machine, ports: of a pod that ran before; None for a new one.
-    state: written by the state machine, read by the rest of the agent.
+    `machine` and `ports` are the restored state of a pod that has run before, and None for a new pod.
     """
 
     def __init__(
@@ -67,9 +76,11 @@ class PodWorker(Actor[Message]):
         self._pod = pod
         self._context = context
         self._machine = machine or PodMachine(plan_of(pod, context.backoff))
+        # Written by the state machine, and read by the rest of the agent.
         self.state = self._machine.state
-        self._resumes = machine is not None and machine.state.stage is not Stage.OPENING
-        self.network = network = Attachment(pod, self.state, context, ports or {})
+        # Whether the pod's sandbox was opened before this worker was created, so that it skips admission.
+        self._is_resumed = machine is not None and machine.state.stage is not Stage.OPENING
+        self.network = network = NetworkAttachment(pod, self.state, context, ports or {})
         self._directory = PodDirectory.of(context.settings.data_dir, pod)
         root = context.runtime.spawner_root
         self._tokens = tokens = PodTokens(
@@ -79,7 +90,7 @@ class PodWorker(Actor[Message]):
             root,
             self._sources_changed,
             partial(context.record, pod, "Warning", "TokenMissing"),
-            network.masters,
+            network.api_addresses_for_pod,
         )
         self._volumes = PodVolumes(
             pod,
@@ -91,19 +102,22 @@ class PodWorker(Actor[Message]):
             VolumeAccess(context.volumes, context.mount_namespace, partial(context.record, pod, "Normal")),
         )
         self._unsubscribe: Callable[[], None] = lambda: None
-        self._images = PodImages(self.uid, self.state, context, self._fire)
+        self._images = PodImages(self.uid, self.state, context, self._send_soon)
         self._tasks: set[asyncio.Task[None]] = set()
-        self._timers = Timers(self._fire)
-        self.resizing = Resizing(self.state, pod, context, self.tell, self._spawn, self._resized)
-        self._volumes.pod = allocated = self.resizing.allocated()
-        self._runs = Runs(
-            allocated, context, self._directory, self.tell, tokens, network, self._images, self.resizing
+        self._timers = Timers(self._send_soon)
+        self.resizer = PodResizer(self.state, pod, context, self.tell, self._spawn, self._on_resized)
+        self._volumes.pod = allocated = self.resizer.allocated()
+        self._runner = ContainerRunner(
+            allocated, context, self._directory, self.tell, tokens, network, self._images, self.resizer
         )
         self._status = StatusReporter(pod, self.state, network, context)
-        # Runs that were starting when a ConfigMap or the manifest changed: container -> run.
-        self._overtaken: dict[str, int] = {}
+        # The run of each container that was starting when its configuration changed. If that start fails, it
+        # may have used the old configuration, and is retried at once.
+        self._stale_starts: dict[str, int] = {}
+        # Whether `started` has run before. It runs again if the supervisor restarts the actor after an error.
         self._started = False
         self._opening: asyncio.Task[None] | None = None
+        # Whether the pod was deleted and is being removed. It then gets no more checkpoints or statuses.
         self._finished = False
         self._checkpoints = CheckpointWriter(context.runtime, pod.metadata.uid)
         self._sandbox = PodSandbox(
@@ -111,7 +125,7 @@ class PodWorker(Actor[Message]):
             context,
             self._directory,
             self._volumes,
-            self.resizing.allocated,
+            self.resizer.allocated,
             self.tell,
             self._volume_failed,
             leased=machine is not None and machine.state.stage is not Stage.OPENING and needs_lease(pod),
@@ -121,7 +135,7 @@ class PodWorker(Actor[Message]):
 
     @property
     def title(self) -> str:
-        """namespace/name, for logs."""
+        """The pod's `namespace/name`, for messages."""
         return f"{self._pod.metadata.namespace}/{self._pod.metadata.name}"
 
     @property
@@ -131,27 +145,27 @@ class PodWorker(Actor[Message]):
 
     @property
     def leased(self) -> bool:
-        """Whether the pod runs and has to stop when the node's lease expires."""
+        """Whether the pod must never run twice, and so must stop when the node's lease expires."""
         return self._sandbox.leased
 
     @property
     def directory(self) -> PodDirectory:
-        """The pod's files."""
+        """The directory on the node that holds the pod's files."""
         return self._directory
 
     @property
-    def runs(self) -> Runs:
-        """Runs the containers."""
-        return self._runs
+    def runner(self) -> ContainerRunner:
+        """The object that starts the pod's containers, and runs their hooks and probes."""
+        return self._runner
 
     @property
     def context(self) -> WorkerContext:
-        """What the agent provides to all workers."""
+        """The dependencies that the agent shares with all workers."""
         return self._context
 
     @property
     def is_idle(self) -> bool:
-        """Whether the worker has started, and has neither messages nor work under way."""
+        """Whether the worker has started, and has neither queued messages nor background tasks."""
         return self._started and not self._tasks and not len(self.mailbox)
 
     def pod_report(self) -> wire.PodReport:
@@ -161,75 +175,82 @@ class PodWorker(Actor[Message]):
     # -- actor ---------------------------------------------------------------------------------------
 
     async def started(self) -> None:
-        if not self._started and not self._resumes:
-            await self.network.choose()
+        if not self._started and not self._is_resumed:
+            await self.network.choose_network()
         now = self._now()
         if self.state.stage is not Stage.CLOSED:
             self._unsubscribe = self._context.configs.subscribe(self._config_changed)
             self._tokens.start()
-        if self._started or self._resumes:
-            self._resumes = False
+        if self._started or self._is_resumed:
+            self._is_resumed = False
             self._started = True
             if self.state.stage is not Stage.OPENING:
                 self._volumes.resume(is_open=self.state.stage is not Stage.CLOSED)
             self.network.reclaim()
             self._carry_out(self._machine.resume(now))
-            if self.resizing.has_work:
-                self._spawn(self.resizing.sync())
+            if self.resizer.has_work:
+                self._spawn(self.resizer.sync())
             return
         self._started = True
-        failed = await self._admit()
-        self._carry_out(self._machine.begin(now) if failed is None else self._machine.step(failed, now))
+        rejection = await self._admit()
+        if rejection is None:
+            self._carry_out(self._machine.begin(now))
+        else:
+            self._carry_out(self._machine.step(rejection, now))
 
     async def _admit(self) -> events.PodFailed | None:
-        """Reserves addresses and ports. Returns the failure of a pod that cannot run here."""
+        """Admits the pod, and reserves its addresses and ports. Returns the event of a rejection, or None."""
         runtime = self._context.runtime
-        own_network = self.network.can_be_own
-        rejected = refusal(
+        own_network = self.network.can_have_own_namespace
+        failure = unsupported_pod_failure(
             self._pod,
             runtime.isolation,
             user_ids.machine_user(),
             own_network=own_network,
-            lacks=runtime.unsupported,
-            ids=user_ids.own.count,
+            unsupported=runtime.unsupported,
+            id_count=user_ids.own.count,
         )
-        rejected = rejected or pressure_failure(self._pod, self._context.pressures())
-        rejected = rejected or resize.admission_failure(self._pod, self._context.resources_for(self.uid))
-        if rejected is not None:
-            return events.PodFailed(*rejected)
+        failure = failure or pressure_failure(self._pod, self._context.pressure_conditions())
+        failure = failure or resize.admission_failure(self._pod, self._context.resources_for(self.uid))
+        if failure is not None:
+            return events.PodFailed(*failure)
         return await self.network.reserve()
 
     def drained(self) -> None:
-        """No node sends new connections to the pod: it may stop once it has taken up the last ones."""
-        waiting = self._spawn(self.network.wait_for_answers())
-        waiting.add_done_callback(lambda _: self._fire(events.TimerFired(events.Timer.DRAIN)))
+        """Handles the master's confirmation that no node routes new connections to the deleted pod any more.
+
+        The pod stops as soon as it has begun to answer the connections that it already has.
+        """
+        waiting = self._spawn(self.network.wait_for_open_connections())
+        waiting.add_done_callback(lambda _: self._send_soon(events.TimerFired(events.Timer.DRAIN)))
 
     async def receive(self, message: Message) -> None:
         if isinstance(message, PodChanged):
             self._update(message.pod)
-            self._images.follow(self._pod)
+            self._images.update(self._pod)
             self._save_checkpoint()
             return
         if isinstance(message, AddressChanged):
-            self._runs.address_changed()
+            self._runner.address_changed()
             self._report()
             return
         if isinstance(message, events.Exited):
-            self._checkpoints.add_exit(self._runs.name(message.container, message.run))
-            self._spawn(self._runs.delete_layer(message))
-            message = self._runs.with_message(message)
-        elif isinstance(message, events.Delete):
-            self.network.ending()
+            self._checkpoints.add_exit(self._runner.name(message.container, message.run))
+            self._spawn(self._runner.delete_layer(message))
+            message = self._runner.with_termination_message(message)
+        elif isinstance(message, events.PodDeleted):
+            self.network.mark_terminating()
         self._carry_out(self._machine.step(message, self._now()))
-        self._images.follow(self._pod)
-        if isinstance(message, _RUN_CHANGES) and resize.is_in_progress(self.state):
-            self._spawn(self.resizing.sync())
+        self._images.update(self._pod)
+        if isinstance(message, _RESIZE_TRIGGERS) and resize.is_in_progress(self.state):
+            self._spawn(self.resizer.sync())
         if (
             isinstance(message, events.StartFailed)
-            and self._overtaken.pop(message.container, 0) == message.run
+            and self._stale_starts.pop(message.container, 0) == message.run
         ):
-            # The change may have removed the cause. The retry has the number of the run before.
-            self._fire(events.TimerFired(events.Timer.BACKOFF, message.container, message.run - 1))
+            # The change may have removed the cause of the failure, so skip the back-off. A start in which
+            # nothing ran does not count as a run, so the state machine is back at the previous number.
+            self._send_soon(events.TimerFired(events.Timer.BACKOFF, message.container, message.run - 1))
 
     async def stopped(self) -> None:
         self._stop_background_work()
@@ -238,24 +259,29 @@ class PodWorker(Actor[Message]):
         self._sandbox.stop_waiting()
         self._unsubscribe()
         self._timers.clear()
-        self.resizing.close()
+        self.resizer.close()
         self._status.cancel()
-        self._runs.stop_all_probes()
+        self._runner.stop_all_probes()
 
     def _now(self) -> events.Moment:
         clock = self._context.clock
         return events.Moment(clock.wall_ns(), clock.monotonic_ns())
 
     def _update(self, pod: core.Pod) -> None:
+        """Applies a new version of the manifest, which may delete the pod, resize it, or add containers."""
         old, self._pod = self._pod, pod
-        self.resizing.pod = self._sandbox.pod = self._status.pod = pod
-        self._runs.pod = self._volumes.pod = self.resizing.allocated()
-        if self.resizing.has_work:
-            self._spawn(self.resizing.sync())
+        self.resizer.pod = self._sandbox.pod = self._status.pod = pod
+        self._runner.pod = self._volumes.pod = self.resizer.allocated()
+        if self.resizer.has_work:
+            self._spawn(self.resizer.sync())
         if pod.metadata.HasField("deletionTimestamp"):
             grace_s = pod.metadata.deletionGracePeriodSeconds
-            undrained = not self._context.reporter.connected
-            event = events.Delete(grace_s * NS, undrained, is_ready(pod), self._context.drain_delay_ns)
+            event = events.PodDeleted(
+                grace_s * NS_PER_SECOND,
+                skip_drain=not self._context.reporter.connected,
+                is_ready_in_api=is_ready(pod),
+                extra_drain_ns=self._context.drain_delay_ns,
+            )
             self._carry_out(self._machine.step(event, self._now()))
             return
         if (pod.metadata.labels, pod.metadata.annotations, pod.spec) != (
@@ -269,22 +295,26 @@ class PodWorker(Actor[Message]):
             self._carry_out(self._machine.step(events.ContainersAdded(new), self._now()))
         deadline_s = pod.spec.activeDeadlineSeconds
         if deadline_s != old.spec.activeDeadlineSeconds:
-            self._carry_out(self._machine.step(events.DeadlineChanged(deadline_s * NS), self._now()))
-        changed = pod.metadata.generation != old.metadata.generation or readiness_gate_statuses(
-            pod
-        ) != readiness_gate_statuses(old)
-        if changed or is_marked_node_lost(pod):
+            self._carry_out(
+                self._machine.step(events.DeadlineChanged(deadline_s * NS_PER_SECOND), self._now())
+            )
+        if (
+            pod.metadata.generation != old.metadata.generation
+            or readiness_gate_statuses(pod) != readiness_gate_statuses(old)
+            # The master has marked the pod as not ready while it could not reach this node.
+            or is_marked_node_lost(pod)
+        ):
             self._report()
 
-    def _resized(self) -> None:
-        """Shows the allocated resources to new containers, downward API volumes and the master."""
-        self._runs.pod = self._volumes.pod = self.resizing.allocated()
+    def _on_resized(self) -> None:
+        """Passes the newly allocated resources to future containers, downward API volumes and the master."""
+        self._runner.pod = self._volumes.pod = self.resizer.allocated()
         self._spawn(self._volumes.refresh())
         self._save_checkpoint()
         self._report()
 
-    def _config_changed(self, key: Key | None) -> None:
-        """A ConfigMap or Secret has changed. key: None when the initial list is complete."""
+    def _config_changed(self, key: ConfigKey | None) -> None:
+        """Handles a change of any ConfigMap or Secret. `key` is None when their initial list is complete."""
         if key is not None:
             kind, namespace, name = key
             if namespace != self._pod.metadata.namespace or (kind, name) not in config_references(self._pod):
@@ -292,17 +322,17 @@ class PodWorker(Actor[Message]):
         self._sources_changed()
 
     def _sources_changed(self) -> None:
-        """Updates volumes, and retries containers that failed because of their configuration."""
+        """Refreshes volumes and retries blocked starts, after the manifest or a volume source changes."""
         self._spawn(self._volumes.refresh())
-        self.retry_refused()
+        self.retry_blocked_starts()
 
-    def retry_refused(self) -> None:
-        """Ends the back-off of containers that lacked their configuration or their image."""
-        for c in self.state.containers:
-            if c.phase is Phase.STARTING:
-                self._overtaken[c.plan.name] = c.run
-            elif c.config_refused and c.phase is Phase.BACKOFF:
-                self._fire(events.TimerFired(events.Timer.BACKOFF, c.plan.name, c.run))
+    def retry_blocked_starts(self) -> None:
+        """Ends the back-off of containers that could not start for lack of their configuration or image."""
+        for container in self.state.containers:
+            if container.phase is Phase.STARTING:
+                self._stale_starts[container.plan.name] = container.run
+            elif container.start_blocked and container.phase is Phase.BACKOFF:
+                self._send_soon(events.TimerFired(events.Timer.BACKOFF, container.plan.name, container.run))
 
     # -- instructions --------------------------------------------------------------------------------
 
@@ -311,70 +341,73 @@ class PodWorker(Actor[Message]):
         if not self._finished:
             self._checkpoints.save(checkpoint.dump(self.state, self._pod, self.network.ports))
 
-    def _carry_out(self, todo: Sequence[instructions.Instruction]) -> None:
-        # First, so that running containers are never newer than the checkpoint.
+    def _carry_out(self, pending: Sequence[instructions.Instruction]) -> None:
+        # The checkpoint is saved first, so that it has every container that the runtime may be running.
         self._save_checkpoint()
-        for instruction in todo:
-            self._do(instruction)
+        for instruction in pending:
+            self._carry_out_one(instruction)
 
-    def _do(self, instruction: instructions.Instruction) -> None:
+    def _carry_out_one(self, instruction: instructions.Instruction) -> None:
         match instruction:
-            case instructions.Report():
+            case instructions.ReportStatus():
                 self._report()
-            case instructions.Start():
-                self._spawn(self._runs.start(instruction))
+            case instructions.StartContainer():
+                self._spawn(self._runner.start(instruction))
             case instructions.OpenSandbox():
                 self._opening = self._spawn(self._sandbox.open(self.network))
             case instructions.CloseSandbox():
                 self._stop_background_work()
                 self._spawn(self._close())
-            case instructions.Signal():
-                name = self._runs.name(instruction.container, instruction.run)
+            case instructions.SignalContainer():
+                name = self._runner.name(instruction.container, instruction.run)
                 self._spawn(self._ignore_failure(self._context.runtime.signal(name, instruction.number)))
-            case instructions.Kill():
-                name = self._runs.name(instruction.container, instruction.run)
+            case instructions.KillContainer():
+                name = self._runner.name(instruction.container, instruction.run)
                 self._spawn(self._ignore_failure(self._context.runtime.kill(name)))
             case instructions.RunHook():
-                self._spawn(self._runs.run_hook(instruction))
+                self._spawn(self._runner.run_hook(instruction))
             case instructions.StartProbes():
-                self._runs.start_probes(instruction)
+                self._runner.start_probes(instruction)
             case instructions.StopProbes():
-                self._runs.stop_probes(instruction.container)
+                self._runner.stop_probes(instruction.container)
             case instructions.SetTimer():
                 self._timers.set(instruction)
             case instructions.AwaitDrain():
                 pass
             case instructions.RecordEvent():
                 self._context.reporter.record(self._pod, instruction)
-            case instructions.Finished():
+            case instructions.RemovePod():
                 self._spawn(self._finish())
             case _ as never:
                 assert_never(never)
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        task = asyncio.get_running_loop().create_task(self._guard(work))
+        task = asyncio.get_running_loop().create_task(self._log_errors(work))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task
 
-    async def _guard(self, work: Coroutine[Any, Any, None]) -> None:
+    async def _log_errors(self, work: Coroutine[Any, Any, None]) -> None:
         try:
             await work
         except RuntimeLost:
-            # The agent restarts, because its exits() ends with the same error.
+            # The agent is about to restart, because its stream of container exits fails with the same error.
+            # The spawner is the runtime's process.
             log.error("lost the spawner", pod=self.title)
         except Exception as error:  # noqa: BLE001 - logs bugs instead of losing them
             log.error("a step of a pod failed", error, pod=self.title)
 
-    def _fire(self, fired: events.Event) -> None:
+    def _send_soon(self, event: events.Event) -> None:
+        """Sends an event to this worker without waiting. Does nothing if the worker has stopped."""
         if not self.mailbox.closed:
-            self._spawn(self.tell(fired))
+            self._spawn(self.tell(event))
 
     def _volume_failed(self, why: str) -> None:
         if not self.mailbox.closed:
-            self._spawn(self.tell(events.SandboxFailed(why, waits=True)))
+            self._spawn(self.tell(events.SandboxFailed(why, waits_for_volume=True)))
 
     async def _close(self) -> None:
+        """Removes the sandbox, and releases the pod's volumes, tokens, addresses and images."""
         await self._volumes.close()
         if self._opening is not None:
             await asyncio.wait([self._opening])
@@ -386,7 +419,7 @@ class PodWorker(Actor[Message]):
         await self.tell(events.SandboxClosed())
 
     async def _ignore_failure(self, work: Coroutine[Any, Any, None]) -> None:
-        """Awaits the sending of a signal, and only logs a failure: the container may have ended."""
+        """Awaits a request to the runtime, and only logs a failure, because its target may be gone."""
         try:
             await work
         except RuntimeLost:
@@ -395,6 +428,7 @@ class PodWorker(Actor[Message]):
             log.debug("signal not delivered", pod=self.title, why=error)
 
     async def _finish(self) -> None:
+        """Removes a deleted pod's files and checkpoint, sends its last status, and ends the worker."""
         self._finished = True
         self._tokens.remove()
         await asyncio.to_thread(self._directory.remove)

@@ -1,7 +1,8 @@
-"""Creates pod workers. The code that runs pods is imported here, when the node gets its first pod.
+"""Creates pod workers, and imports the code that runs pods only when the node gets its first pod.
 
-That code is a tenth of an agent's start. A module that every agent loads must therefore import
-`pods.worker` only for type checking. tests/integration/test_startup.py verifies that.
+A worker is the task of the node agent that runs one pod. Importing its code would take a tenth of the agent's
+start-up time. A module that every agent loads must therefore import `pods.worker` only for type checking.
+tests/integration/test_startup.py verifies that.
 """
 
 from typing import TYPE_CHECKING
@@ -21,7 +22,10 @@ def new_worker(
     machine: "PodMachine | None",
     ports: dict[str, list[HostPort]] | None = None,
 ) -> "PodWorker":
-    """Returns a worker that is not started yet. See PodWorker for the arguments."""
+    """Returns a worker that is not started yet.
+
+    `machine` and `ports` are the restored state of a pod that has run before, and None for a new pod.
+    """
     from orchestra_agent.pods.worker import PodWorker
 
     return PodWorker(pod, context, machine=machine, ports=ports)

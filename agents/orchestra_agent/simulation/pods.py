@@ -21,7 +21,7 @@ from orchestra_agent.pod_model.lifecycle import events, instructions
 from orchestra_agent.pod_model.lifecycle.machine import PodMachine
 from orchestra_agent.pod_model.lifecycle.plans import BackoffPlan, plan_of
 from orchestra_agent.pod_model.lifecycle.status import StatusFacts, container_id, status_of
-from orchestra_agent.pod_model.spec.container_ports import own_ports
+from orchestra_agent.pod_model.spec.container_ports import listening_ports
 from orchestra_agent.pods.event_correlator import EventCorrelator
 from orchestra_agent.server.autoscaling.simulated import Running
 
@@ -164,10 +164,10 @@ def _build_prototype(spec: bytes, generation: int) -> _Prototype:
     pending: list[instructions.Instruction] = machine.step(events.SandboxOpened(), now)
     while pending:
         match pending.pop(0):
-            case instructions.Start() as start:
+            case instructions.StartContainer() as start:
                 pending += machine.step(events.Started(start.container, start.run, now_ns), now)
                 state = machine.state.container(start.container)
-                if state is not None and state.plan.init_only:
+                if state is not None and state.plan.is_regular_init:
                     pending += machine.step(events.Exited(start.container, start.run, 0, 0, now_ns), now)
             case instructions.StartProbes() as probes:
                 state = machine.state.container(probes.container)
@@ -188,5 +188,5 @@ def _build_prototype(spec: bytes, generation: int) -> _Prototype:
                 recorded.append(correlator.event(pod, event))
             case _:
                 pass
-    facts = StatusFacts("", own_ports(pod, ""))
+    facts = StatusFacts("", listening_ports(pod, ""))
     return _Prototype(status_of(machine.state, pod, facts, pod.status, now_ns), recorded)

@@ -11,7 +11,7 @@ from orchestra.aio.backoff import Backoff
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.references import volume_and_env_references
 from orchestra.pb import core
-from orchestra_agent.pod_model.spec.configs import Configs, NotKnownYet
+from orchestra_agent.pod_model.spec.configs import ConfigCache, NotKnownYet
 from orchestra_agent.pod_model.spec.environment import NodeFacts
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.failures import VolumeFailure, in_words
@@ -67,7 +67,7 @@ class PodVolumes:
         pod: core.Pod,
         directory: PodDirectory,
         node: NodeFacts,
-        configs: Configs,
+        configs: ConfigCache,
         spawner_root: str = "",
         tokens: Tokens = no_tokens,
         access: VolumeAccess | None = None,

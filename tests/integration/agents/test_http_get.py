@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from orchestra_agent.pods.probing.http_get import HttpFailure, Url, get
+from orchestra_agent.pods.probing.http_get import HttpFailure, ProbeUrl, get
 
 Serve = Callable[[bytes, asyncio.StreamWriter], Awaitable[None]]
 
@@ -19,7 +19,7 @@ Serve = Callable[[bytes, asyncio.StreamWriter], Awaitable[None]]
 @asynccontextmanager
 async def serving(
     answer: bytes | Serve, tls: ssl.SSLContext | None = None
-) -> AsyncIterator[tuple[Url, list[bytes]]]:
+) -> AsyncIterator[tuple[ProbeUrl, list[bytes]]]:
     """Runs a server that gives every client the same answer and stays connected. Yields its requests too."""
     asked: list[bytes] = []
     writers: list[asyncio.StreamWriter] = []
@@ -35,7 +35,7 @@ async def serving(
     server = await asyncio.start_server(serve, "127.0.0.1", 0, ssl=tls)
     port = server.sockets[0].getsockname()[1]
     try:
-        yield Url("https" if tls else "http", "127.0.0.1", port, "/healthz"), asked
+        yield ProbeUrl("https" if tls else "http", "127.0.0.1", port, "/healthz"), asked
     finally:
         server.close()
         for writer in writers:
@@ -123,7 +123,7 @@ async def test_connection_errors_name_the_url() -> None:
     with pytest.raises(HttpFailure, match=r'Get "http://127.0.0.1:\d+/healthz": EOF'):
         await code(serve)
     with pytest.raises(HttpFailure, match=r"dial tcp 127.0.0.1:1: connect: connection refused"):
-        await get(Url("http", "127.0.0.1", 1, "/"), [])
+        await get(ProbeUrl("http", "127.0.0.1", 1, "/"), [])
 
 
 @pytest.mark.parametrize("more", [b"", b"Space in name: 1\r\n"])
@@ -144,7 +144,8 @@ async def test_only_redirects_to_the_same_host_are_followed(more: bytes) -> None
 async def test_headers_of_the_manifest_override_defaults() -> None:
     async with serving(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n") as (url, asked):
         await get(
-            Url(url.scheme, url.host, url.port, "/a b?c=é"), [("host", "web.example"), ("X", "1"), ("X", "2")]
+            ProbeUrl(url.scheme, url.host, url.port, "/a b?c=é"),
+            [("host", "web.example"), ("X", "1"), ("X", "2")],
         )
     lines = asked[0].decode().split("\r\n")
     assert lines[0] == "GET /a%20b?c=%C3%A9 HTTP/1.1"

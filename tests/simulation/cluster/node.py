@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
+from orchestra.base.units import NS_PER_SECOND as NS
 from orchestra.objects.pods.fencing import needs_lease
 from orchestra.objects.pods.network import NETWORK_LABEL, PODS
 from orchestra.objects.pods.readiness import is_marked_node_lost, is_ready
@@ -15,7 +16,7 @@ from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.masters.session.shared_updates import SharedUpdateDecoder
 from orchestra_agent.pod_model.lifecycle import events, instructions
 from orchestra_agent.pod_model.lifecycle.machine import PodMachine
-from orchestra_agent.pod_model.lifecycle.plans import NS, BackoffPlan, plan_of
+from orchestra_agent.pod_model.lifecycle.plans import BackoffPlan, plan_of
 from orchestra_agent.pod_model.lifecycle.states import Termination
 from orchestra_agent.server.autoscaling.reporter import LoadReporter
 from orchestra_agent.server.autoscaling.simulated import Load, Running, SimulatedSampler, idle
@@ -278,7 +279,7 @@ class Node:
             wanted, self._picture = self._picture, None
             for uid in [uid for uid in self.pods if uid not in wanted]:
                 pod = self.pods[uid]
-                pod.step(events.Delete(pod.machine.state.plan.grace_ns, undrained=True))
+                pod.step(events.PodDeleted(pod.machine.state.plan.grace_ns, skip_drain=True))
         if routes:
             await asyncio.sleep(self.work_seconds(2.0))
         self.routed(orders)
@@ -289,7 +290,7 @@ class Node:
         known = self.pods.get(uid)
         if removed:
             if known is not None:
-                known.step(events.Delete(_ORPHAN_GRACE_NS, undrained=True))
+                known.step(events.PodDeleted(_ORPHAN_GRACE_NS, skip_drain=True))
             return
         if self._picture is not None:
             self._picture.add(uid)
@@ -309,7 +310,7 @@ class Node:
         old, known.pod = known.pod, pod
         if pod.metadata.HasField("deletionTimestamp"):
             grace_ns = pod.metadata.deletionGracePeriodSeconds * NS
-            known.step(events.Delete(grace_ns, not self.connected, is_ready(pod)))
+            known.step(events.PodDeleted(grace_ns, not self.connected, is_ready(pod)))
         elif pod.metadata.generation != old.metadata.generation or is_marked_node_lost(pod):
             self.report(known.report())
 
@@ -319,14 +320,14 @@ class Node:
         now = self.clock.wall_ns()
         if seen:
             # It ran before a power failure: reported as the real agent does.
-            machine.state.begun_ns = now
-            for c in machine.state.mains:
+            machine.state.start_time_ns = now
+            for c in machine.state.app_containers:
                 status = seen.get(c.plan.name)
                 if status is None:
                     continue
                 c.run = status.restartCount + 1
                 c.started_ns = now
-                c.current = Termination(137, 9, "ContainerStatusUnknown", "", now, now, c.run)
+                c.termination = Termination(137, 9, "ContainerStatusUnknown", "", now, now, c.run)
         made = self.pods[pod.metadata.uid] = ModelPod(self, pod, machine)
         if self.refuses(pod):
             made.step(events.PodFailed(REFUSED, "Pod was rejected: the node has no port for it"))

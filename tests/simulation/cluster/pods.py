@@ -7,11 +7,12 @@ import asyncio
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from orchestra.base.units import NS_PER_SECOND as NS
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.pod_model.lifecycle import events, instructions
 from orchestra_agent.pod_model.lifecycle.machine import PodMachine
-from orchestra_agent.pod_model.lifecycle.plans import NS, Probe
+from orchestra_agent.pod_model.lifecycle.plans import ProbeType
 from orchestra_agent.pod_model.lifecycle.status import StatusFacts, status_of
 from orchestra_agent.pod_model.spec.environment import HostPort
 
@@ -83,7 +84,7 @@ class ModelPod:
     def _do(self, said: instructions.Instruction) -> None:
         loop = self.node.loop
         match said:
-            case instructions.Report():
+            case instructions.ReportStatus():
                 self.node.report(self.report())
             case instructions.OpenSandbox():
                 failed = self.node.rng.random() < self.node.failures
@@ -92,20 +93,20 @@ class ModelPod:
             case instructions.CloseSandbox():
                 self._stop_timers()
                 self._later(5.0, events.SandboxClosed())
-            case instructions.Start():
+            case instructions.StartContainer():
                 if self.node.rng.random() < self.node.failures:
                     self._later(
                         10.0, events.StartFailed(said.container, said.run, "StartError", "no such file")
                     )
                 else:
                     loop.call_later(self.node.work_seconds(20.0), self._started, said)
-            case instructions.Signal():
+            case instructions.SignalContainer():
                 if self.machine.state.deleted:
                     self.node.told_to_stop(self)
                 if self.behaviour.deaf:
                     return
                 loop.call_later(self.node.work_seconds(30.0), self.exit, said.container, said.run, 143, 15)
-            case instructions.Kill():
+            case instructions.KillContainer():
                 loop.call_later(self.node.work_seconds(2.0), self.exit, said.container, said.run, 137, 9)
             case instructions.StartProbes():
                 self._probe(said)
@@ -121,12 +122,12 @@ class ModelPod:
                 self._timers[key] = loop.call_later(said.after_ns / NS, self.step, fired)
             case instructions.RecordEvent():
                 self.node.record(self.pod, said)
-            case instructions.Finished():
+            case instructions.RemovePod():
                 self.finished = True
                 self.node.report(self.report())
                 self.node.forget(self)
 
-    def _started(self, said: instructions.Start) -> None:
+    def _started(self, said: instructions.StartContainer) -> None:
         if not self.node.up or self.finished:
             return
         self.node.began(self, said.container, said.run)
@@ -146,16 +147,16 @@ class ModelPod:
     def _probe(self, said: instructions.StartProbes) -> None:
         if self.behaviour.ready_ms < 0:
             return
-        result = events.ProbeResult(said.container, said.run, Probe.READINESS, True)
+        result = events.ProbeResult(said.container, said.run, ProbeType.READINESS, True)
         seconds = self.behaviour.ready_ms * (0.5 + self.node.rng.random()) / 1000
         handle = self.node.loop.call_later(seconds, self.step, result)
         self._probes[said.container] = handle
 
     def flap(self) -> None:
         """The readiness probe fails for a while."""
-        for state in self.machine.state.mains:
-            if Probe.READINESS in state.plan.probes and state.ready:
-                name, run, kind = state.plan.name, state.run, Probe.READINESS
+        for state in self.machine.state.app_containers:
+            if ProbeType.READINESS in state.plan.probes and state.ready:
+                name, run, kind = state.plan.name, state.run, ProbeType.READINESS
                 for _ in range(state.plan.probes[kind].failure_threshold):
                     self.step(events.ProbeResult(name, run, kind, False, "no answer"))
                 self._probe(instructions.StartProbes(name, run, True))

@@ -95,13 +95,13 @@ def test_when_all_nodes_vanish_at_once_and_return_nothing_was_evicted() -> None:
             world.network.join(name)
         await world.converge()
         assert _on(world, *world.nodes) == before
-        assert all(pod.restarts == 0 for node in world.nodes.values() for pod in _machines(node))
+        assert all(pod.restart_count == 0 for node in world.nodes.values() for pod in _machines(node))
 
     play(story)
 
 
 def _machines(node: Node) -> list[ContainerState]:
-    return [state for pod in node.pods.values() for state in pod.machine.state.mains]
+    return [state for pod in node.pods.values() for state in pod.machine.state.app_containers]
 
 
 def test_a_restarting_agent_keeps_its_pods() -> None:

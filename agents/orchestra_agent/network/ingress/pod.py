@@ -15,7 +15,7 @@ from orchestra_agent.network.ingress.contract import LocalPod, LocalPods, NodeCo
 from orchestra_agent.network.ingress.haproxy.desired import Address, Counters, Wanted
 from orchestra_agent.network.ingress.haproxy.sockets import ProxyError
 from orchestra_agent.pod_model.lifecycle import events
-from orchestra_agent.pod_model.lifecycle.plans import Probe
+from orchestra_agent.pod_model.lifecycle.plans import ProbeType
 from orchestra_agent.pod_model.lifecycle.states import Phase, Stage
 
 _ANSWER_S: Final = 2.0
@@ -90,7 +90,7 @@ class ProxyPod:
     def program(self) -> Program | None:
         """The program that runs in the pod, or None if none does."""
         worker = self.worker
-        if worker is None or not worker.state.mains[0].runs:
+        if worker is None or not worker.state.app_containers[0].is_running:
             return None
         return Program((worker.pod.spec.containers[0].command[0],), manifest.version_of(worker.pod))
 
@@ -99,9 +99,9 @@ class ProxyPod:
         if (worker := self.worker) is None:
             return f"the pod {self.name} is not there"
         state = worker.state
-        why = (state.failed and state.failed[1]) or state.opening_message
-        if state.mains[0].config_refused:
-            why = why or state.mains[0].message
+        why = (state.failure and state.failure[1]) or state.sandbox_error
+        if state.app_containers[0].start_blocked:
+            why = why or state.app_containers[0].message
         logs = f"see `orchestra logs -n kube-system {worker.pod.metadata.name}`"
         return f"HAProxy does not run in the pod {worker.title}: {why or logs}"
 
@@ -131,7 +131,7 @@ class ProxyPod:
         ):
             await self.stop(at_once=True)
             return False
-        if state.mains[0].phase is not Phase.RUNNING:
+        if state.app_containers[0].phase is not Phase.RUNNING:
             return False
         if self._server is None:
             self._open(worker, program)
@@ -147,7 +147,7 @@ class ProxyPod:
         state = worker.state
         if not state.deleted or (at_once and state.grace_ns and state.stage is Stage.STOPPING):
             grace_ns = 0 if at_once else state.plan.grace_ns
-            await self._registry.tell_by_uid(worker.uid, events.Delete(grace_ns, undrained=True))
+            await self._registry.tell_by_uid(worker.uid, events.PodDeleted(grace_ns, skip_drain=True))
 
     async def prepare(self, program: Program, wanted: Wanted) -> None:
         """Writes the folder from which HAProxy is about to start. Raises: ProxyError, OSError."""
@@ -207,7 +207,7 @@ class ProxyPod:
 
     async def _probe(self, worker: LocalPod) -> bool:
         """Asks HAProxy whether it serves, unless it has just said so, and tells the pod's state machine."""
-        container = worker.state.mains[0]
+        container = worker.state.app_containers[0]
         now = asyncio.get_running_loop().time()
         run = (worker.uid, container.run)
         has_answered = run == self._answered
@@ -226,7 +226,7 @@ class ProxyPod:
             silent = "" if serves else "HAProxy does not answer"
             has_no_port = self._applied is not None and not self._applied.listeners
             unready = silent or "HAProxy can listen on none of its ports" * has_no_port
-            for probe, why in ((Probe.READINESS, unready), (Probe.LIVENESS, silent)):
+            for probe, why in ((ProbeType.READINESS, unready), (ProbeType.LIVENESS, silent)):
                 result = events.ProbeResult(manifest.CONTAINER, run[1], probe, not why, why)
                 await self._registry.tell_by_uid(worker.uid, result)
         return serves

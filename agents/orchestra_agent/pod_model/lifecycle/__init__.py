@@ -1,5 +1,5 @@
-"""The state machine of a pod and its containers, with its status and its checkpoints. Pure.
+"""The state machine of a pod and its containers, with the pod's status and checkpoints. It does no I/O.
 
-Start at `machine.py`. Everything that happens comes in as an event (`events.py`), including the time.
-Everything to do goes out as an instruction (`instructions.py`), which the pod's worker carries out.
+Start reading at `machine.py`. Its input is events (`events.py`), each passed together with the current time.
+Its output is instructions (`instructions.py`), which the pod's worker (`pods/worker.py`) carries out.
 """

@@ -1,6 +1,11 @@
-"""Checkpoints: a pod's state as text, from which a restarted agent continues.
+"""Checkpoints: a pod's state as JSON, from which a restarted node agent continues to run the pod.
 
-The spawner holds them in memory. It lives as long as the containers, and an SD card is spared the writes.
+The pod's worker (`pods/worker.py`) saves a checkpoint before each action, and `pods/managers/recovery.py`
+loads them when the agent starts. They are kept in the memory of the spawner, the process that is the parent
+of all containers and outlives the agent. So they last as long as the containers and cause no disk writes,
+which would wear out an SD card. After a reboot there are none, and `machine_from_status` rebuilds the state.
+
+Other releases of the agent read these checkpoints, so the JSON keys must never change.
 """
 
 import base64
@@ -17,72 +22,106 @@ from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.times import ns_of
 from orchestra.pb import core
 from orchestra_agent.pod_model.lifecycle.machine import PodMachine
-from orchestra_agent.pod_model.lifecycle.plans import BackoffPlan, Probe, plan_of
+from orchestra_agent.pod_model.lifecycle.plans import BackoffPlan, ProbeType, plan_of
 from orchestra_agent.pod_model.lifecycle.states import ContainerState, Phase, PodState, Stage, Termination
 from orchestra_agent.pod_model.lifecycle.unknown_exits import SPAWNER_LOST, UnknownExit
 from orchestra_agent.pod_model.spec.environment import HostPort
 
 _VERSION = 2
-# Fields of PodState that follow from the pod's manifest.
-_DERIVED = frozenset(("plan", "inits", "mains", "ephemerals"))
+# Attributes of PodState that are not stored, because they are rebuilt from the pod's manifest.
+_DERIVED_ATTRIBUTES = frozenset(("plan", "init_containers", "app_containers", "ephemeral_containers"))
+# The JSON key of each attribute of PodState or ContainerState that is not stored under its own name.
+_KEY_BY_ATTRIBUTE: Mapping[str, str] = MappingProxyType({
+    "failure": "failed",
+    "grace_ends_ns": "stop_at_ns",
+    "last_termination": "last",
+    "post_start_done": "post_started",
+    "probe_forces_restart": "must_restart",
+    "resize_condition": "resize",
+    "restart_at_ns": "again_at_ns",
+    "restart_requested": "anew",  # released name
+    "run_began_ns": "attempt_ns",
+    "sandbox_error": "opening_message",
+    "selected_by_policy": "was_selected",
+    "start_blocked": "config_refused",
+    "start_monotonic_ns": "begun_monotonic_ns",
+    "start_time_ns": "begun_ns",
+    "startup_passed": "started_up",
+    "termination": "current",
+})  # fmt: skip
+_ATTRIBUTE_BY_KEY: Mapping[str, str] = MappingProxyType({
+    key: attribute for attribute, key in _KEY_BY_ATTRIBUTE.items()
+})  # fmt: skip
+# The enums that a state contains, by the class name under which their values are stored.
 _ENUMS: Mapping[str, Callable[[str], Enum]] = MappingProxyType({
-    kind.__name__: kind for kind in (Stage, Phase, Probe)
+    enum.__name__: enum for enum in (Stage, Phase)
 })  # fmt: skip
 
 
 def dump(state: PodState, pod: core.Pod, ports: Mapping[str, Sequence[HostPort]]) -> str:
-    """Writes a checkpoint with every field of the state. The same state gives the same text."""
+    """Returns a checkpoint of the state, the manifest and the ports. Equal states give equal text.
+
+    `ports` has the ports on which each container listens, by the container's name.
+    """
     return json.dumps({
         "version": _VERSION,
         "pod": base64.b64encode(pod.SerializeToString(deterministic=True)).decode(),
         "machine": {
-            name: _plain(value) for name, value in vars(state).items() if name not in _DERIVED
+            _KEY_BY_ATTRIBUTE.get(name, name): _encode_value(value)
+            for name, value in vars(state).items()
+            if name not in _DERIVED_ATTRIBUTES
         },
         "ports": {
-            name: [[getattr(port, field.name) for field in fields(port)] for port in found]
-            for name, found in ports.items()
+            name: [[getattr(port, field.name) for field in fields(port)] for port in container_ports]
+            for name, container_ports in ports.items()
         },
-        "containers": {c.plan.name: _dump_container(c) for c in state.containers},
+        "containers": {container.plan.name: _dump_container(container) for container in state.containers},
     })  # fmt: skip
 
 
-def _dump_container(c: ContainerState) -> dict[str, Any]:
-    found = {name: _plain(getattr(c, name)) for name in c.__slots__ if name not in ("plan", "results")}
-    # Counts stop at the threshold, so that the checkpoint does not change with every probe.
-    found["results"] = [
+def _dump_container(container: ContainerState) -> dict[str, object]:
+    stored = {
+        _KEY_BY_ATTRIBUTE.get(name, name): _encode_value(getattr(container, name))
+        for name in container.__slots__
+        if name not in ("plan", "probe_results")
+    }
+    # Counts are capped at the threshold, so that the checkpoint does not change with every probe.
+    stored["results"] = [
         [probe.value, passed, min(times, max(plan.success_threshold, plan.failure_threshold))]
-        for probe, (passed, times) in c.results.items()
-        if (plan := c.plan.probes.get(probe)) is not None
+        for probe, (passed, times) in container.probe_results.items()
+        if (plan := container.plan.probes.get(probe)) is not None
     ]
-    return found
+    return stored
 
 
-def _plain(value: Any) -> Any:
+def _encode_value(value: object) -> object:
+    """Converts an attribute's value for JSON. A type that JSON lacks becomes `{type name: content}`."""
     if isinstance(value, Enum):
         return {type(value).__name__: value.value}
     if isinstance(value, Termination):
         return {"Termination": [getattr(value, each.name) for each in fields(value)]}
     if isinstance(value, tuple):
-        return {"tuple": [_plain(each) for each in value]}
+        return {"tuple": [_encode_value(each) for each in value]}
     if value is None or isinstance(value, (bool, int, str)):
         return value
     raise TypeError(f"a pod's state has a {type(value).__name__}, which a checkpoint cannot hold")
 
 
-def _value(plain: Any) -> Any:
-    if not isinstance(plain, dict):
-        return plain
-    ((kind, inside),) = plain.items()
-    if kind == "tuple":
-        return tuple(_value(each) for each in inside)
-    return Termination(*inside) if kind == "Termination" else _ENUMS[kind](inside)
+def _decode_value(encoded: Any) -> object:
+    """The inverse of `_encode_value`."""
+    if not isinstance(encoded, dict):
+        return encoded
+    ((type_name, content),) = encoded.items()
+    if type_name == "tuple":
+        return tuple(_decode_value(each) for each in content)
+    return Termination(*content) if type_name == "Termination" else _ENUMS[type_name](content)
 
 
 def load(text: str, backoff: BackoffPlan) -> tuple[PodMachine, core.Pod, dict[str, list[HostPort]]]:
-    """Reads a checkpoint: the machine, its pod and its ports.
+    """Reads a checkpoint. Returns the pod's state machine, its manifest, and the ports of each container.
 
-    Unknown fields are ignored, and missing ones keep their defaults, so that versions can differ.
-    Raises: ValueError, KeyError, TypeError for text that is no checkpoint.
+    Unknown fields are ignored and missing fields keep their defaults, so that other releases can read it.
+    Raises: ValueError, KeyError or TypeError if the text is not a checkpoint.
     """
     data = json.loads(text)
     if data["version"] != _VERSION:
@@ -94,54 +133,62 @@ def load(text: str, backoff: BackoffPlan) -> tuple[PodMachine, core.Pod, dict[st
         raise ValueError(f"the pod in the checkpoint cannot be read: {error}") from error
     machine = PodMachine(plan_of(pod, backoff))
     _restore(machine.state, data["machine"], vars(machine.state))
-    for c in machine.state.containers:
-        stored = data["containers"].get(c.plan.name, {"results": []})
+    for container in machine.state.containers:
+        stored = data["containers"].get(container.plan.name, {"results": []})
         results = stored.pop("results")
-        _restore(c, stored, c.__slots__)
-        c.results = {Probe(probe): (passed, times) for probe, passed, times in results}
-    ports = {name: [HostPort(*entry) for entry in found] for name, found in data["ports"].items()}
+        _restore(container, stored, container.__slots__)
+        container.probe_results = {ProbeType(probe): (passed, times) for probe, passed, times in results}
+    ports = {name: [HostPort(*entry) for entry in entries] for name, entries in data["ports"].items()}
     return machine, pod, ports
 
 
-def _restore(state: object, data: Mapping[str, Any], known: Container[str]) -> None:
-    for name, value in data.items():
-        if name in known:
-            setattr(state, name, _value(value))
+def _restore(state: object, data: Mapping[str, object], attributes: Container[str]) -> None:
+    """Sets the attributes of `state` from stored data, and skips fields that are not in `attributes`."""
+    for key, value in data.items():
+        name = _ATTRIBUTE_BY_KEY.get(key, key)
+        if name in attributes:
+            setattr(state, name, _decode_value(value))
 
 
-def from_status(
+def machine_from_status(
     pod: core.Pod, backoff: BackoffPlan, now_ns: int, lost: UnknownExit = SPAWNER_LOST
 ) -> PodMachine | None:
-    """A machine for a pod that ran before a reboot, built from its status. None for a pod that never ran.
+    """Rebuilds a state machine from the status of a pod whose containers are gone, as after a reboot.
 
-    lost: the exit to record for containers that were running (see PodMachine.lose_all).
+    Returns None if the pod has never run. `lost` is the exit status to record for containers that were
+    running.
     """
-    known = pod.status
-    statuses = (*known.initContainerStatuses, *known.containerStatuses, *known.ephemeralContainerStatuses)
-    seen = {status.name: status for status in statuses if status.containerID}
-    over = known.phase in FINISHED
-    if not seen and not over:
+    pod_status = pod.status
+    statuses = (
+        *pod_status.initContainerStatuses,
+        *pod_status.containerStatuses,
+        *pod_status.ephemeralContainerStatuses,
+    )
+    started = {status.name: status for status in statuses if status.containerID}
+    is_finished = pod_status.phase in FINISHED
+    if not started and not is_finished:
         return None
     machine = PodMachine(plan_of(pod, backoff))
     state = machine.state
-    state.addresses = addresses_in(known)
-    state.begun_ns = ns_of(known.startTime) if known.HasField("startTime") else now_ns
-    for c in state.containers:
-        if c.plan.name in seen:
-            status = seen[c.plan.name]
-            c.run = status.restartCount + 1
-            c.phase = Phase.RUNNING
+    state.addresses = addresses_in(pod_status)
+    state.start_time_ns = ns_of(pod_status.startTime) if pod_status.HasField("startTime") else now_ns
+    for container in state.containers:
+        if container.plan.name in started:
+            status = started[container.plan.name]
+            # Runs, which are the starts of a container, are numbered from 1.
+            container.run = status.restartCount + 1
+            container.phase = Phase.RUNNING
             if status.state.HasField("terminated"):
-                c.phase = Phase.DONE
-                c.current = _read_termination(status.state.terminated, c.run)
-    state.stage = Stage.CLOSED if over else Stage.RUNNING
-    state.failed = (known.reason, known.message) if over and known.reason else None
-    machine.lose_all(now_ns, lost)
+                container.phase = Phase.DONE
+                container.termination = _read_termination(status.state.terminated, container.run)
+    state.stage = Stage.CLOSED if is_finished else Stage.RUNNING
+    state.failure = (pod_status.reason, pod_status.message) if is_finished and pod_status.reason else None
+    machine.mark_containers_lost(now_ns, lost)
     return machine
 
 
 def addresses_in(status: core.PodStatus) -> tuple[str, ...]:
-    """A pod's own addresses; none if it shares the node's network."""
+    """Returns the IP addresses in a pod's status, or none if the pod shares the node's network."""
     return tuple(each.ip for each in status.podIPs) if status.podIP != status.hostIP else ()
 
 

@@ -1,10 +1,17 @@
-"""The state machine of a pod's containers: start, probes, exit, back-off, and stopping.
+"""The state machine of a single container: its start, probes, exit, restart back-off and graceful stop.
 
-`machine` decides when a container has its turn to start or to stop.
+`machine.PodMachine` passes each event about a container to this module, and decides in which order the
+containers of a pod start and stop. Nothing here does I/O: transitions change the `ContainerState` and append
+instructions, which the pod's worker carries out. The table at the end of the file lists all transitions.
+
+A run is one start of a container; each restart is a new run with the next number. A container's `plan` holds
+the settings from its manifest. A pod is in stage DRAINING after its deletion, while its containers keep
+running until no node routes new connections to it.
 """
 
 from collections.abc import Callable
 
+from orchestra.base.units import NS_PER_SECOND
 from orchestra_agent.images.contract import INVALID_NAME, NEVER_PULL, PULL_ERROR
 from orchestra_agent.pod_model.lifecycle.events import (
     CONFIG_ERROR,
@@ -17,7 +24,7 @@ from orchestra_agent.pod_model.lifecycle.events import (
     PreStopDone,
     ProbeResult,
     Pulling,
-    Restart,
+    RestartRequested,
     Started,
     StartFailed,
     Timer,
@@ -25,391 +32,464 @@ from orchestra_agent.pod_model.lifecycle.events import (
 )
 from orchestra_agent.pod_model.lifecycle.instructions import (
     Instruction,
-    Kill,
+    KillContainer,
     RecordEvent,
-    Report,
+    ReportStatus,
     RunHook,
     SetTimer,
-    Signal,
-    Start,
+    SignalContainer,
+    StartContainer,
     StartProbes,
     StopProbes,
 )
-from orchestra_agent.pod_model.lifecycle.plans import NS, Probe
+from orchestra_agent.pod_model.lifecycle.plans import ProbeType
 from orchestra_agent.pod_model.lifecycle.states import (
     ContainerState,
     Phase,
     PodState,
     Stage,
     Termination,
-    duration,
+    format_duration,
 )
 
 # The exit code of a container whose program could not be executed, as in Kubernetes.
 START_ERROR_CODE = 128
+# The exit code after SIGKILL: 128 + 9.
 KILLED_CODE = 137
-# The least time between stop signal and SIGKILL, even if hooks or other containers used up the grace period.
-MIN_GRACE_NS = 2 * NS
-# For each reason why an image is missing, the reason of the kubelet's event.
+# The minimum time between the stop signal and SIGKILL, even if hooks or other containers have used up the
+# grace period.
+MIN_GRACE_NS = 2 * NS_PER_SECOND
+# The reason of the kubelet's Event, for each reason why an image is missing.
 _PULL_EVENT_REASONS = {PULL_ERROR: "Failed", NEVER_PULL: "ErrImageNeverPull", INVALID_NAME: "InspectFailed"}
 
 
 class ContainerMachine:
-    """Handles the events of containers, and starts and stops them for the pod's machine.
+    """Handles the events of all containers of one pod, and starts and stops them for the `PodMachine`.
 
-    pod: the state of the pod that they belong to. out: takes the instructions.
+    Its methods append their instructions to `output`, a list that it shares with the `PodMachine`.
     """
 
-    def __init__(self, pod: PodState, out: list[Instruction]) -> None:
+    def __init__(self, pod: PodState, output: list[Instruction]) -> None:
         self._pod = pod
-        self._out = out
+        self._output = output
 
-    def handle(self, c: ContainerState, event: Event, now: Moment) -> bool:
-        """Handles an event of a container's current run. False: the event is late, and changes nothing."""
-        key = (c.phase, event.timer if isinstance(event, TimerFired) else type(event))
-        transition = _TABLE.get(key)
+    def handle(self, container: ContainerState, event: Event, now: Moment) -> bool:
+        """Handles an event of the container's current run. Returns False if it was ignored as outdated."""
+        key = (container.phase, event.timer if isinstance(event, TimerFired) else type(event))
+        transition = _TRANSITIONS.get(key)
         if transition is not None:
-            transition(self, c, event, now)
+            transition(self, container, event, now)
         return transition is not None
 
-    def _record(self, c: ContainerState, type_: str, reason: str, message: str) -> None:
-        self._out.append(RecordEvent(type_, reason, message, c.plan.name))
+    def _record(self, container: ContainerState, event_type: str, reason: str, message: str) -> None:
+        self._output.append(RecordEvent(event_type, reason, message, container.plan.name))
 
     # -- start -------------------------------------------------------------------------------------------
 
-    def start(self, c: ContainerState, now: Moment) -> None:
-        """Starts the next run."""
-        c.run += 1
-        c.phase = Phase.STARTING
-        c.attempt_ns = now.monotonic_ns
-        c.started_ns = 0
-        c.ready = c.started_up = c.post_started = c.must_restart = False
-        c.results.clear()
-        c.image = ""
-        c.image_signal = 0
-        c.message = c.message if c.config_refused else ""
-        target = self._pod.container(c.plan.target) if c.plan.target else None
-        target_run = f"{target.plan.name}/{target.run}" if target is not None and target.runs else ""
-        self._out.append(Start(c.plan.name, c.run, target_run))
+    def start(self, container: ContainerState, now: Moment) -> None:
+        """Starts the container's next run."""
+        container.run += 1
+        container.phase = Phase.STARTING
+        container.run_began_ns = now.monotonic_ns
+        container.started_ns = 0
+        container.ready = container.startup_passed = container.post_start_done = (
+            container.probe_forces_restart
+        ) = False
+        container.probe_results.clear()
+        container.image = ""
+        container.image_signal = 0
+        if not container.start_blocked:
+            # The retry of a blocked start keeps showing why the container waits.
+            container.message = ""
+        # An ephemeral container may join the PID namespace of a running target container.
+        target = self._pod.container(container.plan.target) if container.plan.target else None
+        target_run = f"{target.plan.name}/{target.run}" if target is not None and target.is_running else ""
+        self._output.append(StartContainer(container.plan.name, container.run, target_run))
 
-    def _pulling(self, c: ContainerState, event: Pulling, now: Moment) -> None:
-        c.message = event.message
-        c.config_refused = False
-        self._out.append(Report())
+    def _on_pulling(self, container: ContainerState, event: Pulling, now: Moment) -> None:
+        container.message = event.message
+        container.start_blocked = False
+        self._output.append(ReportStatus())
 
-    def _images_ready(self, c: ContainerState, event: ImagesReady, now: Moment) -> None:
-        c.image = event.image
-        c.image_ids = event.image_ids
-        c.image_signal = event.image_signal
-        c.pull_backoff_ns = 0
+    def _on_images_ready(self, container: ContainerState, event: ImagesReady, now: Moment) -> None:
+        container.image = event.image
+        container.image_ids = event.image_ids
+        container.image_signal = event.image_signal
+        container.pull_backoff_ns = 0
 
-    def _started(self, c: ContainerState, event: Started, now: Moment) -> None:
-        c.phase = Phase.RUNNING
-        c.started_ns = event.at_ns
-        c.user = event.user
+    def _on_started(self, container: ContainerState, event: Started, now: Moment) -> None:
+        container.phase = Phase.RUNNING
+        container.started_ns = event.at_ns
+        container.user = event.user
         # Probe delays and the back-off reset count from here, not from the request to start.
-        c.attempt_ns = now.monotonic_ns
-        c.config_refused = False
-        if c.current is not None:
-            c.last, c.current = c.current, None
-        self._record(c, "Normal", "Started", f"Started container {c.plan.name}")
+        container.run_began_ns = now.monotonic_ns
+        container.start_blocked = False
+        if container.termination is not None:
+            container.last_termination, container.termination = container.termination, None
+        self._record(container, "Normal", "Started", f"Started container {container.plan.name}")
         if self._pod.stage is Stage.RESTARTING:
-            self.kill(c)
+            self.kill(container)
         elif self._pod.stage in (Stage.STOPPING, Stage.CLOSING):
-            self.stop(c, now, self._pod.stop_at_ns - now.monotonic_ns)
+            self.stop(container, now, self._pod.grace_ends_ns - now.monotonic_ns)
         else:
-            self.run_post_start(c, now)
-        self._out.append(Report())
+            self.run_post_start(container, now)
+        self._output.append(ReportStatus())
 
-    def run_post_start(self, c: ContainerState, now: Moment) -> None:
-        """Runs the postStart hook, if there is one. Probes begin after it."""
-        if c.plan.post_start and not c.post_started:
-            self._out.append(RunHook(c.plan.name, c.run, False, 0))
+    def run_post_start(self, container: ContainerState, now: Moment) -> None:
+        """Runs the postStart hook if there is one that has not finished. Otherwise starts the probes."""
+        if container.plan.post_start and not container.post_start_done:
+            self._output.append(RunHook(container.plan.name, container.run, is_pre_stop=False, grace_ns=0))
         else:
-            self._begin_probes(c, now)
+            self._finish_post_start(container, now)
 
-    def _begin_probes(self, c: ContainerState, now: Moment) -> None:
-        c.post_started = True
-        c.started_up = Probe.STARTUP not in c.plan.probes
-        self.probe(c, now)
-        if c.started_up:
-            self._set_started_up(c)
+    def _finish_post_start(self, container: ContainerState, now: Moment) -> None:
+        container.post_start_done = True
+        container.startup_passed = ProbeType.STARTUP not in container.plan.probes
+        self.start_probes(container, now)
+        if container.startup_passed:
+            self._set_initial_readiness(container)
 
     @staticmethod
-    def _set_started_up(c: ContainerState) -> None:
-        c.ready = Probe.READINESS not in c.plan.probes and not c.plan.init_only
-        c.initialized = c.initialized or c.plan.sidecar
+    def _set_initial_readiness(container: ContainerState) -> None:
+        """Sets the initial readiness of a container that has passed its startup probe, or that has none."""
+        container.ready = (
+            ProbeType.READINESS not in container.plan.probes and not container.plan.is_regular_init
+        )
+        container.initialized = container.initialized or container.plan.is_sidecar
 
-    def probe(self, c: ContainerState, now: Moment) -> None:
-        """Starts the probes that are due: the startup probe, or after it all others."""
-        if c.plan.probes:
-            age_ns = max(0, now.monotonic_ns - c.attempt_ns)
-            self._out.append(StartProbes(c.plan.name, c.run, c.started_up, age_ns, c.stopping))
+    def start_probes(self, container: ContainerState, now: Moment) -> None:
+        """Starts the startup probe or, once that has passed, the liveness and readiness probes."""
+        if container.plan.probes:
+            age_ns = max(0, now.monotonic_ns - container.run_began_ns)
+            self._output.append(
+                StartProbes(
+                    container.plan.name,
+                    container.run,
+                    container.startup_passed,
+                    age_ns,
+                    container.is_stopping,
+                )
+            )
 
-    def _post_started(self, c: ContainerState, event: PostStartDone, now: Moment) -> None:
-        if c.post_started:
-            # A restarted agent repeats a hook whose outcome it does not know. This is the second outcome.
+    def _on_post_start_done(self, container: ContainerState, event: PostStartDone, now: Moment) -> None:
+        if container.post_start_done:
+            # A restarted agent repeats a hook whose outcome it does not know, so two outcomes can arrive.
             return
         if event.message:
-            self._record(c, "Warning", "FailedPostStartHook", f"PostStartHook failed: {event.message}")
-            self.stop(c, now, self._pod.plan.grace_ns, "FailedPostStartHook")
+            self._record(
+                container, "Warning", "FailedPostStartHook", f"PostStartHook failed: {event.message}"
+            )
+            self.stop(container, now, self._pod.plan.grace_ns, "FailedPostStartHook")
         elif self._pod.stage in (Stage.RUNNING, Stage.DRAINING):
-            self._begin_probes(c, now)
-        self._out.append(Report())
+            self._finish_post_start(container, now)
+        self._output.append(ReportStatus())
 
-    def _start_failed(self, c: ContainerState, event: StartFailed, now: Moment) -> None:
+    def _on_start_failed(self, container: ContainerState, event: StartFailed, now: Moment) -> None:
         if event.reason == PULL_ABANDONED:
-            c.pull_backoff_ns = 0
-            self._try_again(c, "ContainerCreating", "", 1, now)
+            container.pull_backoff_ns = 0
+            # The container's image has changed or the pod is ending, so there is no reason to back off.
+            self._retry_blocked_start(container, "ContainerCreating", "", wait_ns=1, now=now)
             return
         if event.reason in _PULL_EVENT_REASONS:
-            self._pull_failed(c, event, now)
+            self._pull_failed(container, event, now)
             return
-        self._record(c, "Warning", "Failed", f"Error: {event.message}")
+        self._record(container, "Warning", "Failed", f"Error: {event.message}")
         if event.reason == CONFIG_ERROR:
-            self._try_again(c, CONFIG_ERROR, event.message, self._pod.plan.backoff_initial_ns, now)
+            self._retry_blocked_start(
+                container, CONFIG_ERROR, event.message, self._pod.plan.backoff_initial_ns, now
+            )
             return
-        ended = Termination(START_ERROR_CODE, 0, event.reason, event.message, now.wall_ns, now.wall_ns, c.run)
-        self._end(c, ended, now)
+        termination = Termination(
+            START_ERROR_CODE, 0, event.reason, event.message, now.wall_ns, now.wall_ns, container.run
+        )
+        self._end_run(container, termination, now)
 
-    def _pull_failed(self, c: ContainerState, event: StartFailed, now: Moment) -> None:
+    def _pull_failed(self, container: ContainerState, event: StartFailed, now: Moment) -> None:
         plan = self._pod.plan
-        self._record(c, "Warning", _PULL_EVENT_REASONS[event.reason], event.message)
-        reason = "ImagePullBackOff" if c.pull_backoff_ns and event.reason == PULL_ERROR else event.reason
-        c.pull_backoff_ns = min(2 * c.pull_backoff_ns or plan.backoff_initial_ns, plan.backoff_max_ns)
-        self._try_again(c, reason, event.message, c.pull_backoff_ns, now)
+        self._record(container, "Warning", _PULL_EVENT_REASONS[event.reason], event.message)
+        reason = (
+            "ImagePullBackOff" if container.pull_backoff_ns and event.reason == PULL_ERROR else event.reason
+        )
+        container.pull_backoff_ns = min(
+            2 * container.pull_backoff_ns or plan.backoff_initial_ns, plan.backoff_max_ns
+        )
+        self._retry_blocked_start(container, reason, event.message, container.pull_backoff_ns, now)
 
-    def _try_again(self, c: ContainerState, reason: str, message: str, wait_ns: int, now: Moment) -> None:
-        """Retries whatever the restart policy, and counts no restart: nothing ran."""
-        c.run -= 1
-        c.reason = reason
-        c.message = message
-        c.config_refused = True
+    def _retry_blocked_start(
+        self, container: ContainerState, reason: str, message: str, wait_ns: int, now: Moment
+    ) -> None:
+        """Schedules another attempt of a start that was blocked by a missing image or configuration.
+
+        Nothing has run, so the restart policy does not apply and the restart count does not increase.
+        """
+        container.run -= 1
+        container.reason = reason
+        container.message = message
+        container.start_blocked = True
         if self._pod.stage in (Stage.RUNNING, Stage.DRAINING):
-            self._start_later(c, now, wait_ns)
+            self._start_later(container, now, wait_ns)
         else:
-            c.phase = Phase.DONE
-        self._out.append(Report())
+            container.phase = Phase.DONE
+        self._output.append(ReportStatus())
 
     # -- exit --------------------------------------------------------------------------------------------
 
-    def _exited(self, c: ContainerState, event: Exited, now: Moment) -> None:
+    def _on_exited(self, container: ContainerState, event: Exited, now: Moment) -> None:
         reason = event.reason or ("Error" if event.code else "Completed")
         if event.oom_killed and event.code == KILLED_CODE:
-            # With another exit code the main process survived the OOM kill of a child, and exited by itself.
+            # With any other exit code, the main process survived the OOM kill of a child and exited by
+            # itself.
             reason = "OOMKilled"
         # An exit can arrive before Started does.
-        c.user = event.user or c.user
-        started_ns = c.started_ns or event.started_ns or event.at_ns
-        ended = Termination(event.code, event.signal, reason, event.message, started_ns, event.at_ns, c.run)
-        self._end(c, ended, now)
+        container.user = event.user or container.user
+        started_ns = container.started_ns or event.started_ns or event.at_ns
+        termination = Termination(
+            event.code, event.signal, reason, event.message, started_ns, event.at_ns, container.run
+        )
+        self._end_run(container, termination, now)
 
-    def _end(self, c: ContainerState, ended: Termination, now: Moment) -> None:
-        must_restart = c.must_restart
-        anew = c.anew
-        c.config_refused = c.must_restart = c.anew = c.ready = c.started_up = False
-        if c.current is not None:
-            c.last = c.current
-        c.current = ended
-        self._out += (StopProbes(c.plan.name, c.run), Report())
-        rule = c.plan.rule_for(ended.code)
+    def _end_run(self, container: ContainerState, termination: Termination, now: Moment) -> None:
+        """Records how a run has ended, and decides whether and when the container restarts."""
+        probe_forces_restart = container.probe_forces_restart
+        restart_requested = container.restart_requested
+        container.start_blocked = container.probe_forces_restart = container.restart_requested = (
+            container.ready
+        ) = container.startup_passed = False
+        if container.termination is not None:
+            container.last_termination = container.termination
+        container.termination = termination
+        self._output += (StopProbes(container.plan.name, container.run), ReportStatus())
+        rule = container.plan.rule_for(termination.code)
         if self._pod.stage is not Stage.RUNNING:
-            c.phase = Phase.DONE
-        elif anew:
-            self.start(c, now)
+            container.phase = Phase.DONE
+        elif restart_requested:
+            self.start(container, now)
         elif rule is not None and rule.all_containers:
-            self._restart_all(c, now)
-        elif must_restart or c.plan.restarts_after(ended.code):
-            self._back_off(c, now)
+            self._restart_all(container, now)
+        elif probe_forces_restart or container.plan.restarts_after(termination.code):
+            self._back_off(container, now)
         else:
-            c.phase = Phase.DONE
+            container.phase = Phase.DONE
 
-    def _restart_all(self, c: ContainerState, now: Moment) -> None:
-        """Kills all containers without grace and hooks, as Kubernetes does. They restart after a back-off."""
-        c.phase = Phase.DONE
-        self._pod.again_at_ns = now.monotonic_ns + self._next_backoff(c, now)
+    def _restart_all(self, container: ContainerState, now: Moment) -> None:
+        """Carries out the restart rule RestartAllContainers.
+
+        It kills all containers without a grace period or hooks, as Kubernetes does. The `PodMachine` starts
+        them again after a back-off.
+        """
+        container.phase = Phase.DONE
+        self._pod.restart_at_ns = now.monotonic_ns + self._next_backoff(container, now)
         self._pod.stage = Stage.RESTARTING
         for other in self._pod.containers:
-            if other.runs:
+            if other.is_running:
                 self.kill(other)
             elif other.phase is Phase.BACKOFF:
                 other.phase = Phase.DONE
 
-    def _back_off(self, c: ContainerState, now: Moment) -> None:
-        wait = self._next_backoff(c, now)
-        if not wait:
-            self.start(c, now)
+    def _back_off(self, container: ContainerState, now: Moment) -> None:
+        wait_ns = self._next_backoff(container, now)
+        if not wait_ns:
+            self.start(container, now)
             return
         title = self._pod.plan.title
-        c.message = f"back-off {duration(wait)} restarting failed container={c.plan.name} pod={title}"
-        # Without the duration, so that repeated events are counted as one.
-        message = f"Back-off restarting failed container {c.plan.name} in pod {title}"
-        self._record(c, "Warning", "BackOff", message)
-        self._start_later(c, now, wait)
+        delay = format_duration(wait_ns)
+        container.message = f"back-off {delay} restarting failed container={container.plan.name} pod={title}"
+        # The Event's message omits the duration, so that repeated Events are aggregated.
+        message = f"Back-off restarting failed container {container.plan.name} in pod {title}"
+        self._record(container, "Warning", "BackOff", message)
+        self._start_later(container, now, wait_ns)
 
-    def _next_backoff(self, c: ContainerState, now: Moment) -> int:
-        """How long the next restart waits. The first one is immediate, then the wait doubles."""
-        ran_ns = now.monotonic_ns - c.attempt_ns
-        if c.backoff_ns == 0 or ran_ns >= self._pod.plan.backoff_reset_ns:
-            c.backoff_ns = self._pod.plan.backoff_initial_ns
+    def _next_backoff(self, container: ContainerState, now: Moment) -> int:
+        """Returns the delay of the next restart in nanoseconds, and advances the back-off.
+
+        The first restart is immediate, and then the delay doubles. A long enough run resets it.
+        """
+        ran_ns = now.monotonic_ns - container.run_began_ns
+        if container.backoff_ns == 0 or ran_ns >= self._pod.plan.backoff_reset_ns:
+            container.backoff_ns = self._pod.plan.backoff_initial_ns
             return 0
-        wait = c.backoff_ns
-        c.backoff_ns = min(c.backoff_ns * 2, self._pod.plan.backoff_max_ns)
-        return wait
+        wait_ns = container.backoff_ns
+        container.backoff_ns = min(container.backoff_ns * 2, self._pod.plan.backoff_max_ns)
+        return wait_ns
 
-    def _start_later(self, c: ContainerState, now: Moment, wait_ns: int) -> None:
-        c.phase = Phase.BACKOFF
-        c.retry_at_ns = now.monotonic_ns + wait_ns
-        self._out.append(SetTimer(Timer.BACKOFF, c.plan.name, c.run, wait_ns))
+    def _start_later(self, container: ContainerState, now: Moment, wait_ns: int) -> None:
+        container.phase = Phase.BACKOFF
+        container.retry_at_ns = now.monotonic_ns + wait_ns
+        self._output.append(SetTimer(Timer.BACKOFF, container.plan.name, container.run, wait_ns))
 
-    def _backoff_over(self, c: ContainerState, event: Event, now: Moment) -> None:
+    def _on_backoff_over(self, container: ContainerState, event: Event, now: Moment) -> None:
         if self._pod.stage is Stage.RUNNING:
-            self.start(c, now)
+            self.start(container, now)
 
     # -- stop --------------------------------------------------------------------------------------------
 
-    def _restart(self, c: ContainerState, event: Restart, now: Moment) -> None:
-        """Stops the container gracefully. It starts again at once, whatever its restart policy."""
+    def _on_restart_requested(self, container: ContainerState, event: RestartRequested, now: Moment) -> None:
+        """Stops the container gracefully. It then restarts at once, regardless of its restart policy."""
         if self._pod.stage is Stage.RUNNING:
-            c.anew = True
-            self.stop(c, now, self._pod.plan.grace_ns, event.message)
-            self._out.append(Report())
+            container.restart_requested = True
+            self.stop(container, now, self._pod.plan.grace_ns, event.message)
+            self._output.append(ReportStatus())
 
-    def stop(self, c: ContainerState, now: Moment, grace_ns: int, message: str = "") -> None:
-        """preStop hook, stop signal, and SIGKILL after the grace period. Without grace: SIGKILL at once."""
-        self._record(c, "Normal", "Killing", message or f"Stopping container {c.plan.name}")
-        keeps_readiness = grace_ns > 0 and self.keeps_readiness(c)
+    def stop(self, container: ContainerState, now: Moment, grace_ns: int, message: str = "") -> None:
+        """Begins a graceful stop: the preStop hook, the stop signal, and SIGKILL after the grace period.
+
+        Without a grace period it sends SIGKILL at once. `message` replaces the default text of the Event.
+        """
+        self._record(container, "Normal", "Killing", message or f"Stopping container {container.plan.name}")
+        keeps_readiness = grace_ns > 0 and self.keeps_readiness(container)
         if not keeps_readiness:
-            self._out.append(StopProbes(c.plan.name, c.run))
-            c.ready = False
-        c.stop_at_ns = now.monotonic_ns + grace_ns
+            self._output.append(StopProbes(container.plan.name, container.run))
+            container.ready = False
+        container.grace_ends_ns = now.monotonic_ns + grace_ns
         if grace_ns <= 0:
-            self.kill(c)
-        elif c.plan.pre_stop:
-            c.phase = Phase.HOOKED
-            self.set_grace_timer(c, now)
-            self._out.append(RunHook(c.plan.name, c.run, True, grace_ns))
+            self.kill(container)
+        elif container.plan.pre_stop:
+            container.phase = Phase.PRE_STOP
+            self.set_grace_timer(container, now)
+            self._output.append(
+                RunHook(container.plan.name, container.run, is_pre_stop=True, grace_ns=grace_ns)
+            )
         else:
-            self.set_grace_timer(c, now)
-            if self.may_stop(c):
-                c.phase = Phase.STOPPING
-                self._out.append(Signal(c.plan.name, c.run, c.stop_signal))
+            self.set_grace_timer(container, now)
+            if self.may_stop(container):
+                container.phase = Phase.STOPPING
+                self._output.append(
+                    SignalContainer(container.plan.name, container.run, container.stop_signal)
+                )
             else:
-                c.phase = Phase.QUEUED
+                container.phase = Phase.SIGNAL_QUEUED
         if keeps_readiness:
-            self.probe(c, now)
+            self.start_probes(container, now)
 
-    def keeps_readiness(self, c: ContainerState) -> bool:
-        """Whether a container that stops stays ready until it exits or fails its readiness probe.
+    def keeps_readiness(self, container: ContainerState) -> bool:
+        """Whether a stopping container stays ready until it exits or fails its readiness probe.
 
-        That is so in a deleted pod, as with the kubelet, so that a Service without other pods can use it.
+        As with the kubelet, it does in a deleted pod, so that a Service without other pods can still use it.
         """
         pod = self._pod
-        return pod.deleted and pod.failed is None and c.started_up and not (c.must_restart or c.anew)
+        return (
+            pod.deleted
+            and pod.failure is None
+            and container.startup_passed
+            and not (container.probe_forces_restart or container.restart_requested)
+        )
 
-    def may_stop(self, c: ContainerState) -> bool:
-        """False for a sidecar of a stopping pod while containers run that started after it."""
-        if not c.plan.sidecar or self._pod.stage is not Stage.STOPPING:
+    def may_stop(self, container: ContainerState) -> bool:
+        """Whether the container may get its stop signal now.
+
+        A sidecar of a stopping pod has to wait until all containers that started after it have exited.
+        """
+        if not container.plan.is_sidecar or self._pod.stage is not Stage.STOPPING:
             return True
-        after = self._pod.inits[self._pod.inits.index(c) + 1 :]
-        return not any(other.live for other in (*self._pod.mains, *after))
+        later_init_containers = self._pod.init_containers[self._pod.init_containers.index(container) + 1 :]
+        return not any(other.is_active for other in (*self._pod.app_containers, *later_init_containers))
 
-    def signal_late(self, c: ContainerState, now: Moment) -> None:
-        """Sends the stop signal after a wait, and leaves at least MIN_GRACE_NS until SIGKILL."""
-        c.phase = Phase.STOPPING
-        c.stop_at_ns = max(c.stop_at_ns, now.monotonic_ns + MIN_GRACE_NS)
-        self.set_grace_timer(c, now)
-        self._out.append(Signal(c.plan.name, c.run, c.stop_signal))
+    def send_delayed_signal(self, container: ContainerState, now: Moment) -> None:
+        """Sends a stop signal that had to wait for a preStop hook or for other containers.
 
-    def kill(self, c: ContainerState) -> None:
-        """SIGKILL."""
-        c.phase = Phase.STOPPING
-        self._out.append(Kill(c.plan.name, c.run))
+        The container gets at least MIN_GRACE_NS before SIGKILL.
+        """
+        container.phase = Phase.STOPPING
+        container.grace_ends_ns = max(container.grace_ends_ns, now.monotonic_ns + MIN_GRACE_NS)
+        self.set_grace_timer(container, now)
+        self._output.append(SignalContainer(container.plan.name, container.run, container.stop_signal))
 
-    def set_grace_timer(self, c: ContainerState, now: Moment) -> None:
-        """Fires when the container's grace period is over."""
-        left_ns = max(0, c.stop_at_ns - now.monotonic_ns)
-        self._out.append(SetTimer(Timer.GRACE, c.plan.name, c.run, left_ns))
+    def kill(self, container: ContainerState) -> None:
+        """Sends SIGKILL to all of the container's processes."""
+        container.phase = Phase.STOPPING
+        self._output.append(KillContainer(container.plan.name, container.run))
 
-    def _pre_stop_done(self, c: ContainerState, event: PreStopDone, now: Moment) -> None:
+    def set_grace_timer(self, container: ContainerState, now: Moment) -> None:
+        """Sets the timer that fires when the container's grace period ends."""
+        left_ns = max(0, container.grace_ends_ns - now.monotonic_ns)
+        self._output.append(SetTimer(Timer.GRACE, container.plan.name, container.run, left_ns))
+
+    def _on_pre_stop_done(self, container: ContainerState, event: PreStopDone, now: Moment) -> None:
         if event.message:
-            self._record(c, "Warning", "FailedPreStopHook", f"PreStopHook failed: {event.message}")
-        if self.may_stop(c):
-            self.signal_late(c, now)
+            self._record(container, "Warning", "FailedPreStopHook", f"PreStopHook failed: {event.message}")
+        if self.may_stop(container):
+            self.send_delayed_signal(container, now)
         else:
-            c.phase = Phase.QUEUED
+            container.phase = Phase.SIGNAL_QUEUED
 
-    def _grace_over_unsignalled(self, c: ContainerState, event: Event, now: Moment) -> None:
-        self.signal_late(c, now)
+    def _on_grace_over_before_signal(self, container: ContainerState, event: Event, now: Moment) -> None:
+        self.send_delayed_signal(container, now)
 
-    def _grace_over(self, c: ContainerState, event: Event, now: Moment) -> None:
-        self.kill(c)
+    def _on_grace_over(self, container: ContainerState, event: Event, now: Moment) -> None:
+        self.kill(container)
 
     # -- probes ------------------------------------------------------------------------------------------
 
-    def _probed(self, c: ContainerState, event: ProbeResult, now: Moment) -> None:
-        if c.stopping:
-            if event.probe is not Probe.READINESS or not self.keeps_readiness(c):
+    def _on_probe_result(self, container: ContainerState, event: ProbeResult, now: Moment) -> None:
+        """Counts a probe's result, and acts when the success or failure threshold is reached."""
+        if container.is_stopping:
+            if event.probe is not ProbeType.READINESS or not self.keeps_readiness(container):
                 return
         elif self._pod.stage not in (Stage.RUNNING, Stage.DRAINING):
             return
-        kind = event.probe.value.capitalize()
+        probe_name = event.probe.value.capitalize()
         if event.errored:
-            message = f"{kind} probe errored and resulted in unknown state: {event.message}"
-            self._record(c, "Warning", "Unhealthy", message)
+            message = f"{probe_name} probe errored and resulted in unknown state: {event.message}"
+            self._record(container, "Warning", "Unhealthy", message)
             return
-        probe = c.plan.probes[event.probe]
-        passed_before, times = c.results.get(event.probe, (event.passed, 0))
-        times = times + 1 if passed_before == event.passed else 1
-        c.results[event.probe] = (event.passed, times)
+        probe_plan = container.plan.probes[event.probe]
+        passed_before, times_in_a_row = container.probe_results.get(event.probe, (event.passed, 0))
+        times_in_a_row = times_in_a_row + 1 if passed_before == event.passed else 1
+        container.probe_results[event.probe] = (event.passed, times_in_a_row)
         if not event.passed:
-            self._record(c, "Warning", "Unhealthy", f"{kind} probe failed: {event.message}")
+            self._record(container, "Warning", "Unhealthy", f"{probe_name} probe failed: {event.message}")
         elif event.message:
-            self._record(c, "Warning", "ProbeWarning", f"{kind} probe warning: {event.message}")
-        if times < (probe.success_threshold if event.passed else probe.failure_threshold):
+            self._record(container, "Warning", "ProbeWarning", f"{probe_name} probe warning: {event.message}")
+        if times_in_a_row < (probe_plan.success_threshold if event.passed else probe_plan.failure_threshold):
             return
-        if event.probe is Probe.READINESS:
-            if c.ready != event.passed:
-                c.ready = event.passed
-                self._out.append(Report())
+        if event.probe is ProbeType.READINESS:
+            if container.ready != event.passed:
+                container.ready = event.passed
+                self._output.append(ReportStatus())
         elif event.passed:
-            if event.probe is Probe.STARTUP and not c.started_up:
-                c.started_up = True
-                self.probe(c, now)
-                self._set_started_up(c)
-                self._out.append(Report())
+            if event.probe is ProbeType.STARTUP and not container.startup_passed:
+                container.startup_passed = True
+                self.start_probes(container, now)
+                self._set_initial_readiness(container)
+                self._output.append(ReportStatus())
         elif self._pod.stage is Stage.RUNNING:
-            grace_ns = self._pod.plan.grace_ns if probe.grace_ns is None else probe.grace_ns
-            c.must_restart = c.plan.policy != "Never"
-            title = "Init container" if c.plan.init else "Container"
-            after = ", will be restarted" if c.must_restart and not c.plan.init else ""
-            self.stop(c, now, grace_ns, f"{title} {c.plan.name} failed {event.probe.value} probe{after}")
-            self._out.append(Report())
+            grace_ns = self._pod.plan.grace_ns if probe_plan.grace_ns is None else probe_plan.grace_ns
+            container.probe_forces_restart = container.plan.restart_policy != "Never"
+            subject = "Init container" if container.plan.is_init else "Container"
+            suffix = (
+                ", will be restarted" if container.probe_forces_restart and not container.plan.is_init else ""
+            )
+            self.stop(
+                container,
+                now,
+                grace_ns,
+                f"{subject} {container.plan.name} failed {event.probe.value} probe{suffix}",
+            )
+            self._output.append(ReportStatus())
 
 
-_M = ContainerMachine
-
-# (phase, event or timer) -> transition. Any other pair is a late event, which is ignored.
-_TABLE: dict[tuple[Phase, object], Callable[..., None]] = {
-    (Phase.STARTING, Pulling): _M._pulling,
-    (Phase.STARTING, ImagesReady): _M._images_ready,
-    (Phase.STARTING, Started): _M._started,
-    (Phase.STARTING, StartFailed): _M._start_failed,
+# The transition for each pair of a container's phase and an event class or a timer. An event whose pair is
+# missing is outdated, and is ignored.
+_TRANSITIONS: dict[tuple[Phase, object], Callable[..., None]] = {
+    (Phase.STARTING, Pulling): ContainerMachine._on_pulling,
+    (Phase.STARTING, ImagesReady): ContainerMachine._on_images_ready,
+    (Phase.STARTING, Started): ContainerMachine._on_started,
+    (Phase.STARTING, StartFailed): ContainerMachine._on_start_failed,
     # An exit can arrive before Started does.
-    (Phase.STARTING, Exited): _M._exited,
-    (Phase.RUNNING, Exited): _M._exited,
-    (Phase.RUNNING, Restart): _M._restart,
-    (Phase.RUNNING, PostStartDone): _M._post_started,
-    (Phase.RUNNING, ProbeResult): _M._probed,
-    (Phase.HOOKED, ProbeResult): _M._probed,
-    (Phase.QUEUED, ProbeResult): _M._probed,
-    (Phase.STOPPING, ProbeResult): _M._probed,
-    (Phase.HOOKED, PreStopDone): _M._pre_stop_done,
-    (Phase.HOOKED, Exited): _M._exited,
-    (Phase.HOOKED, Timer.GRACE): _M._grace_over_unsignalled,
-    (Phase.QUEUED, Exited): _M._exited,
-    (Phase.QUEUED, Timer.GRACE): _M._grace_over_unsignalled,
-    (Phase.STOPPING, Exited): _M._exited,
-    (Phase.STOPPING, Timer.GRACE): _M._grace_over,
-    (Phase.BACKOFF, Timer.BACKOFF): _M._backoff_over,
+    (Phase.STARTING, Exited): ContainerMachine._on_exited,
+    (Phase.RUNNING, Exited): ContainerMachine._on_exited,
+    (Phase.RUNNING, RestartRequested): ContainerMachine._on_restart_requested,
+    (Phase.RUNNING, PostStartDone): ContainerMachine._on_post_start_done,
+    (Phase.RUNNING, ProbeResult): ContainerMachine._on_probe_result,
+    (Phase.PRE_STOP, ProbeResult): ContainerMachine._on_probe_result,
+    (Phase.SIGNAL_QUEUED, ProbeResult): ContainerMachine._on_probe_result,
+    (Phase.STOPPING, ProbeResult): ContainerMachine._on_probe_result,
+    (Phase.PRE_STOP, PreStopDone): ContainerMachine._on_pre_stop_done,
+    (Phase.PRE_STOP, Exited): ContainerMachine._on_exited,
+    (Phase.PRE_STOP, Timer.GRACE): ContainerMachine._on_grace_over_before_signal,
+    (Phase.SIGNAL_QUEUED, Exited): ContainerMachine._on_exited,
+    (Phase.SIGNAL_QUEUED, Timer.GRACE): ContainerMachine._on_grace_over_before_signal,
+    (Phase.STOPPING, Exited): ContainerMachine._on_exited,
+    (Phase.STOPPING, Timer.GRACE): ContainerMachine._on_grace_over,
+    (Phase.BACKOFF, Timer.BACKOFF): ContainerMachine._on_backoff_over,
 }

@@ -1,18 +1,25 @@
-"""Events: the input of a pod's state machine. Times are nanoseconds of the wall clock."""
+"""The input of a pod's state machine (`machine.py`). These are internal events, not Kubernetes Event objects.
+
+Most are sent by the pod's worker, the task of the node agent that carries out the machine's instructions, to
+report their outcomes. An event about a container has the container's name and its `run`. A run is one start
+of a container: the first is number 1, and each restart is the next. The machine ignores events about earlier
+runs. Points in time are in nanoseconds since the epoch, unless their names mention the monotonic clock.
+"""
 
 from enum import Enum
 from typing import TypeAlias
 
 from orchestra.base.records import dataclass
-from orchestra_agent.pod_model.lifecycle.plans import ContainerPlan, Probe
+from orchestra_agent.pod_model.lifecycle.plans import ContainerPlan, ProbeType
 
 # The reason of a PodFailed when the node evicts the pod, or rejects it under pressure.
 EVICTED = "Evicted"
-# How the message of a PodFailed begins when the node has not admitted the pod.
+# The prefix of a PodFailed's message if the node has not admitted the pod.
 REJECTED = "Pod was rejected: "
-# The reason of a StartFailed when the node cannot make the variables or volumes that the manifest asks for.
+# The reason of a StartFailed when the node cannot provide the environment variables or volumes of a
+# container.
 CONFIG_ERROR = "CreateContainerConfigError"
-# The reason of a StartFailed when the pod has ended, or names another image, during a pull.
+# The reason of a StartFailed when the pod has ended, or the container's image has changed, during a pull.
 PULL_ABANDONED = "PullAbandoned"
 
 
@@ -22,18 +29,23 @@ def is_eviction(reason: str, message: str) -> bool:
 
 
 class Timer(Enum):
-    """What a timer is for. A container, or the pod, has one timer of each kind."""
+    """The purpose of a timer. Each container, and the pod itself, has at most one timer for each purpose."""
 
+    # A container's restart back-off.
     BACKOFF = "backoff"
+    # A container's termination grace period.
     GRACE = "grace"
+    # The longest time that a deleted pod waits until no node routes new connections to it.
     DRAIN = "drain"
+    # The pod's activeDeadlineSeconds.
     DEADLINE = "deadline"
-    REOPEN = "reopen"
+    # The delay before the pod retries opening its sandbox, or restarts all its containers.
+    POD_BACKOFF = "pod-backoff"
 
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """Now. Decisions use monotonic time; wall time is only shown."""
+    """The current time by both clocks. Decisions use the monotonic clock; wall time is for the status."""
 
     wall_ns: int
     monotonic_ns: int
@@ -46,10 +58,11 @@ class SandboxOpened:
 
 @dataclass(frozen=True, slots=True)
 class SandboxFailed:
-    """The sandbox could not be opened. waits: for a volume; opening continues when that is ready."""
+    """The sandbox could not be opened."""
 
     message: str
-    waits: bool = False
+    # Whether the cause is a volume that is not ready. Opening then continues without a retry once it is.
+    waits_for_volume: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +72,7 @@ class SandboxClosed:
 
 @dataclass(frozen=True, slots=True)
 class Pulling:
-    """How far the pull of a container's image is."""
+    """A container's image is being pulled. `message` describes the progress, for the container's status."""
 
     container: str
     run: int
@@ -68,22 +81,26 @@ class Pulling:
 
 @dataclass(frozen=True, slots=True)
 class ImagesReady:
-    """A container's images are on the node. The fields are those of ContainerState."""
+    """A container's image, and the images of the volumes that it mounts, are on the node."""
 
     container: str
     run: int
+    # The image's name as the manifest gives it.
     image: str
+    # (volume name, image ID) of each image. The volume name is "" for the container's own image.
     image_ids: tuple[tuple[str, str], ...]
+    # The image's STOPSIGNAL, or 0 if it has none or the manifest overrides it.
     image_signal: int
 
 
 @dataclass(frozen=True, slots=True)
 class Started:
-    """A container's program runs. user: see ContainerState."""
+    """A container's program has started."""
 
     container: str
     run: int
     at_ns: int
+    # The ids of the process: uid, gid, then its supplementary groups. Empty if unknown.
     user: tuple[int, ...] = ()
 
 
@@ -99,47 +116,51 @@ class StartFailed:
 
 @dataclass(frozen=True, slots=True)
 class Exited:
-    """A container and all its processes have ended. reason: "" to derive it from the exit code."""
+    """All processes of a container have ended."""
 
     container: str
     run: int
     code: int
+    # The signal that ended the main process, or 0.
     signal: int
     at_ns: int
+    # The termination message.
     message: str = ""
     oom_killed: bool = False
+    # The reason for the container's status, or "" to derive it from the exit code.
     reason: str = ""
+    # These two repeat what `Started` reports, because an exit can arrive before that event.
     started_ns: int = 0
     user: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
-class Restart:
-    """A container has to restart for a change that it cannot take while it runs. message: for the event."""
+class RestartRequested:
+    """A container has to restart in order to apply a change, such as a new image."""
 
     container: str
     run: int
+    # The message of the Kubernetes Event `Killing`, or "" for the default.
     message: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class ProbeResult:
-    """The result of one probe. message: the failure, or a warning if it passed.
-
-    errored: the probe could not run, which says nothing about the container.
-    """
+    """The result of one execution of a probe."""
 
     container: str
     run: int
-    probe: Probe
+    probe: ProbeType
     passed: bool
+    # Why the probe has failed, or a warning if it has passed.
     message: str = ""
+    # Whether the probe could not be executed. Such a result counts neither as a success nor as a failure.
     errored: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class PostStartDone:
-    """The postStart hook has ended. message: how it failed, or ""."""
+    """The postStart hook has ended. `message` is its error, or "" if it has succeeded."""
 
     container: str
     run: int
@@ -148,7 +169,7 @@ class PostStartDone:
 
 @dataclass(frozen=True, slots=True)
 class PreStopDone:
-    """The preStop hook has ended. message: how it failed, or ""."""
+    """The preStop hook has ended. `message` is its error, or "" if it has succeeded."""
 
     container: str
     run: int
@@ -157,23 +178,27 @@ class PreStopDone:
 
 @dataclass(frozen=True, slots=True)
 class ContainersAdded:
-    """The running pod got new ephemeral containers."""
+    """Ephemeral containers were added to the running pod. `plans` has their settings from the manifest."""
 
     plans: tuple[ContainerPlan, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class Delete:
-    """The pod is deleted. undrained: stop it at once, no master can take it out of service first.
+class PodDeleted:
+    """The pod was deleted.
 
-    listed: the master takes it for ready, so nodes route to it whatever its containers have done since.
-    delay_ns: how much longer than in a small cluster the master may take to drain it.
+    A ready pod is drained before it stops: it keeps running until the master (the control plane) confirms
+    that no node routes new connections to it.
     """
 
     grace_ns: int
-    undrained: bool = False
-    listed: bool = False
-    delay_ns: int = 0
+    # Whether to stop without draining, because no master is going to confirm it.
+    skip_drain: bool = False
+    # Whether the pod is ready according to the API. Nodes then route to it even if it is no longer ready
+    # here.
+    is_ready_in_api: bool = False
+    # How much longer than usual to wait for the confirmation, which takes more time in a large cluster.
+    extra_drain_ns: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -185,18 +210,20 @@ class DeadlineChanged:
 
 @dataclass(frozen=True, slots=True)
 class PodFailed:
-    """The pod cannot run here, or the node evicts it. grace_ns: None for the pod's own."""
+    """The pod cannot run on this node, or the node evicts it."""
 
     reason: str
     message: str
+    # The grace period for its containers, or None for the pod's terminationGracePeriodSeconds.
     grace_ns: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class TimerFired:
-    """A timer is over. Timer.DRAIN also comes when the master says that no agent routes to the pod."""
+    """A timer has expired. The worker also sends Timer.DRAIN early, once no node routes to the pod."""
 
     timer: Timer
+    # The container and run that the timer was set for; "" and 0 for a timer of the pod.
     container: str = ""
     run: int = 0
 
@@ -210,12 +237,12 @@ Event: TypeAlias = (
     | Started
     | StartFailed
     | Exited
-    | Restart
+    | RestartRequested
     | ProbeResult
     | PostStartDone
     | PreStopDone
     | ContainersAdded
-    | Delete
+    | PodDeleted
     | DeadlineChanged
     | PodFailed
     | TimerFired

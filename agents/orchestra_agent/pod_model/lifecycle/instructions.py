@@ -1,4 +1,11 @@
-"""Instructions: the output of a pod's state machine, which the pod's worker carries out."""
+"""The output of a pod's state machine (`machine.py`): instructions, which the pod's worker carries out.
+
+The worker (`pods/worker.py`) is the task of the node agent that does all I/O for one pod. It reports the
+outcome of an instruction to the machine as an event from `events.py`.
+
+An instruction about a container has the container's name and its `run`. A run is one start of a container:
+the first is number 1, and each restart is the next.
+"""
 
 from typing import TypeAlias
 
@@ -8,29 +15,27 @@ from orchestra_agent.pod_model.lifecycle.events import Timer
 
 @dataclass(frozen=True, slots=True)
 class OpenSandbox:
-    """Open the pod's sandbox; answer SandboxOpened or SandboxFailed."""
+    """Prepare the pod's volumes and create its sandbox. The outcome is SandboxOpened or SandboxFailed."""
 
 
 @dataclass(frozen=True, slots=True)
 class CloseSandbox:
-    """Close the sandbox and release all that the pod has; answer SandboxClosed."""
+    """Remove the sandbox, and release its volumes, addresses and images. The outcome is SandboxClosed."""
 
 
 @dataclass(frozen=True, slots=True)
-class Start:
-    """Start a container; answer Started or StartFailed, later Exited.
-
-    target: `container/run` whose process namespace an ephemeral container joins, or "".
-    """
+class StartContainer:
+    """Start a container. The outcome is StartFailed, or Started and later Exited."""
 
     container: str
     run: int
+    # The run whose PID namespace an ephemeral container joins, as `<container>/<run>`, or "".
     target: str = ""
 
 
 @dataclass(frozen=True, slots=True)
-class Signal:
-    """Signal the main process."""
+class SignalContainer:
+    """Send a signal to the container's main process."""
 
     container: str
     run: int
@@ -38,8 +43,8 @@ class Signal:
 
 
 @dataclass(frozen=True, slots=True)
-class Kill:
-    """SIGKILL all processes."""
+class KillContainer:
+    """Send SIGKILL to all processes of the container."""
 
     container: str
     run: int
@@ -47,29 +52,31 @@ class Kill:
 
 @dataclass(frozen=True, slots=True)
 class RunHook:
-    """Run the preStop hook (answer PreStopDone) or the postStart hook (answer PostStartDone)."""
+    """Run the preStop hook or the postStart hook. The outcome is PreStopDone or PostStartDone."""
 
     container: str
     run: int
-    pre_stop: bool
+    is_pre_stop: bool
+    # The timeout of a preStop hook, which is the rest of the grace period. A postStart hook ignores it.
     grace_ns: int
 
 
 @dataclass(frozen=True, slots=True)
 class StartProbes:
-    """Run the startup probe, or all others once the container has started up. age_ns: since the run began."""
+    """Start the startup probe or, if that has passed, the liveness and readiness probes."""
 
     container: str
     run: int
-    started_up: bool
+    startup_passed: bool
+    # The time since the run began, which counts towards initialDelaySeconds.
     age_ns: int = 0
-    # The container of a deleted pod is stopping: the readiness probe goes on, and the others end.
+    # Set while a container of a deleted pod is stopping: the readiness probe continues, and the others end.
     only_readiness: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class StopProbes:
-    """Stop the probes of a run."""
+    """Stop the container's probes, and cancel its hook if one is running."""
 
     container: str
     run: int
@@ -77,9 +84,10 @@ class StopProbes:
 
 @dataclass(frozen=True, slots=True)
 class SetTimer:
-    """Answer TimerFired after a time. Replaces an earlier timer of the same kind and container."""
+    """Send TimerFired after a delay. This replaces an earlier timer with the same purpose and container."""
 
     timer: Timer
+    # "" and 0 for a timer of the pod.
     container: str
     run: int
     after_ns: int
@@ -87,42 +95,45 @@ class SetTimer:
 
 @dataclass(frozen=True, slots=True)
 class AwaitDrain:
-    """The pod waits until the master says that no agent routes to it. Nothing to do."""
+    """A marker that needs no action: the deleted pod now waits until no node routes connections to it."""
 
 
 @dataclass(frozen=True, slots=True)
 class RecordEvent:
-    """Record a Kubernetes Event. container: "" for one about the pod. times: how often it has happened."""
+    """Record a Kubernetes Event. Other parts of the agent use this class for their Events too."""
 
+    # Normal or Warning.
     type: str
     reason: str
     message: str
+    # The container's name, or "" for an Event about the whole object.
     container: str
+    # The number of occurrences that this Event stands for.
     times: int = 1
 
 
 @dataclass(frozen=True, slots=True)
-class Report:
-    """Send the pod's new status to the master."""
+class ReportStatus:
+    """Send the pod's new status to the master (the control plane)."""
 
 
 @dataclass(frozen=True, slots=True)
-class Finished:
-    """The pod was deleted and nothing of it is left: forget it."""
+class RemovePod:
+    """The pod was deleted and its sandbox is gone: remove its files, its checkpoint and its worker."""
 
 
 Instruction: TypeAlias = (
     OpenSandbox
     | CloseSandbox
-    | Start
-    | Signal
-    | Kill
+    | StartContainer
+    | SignalContainer
+    | KillContainer
     | RunHook
     | StartProbes
     | StopProbes
     | SetTimer
     | AwaitDrain
     | RecordEvent
-    | Report
-    | Finished
+    | ReportStatus
+    | RemovePod
 )

@@ -1,21 +1,28 @@
-"""The life of one pod as a pure state machine: events in, instructions out.
+"""The lifecycle of one pod on its node, as a state machine without I/O: events in, instructions out.
 
-`pods.worker` carries the instructions out and sends their outcomes back as events. Time comes with each
-event; timers are instructions. Events about a container name its run, so that a late event about an earlier
-run is ignored. `container_machine` decides about single containers, this module about their order and the
-whole pod.
+The pod's worker (`pods/worker.py`) carries out the instructions, and sends their outcomes back as events. The
+current time is passed with each event, and timers are instructions. `container_machine.py` decides about
+single containers. This module decides about their order and about the whole pod, whose stages are described
+in `states.Stage`.
+
+- A run is one start of a container. Events about a container carry the number of its run, so that a late
+  event about an earlier run is ignored.
+- A `plan` holds the settings from the manifest of a pod or a container.
+- A deleted pod is drained before it stops: it keeps running until the master (the control plane) confirms
+  that no node routes new connections to it.
 """
 
 from collections.abc import Callable
 from dataclasses import replace
 
+from orchestra.base.units import NS_PER_SECOND
 from orchestra_agent.pod_model.lifecycle.container_machine import KILLED_CODE, ContainerMachine
 from orchestra_agent.pod_model.lifecycle.events import (
     ContainersAdded,
     DeadlineChanged,
-    Delete,
     Event,
     Moment,
+    PodDeleted,
     PodFailed,
     SandboxClosed,
     SandboxFailed,
@@ -26,310 +33,332 @@ from orchestra_agent.pod_model.lifecycle.events import (
 from orchestra_agent.pod_model.lifecycle.instructions import (
     AwaitDrain,
     CloseSandbox,
-    Finished,
     Instruction,
     OpenSandbox,
     RecordEvent,
-    Report,
+    RemovePod,
+    ReportStatus,
     RunHook,
     SetTimer,
 )
-from orchestra_agent.pod_model.lifecycle.plans import NS, PodPlan
+from orchestra_agent.pod_model.lifecycle.plans import PodPlan
 from orchestra_agent.pod_model.lifecycle.states import ContainerState, Phase, PodState, Stage, Termination
 from orchestra_agent.pod_model.lifecycle.unknown_exits import SPAWNER_LOST, UnknownExit
 
-# How long a deleted pod waits for the master to say that no agent routes to it.
-DRAIN_WAIT_NS = 3 * NS
-_DEADLINE = "DeadlineExceeded"
-_ENDING = (Stage.STOPPING, Stage.CLOSING, Stage.CLOSED)
+# The longest time that a deleted pod waits for the confirmation that it is drained.
+DRAIN_WAIT_NS = 3 * NS_PER_SECOND
+_DEADLINE_EXCEEDED = "DeadlineExceeded"
+_ENDING_STAGES = (Stage.STOPPING, Stage.CLOSING, Stage.CLOSED)
 
 
 class PodMachine:
-    """One pod. Call `begin` or `resume` first, then `step` with each event."""
+    """The state machine of one pod. Call `begin` or `resume` first, and then `step` with each event."""
 
     def __init__(self, plan: PodPlan) -> None:
         self.state = PodState(plan)
-        self._out: list[Instruction] = []
-        self._containers = ContainerMachine(self.state, self._out)
+        self._output: list[Instruction] = []
+        self._containers = ContainerMachine(self.state, self._output)
 
     def begin(self, now: Moment) -> list[Instruction]:
-        """The first step of a pod. Its deadline counts from `begun_ns`, if an earlier agent has set that."""
+        """Starts the pod. If an earlier agent has set its start time, the deadline counts from that time."""
         pod = self.state
-        pod.begun_ns = pod.begun_ns or now.wall_ns
-        pod.begun_monotonic_ns = now.monotonic_ns - max(0, now.wall_ns - pod.begun_ns)
+        pod.start_time_ns = pod.start_time_ns or now.wall_ns
+        pod.start_monotonic_ns = now.monotonic_ns - max(0, now.wall_ns - pod.start_time_ns)
         self._set_deadline(now)
-        self._out.append(OpenSandbox())
-        return self._take()
+        self._output.append(OpenSandbox())
+        return self._take_instructions()
 
     def resume(self, now: Moment) -> list[Instruction]:
-        """The first step after the state was restored: sets timers and probes again, and repeats hooks."""
-        for c in self.state.containers:
-            if c.phase is Phase.RUNNING and c.post_started:
-                self._containers.probe(c, now)
-            elif c.phase is Phase.RUNNING:
-                self._containers.run_post_start(c, now)
-            elif c.phase is Phase.BACKOFF:
-                left_ns = max(0, c.retry_at_ns - now.monotonic_ns)
-                self._out.append(SetTimer(Timer.BACKOFF, c.plan.name, c.run, left_ns))
-            elif c.stopping:
-                self._containers.set_grace_timer(c, now)
-                if self._containers.keeps_readiness(c):
-                    self._containers.probe(c, now)
-                if c.phase is Phase.HOOKED:
-                    left_ns = max(0, c.stop_at_ns - now.monotonic_ns)
-                    self._out.append(RunHook(c.plan.name, c.run, True, left_ns))
+        """Continues after the state was restored from a checkpoint: restarts timers, probes and hooks."""
+        for container in self.state.containers:
+            if container.phase is Phase.RUNNING and container.post_start_done:
+                self._containers.start_probes(container, now)
+            elif container.phase is Phase.RUNNING:
+                self._containers.run_post_start(container, now)
+            elif container.phase is Phase.BACKOFF:
+                left_ns = max(0, container.retry_at_ns - now.monotonic_ns)
+                self._output.append(SetTimer(Timer.BACKOFF, container.plan.name, container.run, left_ns))
+            elif container.is_stopping:
+                self._containers.set_grace_timer(container, now)
+                if self._containers.keeps_readiness(container):
+                    self._containers.start_probes(container, now)
+                if container.phase is Phase.PRE_STOP:
+                    left_ns = max(0, container.grace_ends_ns - now.monotonic_ns)
+                    self._output.append(
+                        RunHook(container.plan.name, container.run, is_pre_stop=True, grace_ns=left_ns)
+                    )
         if self.state.stage is Stage.OPENING:
-            self._out.append(OpenSandbox())
+            self._output.append(OpenSandbox())
         elif self.state.stage is Stage.DRAINING:
-            self._out.append(SetTimer(Timer.DRAIN, "", 0, DRAIN_WAIT_NS))
+            self._output.append(SetTimer(Timer.DRAIN, "", 0, DRAIN_WAIT_NS))
         elif self.state.stage is Stage.CLOSING:
-            self._out.append(CloseSandbox())
+            self._output.append(CloseSandbox())
         self._set_deadline(now)
         self._advance(now)
-        self._out.append(Report())
-        return self._take()
+        self._output.append(ReportStatus())
+        return self._take_instructions()
 
-    def lose_all(self, now_ns: int, lost: UnknownExit = SPAWNER_LOST) -> None:
-        """Marks all containers as ended, because the machine or its spawner was restarted.
+    def mark_containers_lost(self, now_ns: int, lost: UnknownExit = SPAWNER_LOST) -> None:
+        """Marks all containers as ended, because the node has rebooted or its container runtime has died.
 
-        A pod that may run again restarts with a new sandbox and the first init container: its stage is
-        OPENING then, and `begin` has to follow. Otherwise the pod has ended, and `resume` has to follow.
-        lost: the exit to record.
+        `lost` is the exit status to record for containers that were running. If the pod may run again, it
+        restarts with a new sandbox and its first init container: its stage is then OPENING, and the caller
+        must call `begin`. Otherwise the pod has ended, and the caller must call `resume`.
         """
         pod = self.state
-        for c in pod.containers:
-            if c.live:
-                c.last = c.current or c.last
-                c.current = Termination(*lost, c.started_ns or now_ns, now_ns, c.run)
-            c.phase = Phase.DONE
-        if any(c.run and c.plan.policy == "Never" for c in pod.inits):
-            # Init containers have to run again in a new sandbox, and this one must not.
-            again = []
-        elif pod.stage is Stage.OPENING and not any(c.run for c in pod.containers):
-            again = pod.mains
+        for container in pod.containers:
+            if container.is_active:
+                container.last_termination = container.termination or container.last_termination
+                container.termination = Termination(
+                    *lost, container.started_ns or now_ns, now_ns, container.run
+                )
+            container.phase = Phase.DONE
+        if any(
+            container.run and container.plan.restart_policy == "Never" for container in pod.init_containers
+        ):
+            # Init containers have to run again in a new sandbox, but this restart policy forbids that.
+            to_restart = []
+        elif pod.stage is Stage.OPENING and not any(container.run for container in pod.containers):
+            to_restart = pod.app_containers
         elif pod.stage in (Stage.OPENING, Stage.RUNNING, Stage.RESTARTING):
-            # A main container that had not started yet counts as killed: with restart policy Never the pod
-            # fails, because what init containers prepared for it is gone with the old sandbox.
-            again = [
-                c
-                for c in pod.mains
-                if c.plan.restarts_after(KILLED_CODE if c.current is None else c.current.code)
+            # An app container that had not started yet counts as killed. With restart policy Never the pod
+            # then fails, because the results of its init containers are gone with the old sandbox.
+            to_restart = [
+                container
+                for container in pod.app_containers
+                if container.plan.restarts_after(
+                    KILLED_CODE if container.termination is None else container.termination.code
+                )
             ]
         else:
-            again = []
-        pod.stage = Stage.OPENING if again else Stage.CLOSED
-        for c in (*pod.inits, *again) if again else ():
-            c.phase = Phase.WAITING
-            c.initialized = False
+            to_restart = []
+        if not to_restart:
+            pod.stage = Stage.CLOSED
+            return
+        pod.stage = Stage.OPENING
+        for container in (*pod.init_containers, *to_restart):
+            container.phase = Phase.WAITING
+            container.initialized = False
 
     def step(self, event: Event, now: Moment) -> list[Instruction]:
-        """What to do after `event`."""
+        """Applies an event to the state, and returns the instructions that follow from it."""
         name = getattr(event, "container", "")
         if name:
-            c = self.state.container(name)
-            if c is not None and c.run == event.run and self._containers.handle(c, event, now):  # type: ignore[union-attr]
+            container = self.state.container(name)
+            run = getattr(event, "run", 0)
+            if (
+                container is not None
+                and container.run == run
+                and self._containers.handle(container, event, now)
+            ):
                 self._advance(now)
         else:
             key = event.timer if isinstance(event, TimerFired) else type(event)
-            if key in _TABLE:
-                _TABLE[key](self, event, now)
-        return self._take()
+            if key in _TRANSITIONS:
+                _TRANSITIONS[key](self, event, now)
+        return self._take_instructions()
 
-    def _take(self) -> list[Instruction]:
-        """The instructions of this step, with at most one Report, at the end."""
-        out: list[Instruction] = [i for i in self._out if not isinstance(i, Report)]
-        if len(out) < len(self._out):
-            out.append(Report())
-        self._out.clear()
-        return out
+    def _take_instructions(self) -> list[Instruction]:
+        """Removes and returns the pending instructions. Status reports are merged into one, at the end."""
+        instructions: list[Instruction] = [
+            each for each in self._output if not isinstance(each, ReportStatus)
+        ]
+        if len(instructions) < len(self._output):
+            instructions.append(ReportStatus())
+        self._output.clear()
+        return instructions
 
-    # -- from the sandbox to the containers ----------------------------------------------------------
+    # -- start of the pod ----------------------------------------------------------------------------
 
-    def _opened(self, event: Event, now: Moment) -> None:
+    def _on_sandbox_opened(self, event: Event, now: Moment) -> None:
         if self.state.stage is Stage.OPENING:
             self.state.stage = Stage.RUNNING
-            self.state.opening_message = ""
+            self.state.sandbox_error = ""
             self._advance(now)
-            self._out.append(Report())
+            self._output.append(ReportStatus())
 
-    def _open_failed(self, event: SandboxFailed, now: Moment) -> None:
+    def _on_sandbox_failed(self, event: SandboxFailed, now: Moment) -> None:
         if self.state.stage is Stage.OPENING:
-            self.state.opening_message = event.message
-            reason = "FailedMount" if event.waits else "FailedCreatePodSandBox"
-            self._out.append(RecordEvent("Warning", reason, event.message, ""))
-            if not event.waits:
-                self._out.append(SetTimer(Timer.REOPEN, "", 0, self.state.plan.backoff_initial_ns))
-            self._out.append(Report())
+            self.state.sandbox_error = event.message
+            reason = "FailedMount" if event.waits_for_volume else "FailedCreatePodSandBox"
+            self._output.append(RecordEvent("Warning", reason, event.message, ""))
+            if not event.waits_for_volume:
+                self._output.append(SetTimer(Timer.POD_BACKOFF, "", 0, self.state.plan.backoff_initial_ns))
+            self._output.append(ReportStatus())
 
-    def _reopen(self, event: Event, now: Moment) -> None:
+    def _on_backoff_over(self, event: Event, now: Moment) -> None:
         if self.state.stage is Stage.OPENING:
-            self._out.append(OpenSandbox())
+            self._output.append(OpenSandbox())
         else:
             self._advance(now)
 
     def _advance(self, now: Moment) -> None:
-        """Starts or stops the containers that have their turn."""
+        """Starts or stops the containers that are next in order."""
         if self.state.stage is Stage.STOPPING:
             self._stop_next(now)
         elif self.state.stage is Stage.RESTARTING:
-            self._start_again(now)
+            self._finish_restart(now)
         elif self.state.stage is Stage.RUNNING:
             self._start_next(now)
 
     def _start_next(self, now: Moment) -> None:
-        """Starts ephemeral containers at once, init containers one by one, then the others."""
+        """Starts ephemeral containers at once, init containers one by one, and then the app containers."""
         pod = self.state
         start = self._containers.start
-        for c in pod.ephemerals:
-            if c.phase is Phase.WAITING:
-                start(c, now)
-        for c in pod.inits:
-            if c.phase is Phase.WAITING:
-                start(c, now)
-            if not c.passed:
+        for container in pod.ephemeral_containers:
+            if container.phase is Phase.WAITING:
+                start(container, now)
+        for container in pod.init_containers:
+            if container.phase is Phase.WAITING:
+                start(container, now)
+            if not container.is_init_complete:
                 if pod.init_failed:
                     self._stop_all(now, pod.grace_ns)
                 return
-        for c in pod.mains:
-            if c.phase is Phase.WAITING:
-                start(c, now)
-        if pod.complete:
+        for container in pod.app_containers:
+            if container.phase is Phase.WAITING:
+                start(container, now)
+        if pod.is_complete:
             self._stop_all(now, pod.grace_ns)
 
-    def _added(self, event: ContainersAdded, now: Moment) -> None:
+    def _on_containers_added(self, event: ContainersAdded, now: Moment) -> None:
         pod = self.state
         new = tuple(plan for plan in event.plans if pod.container(plan.name) is None)
-        pod.plan = replace(pod.plan, ephemerals=(*pod.plan.ephemerals, *new))
-        pod.ephemerals += [ContainerState(plan) for plan in new]
-        if pod.stage in _ENDING:
-            for c in pod.ephemerals[-len(new) :]:
-                c.phase = Phase.DONE
+        pod.plan = replace(pod.plan, ephemeral_containers=(*pod.plan.ephemeral_containers, *new))
+        added = [ContainerState(plan) for plan in new]
+        pod.ephemeral_containers += added
+        if pod.stage in _ENDING_STAGES:
+            for container in added:
+                container.phase = Phase.DONE
         self._advance(now)
-        self._out.append(Report())
+        self._output.append(ReportStatus())
 
     # -- restart of all containers -------------------------------------------------------------------
 
-    def _start_again(self, now: Moment) -> None:
-        """Starts with the first init container, once all have ended and the back-off is over."""
+    def _finish_restart(self, now: Moment) -> None:
+        """Restarts from the first init container, once all containers have exited and the back-off ends."""
         pod = self.state
-        if any(c.live for c in pod.containers):
+        if any(container.is_active for container in pod.containers):
             return
-        wait_ns = pod.again_at_ns - now.monotonic_ns
+        wait_ns = pod.restart_at_ns - now.monotonic_ns
         if wait_ns > 0:
-            self._out.append(SetTimer(Timer.REOPEN, "", 0, wait_ns))
+            self._output.append(SetTimer(Timer.POD_BACKOFF, "", 0, wait_ns))
             return
         pod.stage = Stage.RUNNING
-        for c in (*pod.inits, *pod.mains):
-            c.phase = Phase.WAITING
-            c.initialized = False
+        for container in (*pod.init_containers, *pod.app_containers):
+            container.phase = Phase.WAITING
+            container.initialized = False
         self._advance(now)
-        self._out.append(Report())
+        self._output.append(ReportStatus())
 
     # -- the end of the pod --------------------------------------------------------------------------
 
-    def _delete(self, event: Delete, now: Moment) -> None:
+    def _on_deleted(self, event: PodDeleted, now: Moment) -> None:
         pod = self.state
-        shorter = event.grace_ns < pod.grace_ns or not pod.deleted
+        # A repeated deletion can only shorten the grace period.
+        takes_new_grace = event.grace_ns < pod.grace_ns or not pod.deleted
         pod.deleted = True
-        pod.grace_ns = event.grace_ns if shorter else pod.grace_ns
+        pod.grace_ns = event.grace_ns if takes_new_grace else pod.grace_ns
         if pod.stage is Stage.CLOSED:
-            self._out.append(Finished())
+            self._output.append(RemovePod())
         elif pod.stage is Stage.STOPPING:
-            if shorter:
+            if takes_new_grace:
                 self._shorten_grace(event.grace_ns, now)
         elif pod.stage in (Stage.OPENING, Stage.RUNNING, Stage.RESTARTING):
-            was_ready = any(c.ready or (event.listed and c.live) for c in pod.mains)
+            was_ready = any(
+                container.ready or (event.is_ready_in_api and container.is_active)
+                for container in pod.app_containers
+            )
             pod.stage = Stage.DRAINING
-            if was_ready and event.grace_ns and not event.undrained:
-                self._out.append(AwaitDrain())
-                self._out.append(SetTimer(Timer.DRAIN, "", 0, DRAIN_WAIT_NS + event.delay_ns))
-                self._out.append(Report())
+            if was_ready and event.grace_ns and not event.skip_drain:
+                self._output.append(AwaitDrain())
+                self._output.append(SetTimer(Timer.DRAIN, "", 0, DRAIN_WAIT_NS + event.extra_drain_ns))
+                self._output.append(ReportStatus())
             else:
-                self._drained(event, now)
+                self._on_drained(event, now)
 
-    def _drained(self, event: Event, now: Moment) -> None:
+    def _on_drained(self, event: Event, now: Moment) -> None:
         if self.state.stage is Stage.DRAINING:
             self._stop_all(now, self.state.grace_ns)
-            self._out.append(Report())
+            self._output.append(ReportStatus())
 
     def _shorten_grace(self, grace_ns: int, now: Moment) -> None:
         """Applies a shorter grace period to a pod that is stopping."""
         pod = self.state
-        pod.stop_at_ns = min(pod.stop_at_ns, now.monotonic_ns + grace_ns)
-        for c in pod.containers:
-            if c.stopping:
-                c.stop_at_ns = min(c.stop_at_ns, pod.stop_at_ns)
+        pod.grace_ends_ns = min(pod.grace_ends_ns, now.monotonic_ns + grace_ns)
+        for container in pod.containers:
+            if container.is_stopping:
+                container.grace_ends_ns = min(container.grace_ends_ns, pod.grace_ends_ns)
                 if not grace_ns:
-                    c.phase = Phase.STOPPING
-                self._containers.set_grace_timer(c, now)
+                    container.phase = Phase.STOPPING
+                self._containers.set_grace_timer(container, now)
 
     def _set_deadline(self, now: Moment) -> None:
         pod = self.state
-        if pod.plan.deadline_ns and pod.stage not in _ENDING:
-            left_ns = pod.plan.deadline_ns - (now.monotonic_ns - pod.begun_monotonic_ns)
-            self._out.append(SetTimer(Timer.DEADLINE, "", 0, max(NS // 1000, left_ns)))
+        if pod.plan.deadline_ns and pod.stage not in _ENDING_STAGES:
+            left_ns = pod.plan.deadline_ns - (now.monotonic_ns - pod.start_monotonic_ns)
+            one_ms = NS_PER_SECOND // 1000
+            self._output.append(SetTimer(Timer.DEADLINE, "", 0, max(one_ms, left_ns)))
 
-    def _deadline_changed(self, event: DeadlineChanged, now: Moment) -> None:
+    def _on_deadline_changed(self, event: DeadlineChanged, now: Moment) -> None:
         self.state.plan = replace(self.state.plan, deadline_ns=event.deadline_ns)
         self._set_deadline(now)
 
-    def _deadline_over(self, event: Event, now: Moment) -> None:
+    def _on_deadline_exceeded(self, event: Event, now: Moment) -> None:
         message = "Pod was active on the node longer than the specified deadline"
-        self._fail(PodFailed(_DEADLINE, message), now)
+        self._fail(PodFailed(_DEADLINE_EXCEEDED, message), now)
 
     def _fail(self, event: PodFailed, now: Moment) -> None:
         pod = self.state
         if pod.stage in (Stage.OPENING, Stage.RUNNING, Stage.RESTARTING):
-            pod.failed = (event.reason, event.message)
-            # The pod's owner has asked for its deadline.
-            kind = "Normal" if event.reason == _DEADLINE else "Warning"
-            self._out.append(RecordEvent(kind, event.reason, event.message, ""))
+            pod.failure = (event.reason, event.message)
+            # An exceeded deadline is not a warning, because the manifest has asked for it.
+            event_type = "Normal" if event.reason == _DEADLINE_EXCEEDED else "Warning"
+            self._output.append(RecordEvent(event_type, event.reason, event.message, ""))
             self._stop_all(now, pod.grace_ns if event.grace_ns is None else event.grace_ns)
-            self._out.append(Report())
+            self._output.append(ReportStatus())
 
     def _stop_all(self, now: Moment, grace_ns: int) -> None:
         pod = self.state
         pod.stage = Stage.STOPPING
-        pod.stop_at_ns = now.monotonic_ns + grace_ns
-        for c in pod.containers:
-            if c.phase in (Phase.WAITING, Phase.BACKOFF):
-                c.phase = Phase.DONE
-        for c in pod.containers:
-            if c.phase is Phase.RUNNING:
-                self._containers.stop(c, now, grace_ns)
-            elif c.stopping and pod.stop_at_ns < c.stop_at_ns:
-                c.stop_at_ns = pod.stop_at_ns
-                self._containers.set_grace_timer(c, now)
+        pod.grace_ends_ns = now.monotonic_ns + grace_ns
+        for container in pod.containers:
+            if container.phase in (Phase.WAITING, Phase.BACKOFF):
+                container.phase = Phase.DONE
+        for container in pod.containers:
+            if container.phase is Phase.RUNNING:
+                self._containers.stop(container, now, grace_ns)
+            elif container.is_stopping and pod.grace_ends_ns < container.grace_ends_ns:
+                container.grace_ends_ns = pod.grace_ends_ns
+                self._containers.set_grace_timer(container, now)
         self._stop_next(now)
 
     def _stop_next(self, now: Moment) -> None:
-        """Stops sidecars from the last to the first, after the main containers. Then closes the sandbox."""
+        """Signals sidecars in reverse order after the app containers have exited, then closes the sandbox."""
         pod = self.state
-        for c in reversed(pod.inits):
-            if c.phase is Phase.QUEUED and self._containers.may_stop(c):
-                self._containers.signal_late(c, now)
-        if not any(c.live for c in pod.containers):
+        for container in reversed(pod.init_containers):
+            if container.phase is Phase.SIGNAL_QUEUED and self._containers.may_stop(container):
+                self._containers.send_delayed_signal(container, now)
+        if not any(container.is_active for container in pod.containers):
             pod.stage = Stage.CLOSING
-            self._out.append(CloseSandbox())
+            self._output.append(CloseSandbox())
 
-    def _closed(self, event: Event, now: Moment) -> None:
+    def _on_sandbox_closed(self, event: Event, now: Moment) -> None:
         if self.state.stage is Stage.CLOSING:
             self.state.stage = Stage.CLOSED
-            self._out.append(Finished() if self.state.deleted else Report())
+            self._output.append(RemovePod() if self.state.deleted else ReportStatus())
 
 
-_M = PodMachine
-
-# Event or timer -> transition, for events about the pod as a whole.
-_TABLE: dict[object, Callable[..., None]] = {
-    SandboxOpened: _M._opened,
-    SandboxFailed: _M._open_failed,
-    SandboxClosed: _M._closed,
-    ContainersAdded: _M._added,
-    Delete: _M._delete,
-    DeadlineChanged: _M._deadline_changed,
-    PodFailed: _M._fail,
-    Timer.DRAIN: _M._drained,
-    Timer.DEADLINE: _M._deadline_over,
-    Timer.REOPEN: _M._reopen,
+# The transition for each event class or timer that concerns the pod as a whole.
+_TRANSITIONS: dict[object, Callable[..., None]] = {
+    SandboxOpened: PodMachine._on_sandbox_opened,
+    SandboxFailed: PodMachine._on_sandbox_failed,
+    SandboxClosed: PodMachine._on_sandbox_closed,
+    ContainersAdded: PodMachine._on_containers_added,
+    PodDeleted: PodMachine._on_deleted,
+    DeadlineChanged: PodMachine._on_deadline_changed,
+    PodFailed: PodMachine._fail,
+    Timer.DRAIN: PodMachine._on_drained,
+    Timer.DEADLINE: PodMachine._on_deadline_exceeded,
+    Timer.POD_BACKOFF: PodMachine._on_backoff_over,
 }

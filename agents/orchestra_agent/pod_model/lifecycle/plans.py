@@ -1,4 +1,9 @@
-"""Plans: the parts of a Pod's spec that its state machine works with. Durations are nanoseconds."""
+"""Extracts from a Pod's spec the settings that the pod's state machine (`machine.py`) needs.
+
+A plan, in this package, is an immutable set of such settings with the defaults applied: `PodPlan` for the
+pod, `ContainerPlan` for each container, and `ProbePlan` for each probe. `plan_of` builds them all. Durations
+are in nanoseconds.
+"""
 
 from collections.abc import Mapping
 from dataclasses import field, replace
@@ -10,11 +15,11 @@ from orchestra.objects.pods.signals import SIGNALS
 from orchestra.objects.pods.static_pods import is_proxy
 from orchestra.pb import core
 
-NS = NS_PER_SECOND
+_SIGTERM = 15
 
 
-class Probe(Enum):
-    """The kinds of probes."""
+class ProbeType(Enum):
+    """The three types of probe that a container can have."""
 
     STARTUP = "startup"
     LIVENESS = "liveness"
@@ -23,111 +28,122 @@ class Probe(Enum):
 
 @dataclass(frozen=True, slots=True)
 class ProbePlan:
-    """A probe's thresholds. grace_ns: its own termination grace period, or None for the pod's."""
+    """The thresholds of a probe."""
 
     success_threshold: int
     failure_threshold: int
+    # The probe's own terminationGracePeriodSeconds, or None to use the pod's.
     grace_ns: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class RestartRule:
-    """Restarts the container, or all, after an exit code in `codes`; with `negated`, after any other."""
+    """An entry of a container's restartPolicyRules, which restart it after certain exit codes."""
 
     codes: frozenset[int]
+    # Whether the rule matches the exit codes that are not in `codes` (the operator NotIn).
     negated: bool = False
+    # Whether all containers of the pod restart (the action RestartAllContainers).
     all_containers: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class ContainerPlan:
-    """One container. policy: its own restart policy, or the pod's.
-
-    target: the container whose processes an ephemeral container sees, or "".
-    """
+    """The settings of one container."""
 
     name: str
-    policy: str
-    init: bool = False
-    sidecar: bool = False
-    ephemeral: bool = False
+    # The container's own restartPolicy, or else the pod's.
+    restart_policy: str
+    # Whether it is listed in initContainers. That includes sidecars.
+    is_init: bool = False
+    # Whether it is an init container with restartPolicy Always.
+    is_sidecar: bool = False
+    is_ephemeral: bool = False
+    # The targetContainerName of an ephemeral container, or "".
     target: str = ""
-    rules: tuple[RestartRule, ...] = ()
-    probes: Mapping[Probe, ProbePlan] = field(default_factory=dict)
+    restart_rules: tuple[RestartRule, ...] = ()
+    probes: Mapping[ProbeType, ProbePlan] = field(default_factory=dict)
+    # Whether the container has these lifecycle hooks.
     post_start: bool = False
     pre_stop: bool = False
-    stop_signal: int = 15
+    stop_signal: int = _SIGTERM
 
     @property
-    def init_only(self) -> bool:
-        """Whether it has to end before the next container starts."""
-        return self.init and not self.sidecar
+    def is_regular_init(self) -> bool:
+        """Whether it is an init container that has to finish before the next container starts."""
+        return self.is_init and not self.is_sidecar
 
     def rule_for(self, code: int) -> RestartRule | None:
-        """The first restart rule that matches an exit code."""
-        return next((rule for rule in self.rules if (code in rule.codes) is not rule.negated), None)
+        """Returns the first restart rule that matches an exit code, or None."""
+        return next((rule for rule in self.restart_rules if (code in rule.codes) is not rule.negated), None)
 
     def restarts_after(self, code: int) -> bool:
         """Whether the container restarts after an exit code: by its rules, then by its restart policy."""
         if self.rule_for(code) is not None:
             return True
-        if self.policy == "Never":
+        if self.restart_policy == "Never":
             return False
-        return code != 0 or (self.policy == "Always" and not self.init_only)
+        return code != 0 or (self.restart_policy == "Always" and not self.is_regular_init)
 
 
 @dataclass(frozen=True, slots=True)
 class PodPlan:
-    """One pod. title: `name_namespace(uid)`, for messages."""
+    """The settings of one pod."""
 
+    # `name_namespace(uid)`, as the kubelet names a pod in messages.
     title: str
-    mains: tuple[ContainerPlan, ...]
-    inits: tuple[ContainerPlan, ...] = ()
-    ephemerals: tuple[ContainerPlan, ...] = ()
-    grace_ns: int = 30 * NS
+    app_containers: tuple[ContainerPlan, ...]
+    init_containers: tuple[ContainerPlan, ...] = ()
+    ephemeral_containers: tuple[ContainerPlan, ...] = ()
+    # terminationGracePeriodSeconds.
+    grace_ns: int = 30 * NS_PER_SECOND
+    # activeDeadlineSeconds, or 0 for no deadline.
     deadline_ns: int = 0
-    backoff_initial_ns: int = 10 * NS
-    backoff_max_ns: int = 300 * NS
-    backoff_reset_ns: int = 600 * NS
+    # See BackoffPlan.
+    backoff_initial_ns: int = 10 * NS_PER_SECOND
+    backoff_max_ns: int = 300 * NS_PER_SECOND
+    backoff_reset_ns: int = 600 * NS_PER_SECOND
 
 
 @dataclass(frozen=True, slots=True)
 class BackoffPlan:
-    """Crash-loop back-off, with Kubernetes' defaults."""
+    """The delays of the crash-loop back-off, with Kubernetes' defaults."""
 
-    initial_ns: int = 10 * NS
-    max_ns: int = 300 * NS
-    reset_ns: int = 600 * NS
-
-
-# A node's proxy is back within moments. Its agent probes it once a second, and kills one that hangs.
-_PROXY_BACKOFF = BackoffPlan(NS // 10, 5 * NS, 10 * NS)
-_PROXY_PROBES = {Probe.READINESS: ProbePlan(1, 2), Probe.LIVENESS: ProbePlan(1, 5, grace_ns=0)}
+    initial_ns: int = 10 * NS_PER_SECOND
+    max_ns: int = 300 * NS_PER_SECOND
+    # A container that has run for this long restarts without a delay, and its back-off begins again.
+    reset_ns: int = 600 * NS_PER_SECOND
 
 
-def _probe(probe: core.Probe) -> ProbePlan:
+# Settings for the static pod of the node's ingress proxy (HAProxy), which has to recover within moments. The
+# node agent itself probes it once a second, and kills it without a grace period if it hangs.
+_PROXY_BACKOFF = BackoffPlan(NS_PER_SECOND // 10, 5 * NS_PER_SECOND, 10 * NS_PER_SECOND)
+_PROXY_PROBES = {ProbeType.READINESS: ProbePlan(1, 2), ProbeType.LIVENESS: ProbePlan(1, 5, grace_ns=0)}
+
+
+def _probe_plan(probe: core.Probe) -> ProbePlan:
     has_grace = probe.HasField("terminationGracePeriodSeconds")
     return ProbePlan(
         max(1, probe.successThreshold),
         probe.failureThreshold if probe.HasField("failureThreshold") else 3,
-        probe.terminationGracePeriodSeconds * NS if has_grace else None,
+        probe.terminationGracePeriodSeconds * NS_PER_SECOND if has_grace else None,
     )
 
 
-def _rule(rule: core.ContainerRestartRule) -> RestartRule:
+def _restart_rule(rule: core.ContainerRestartRule) -> RestartRule:
     codes = frozenset(rule.exitCodes.values)
     return RestartRule(codes, rule.exitCodes.operator == "NotIn", rule.action == "RestartAllContainers")
 
 
 def ephemeral_plan(container: core.EphemeralContainer) -> ContainerPlan:
-    """An ephemeral container runs once, without probes."""
+    """Returns the plan of an ephemeral container, which runs once and has no probes."""
     name = container.ephemeralContainerCommon.name
     target = container.targetContainerName
-    return ContainerPlan(name, "Never", ephemeral=True, target=target)
+    return ContainerPlan(name, "Never", is_ephemeral=True, target=target)
 
 
 def container_of(pod: core.Pod, name: str) -> core.Container:
-    """The manifest of a container of any kind. Raises: KeyError."""
+    """Returns the manifest of an app, init or ephemeral container by its name. Raises: KeyError."""
     for container in (*pod.spec.containers, *pod.spec.initContainers):
         if container.name == name:
             return container
@@ -139,42 +155,42 @@ def container_of(pod: core.Pod, name: str) -> core.Container:
     raise KeyError(f"the pod has no container {name}")
 
 
-def _container(container: core.Container, policy: str, *, init: bool) -> ContainerPlan:
+def _container_plan(container: core.Container, pod_policy: str, *, init: bool) -> ContainerPlan:
     probes = {
-        kind: _probe(getattr(container, f"{kind.value}Probe"))
-        for kind in Probe
-        if container.HasField(f"{kind.value}Probe")  # type: ignore[arg-type]
+        probe_type: _probe_plan(getattr(container, f"{probe_type.value}Probe"))
+        for probe_type in ProbeType
+        if container.HasField(f"{probe_type.value}Probe")  # type: ignore[arg-type]
     }
     sidecar = init and container.restartPolicy == "Always"
     return ContainerPlan(
         container.name,
-        "Always" if sidecar else (container.restartPolicy or policy),
-        init=init,
-        sidecar=sidecar,
+        "Always" if sidecar else (container.restartPolicy or pod_policy),
+        is_init=init,
+        is_sidecar=sidecar,
         probes=probes if sidecar or not init else {},
         post_start=container.lifecycle.HasField("postStart"),
         pre_stop=container.lifecycle.HasField("preStop"),
-        stop_signal=SIGNALS.get(container.lifecycle.stopSignal, 15),
-        rules=tuple(_rule(rule) for rule in container.restartPolicyRules),
+        stop_signal=SIGNALS.get(container.lifecycle.stopSignal, _SIGTERM),
+        restart_rules=tuple(_restart_rule(rule) for rule in container.restartPolicyRules),
     )
 
 
 def plan_of(pod: core.Pod, backoff: BackoffPlan) -> PodPlan:
-    """The plan of a pod, from its spec."""
+    """Builds the plan of a pod from its spec and from the node's back-off settings."""
     spec = pod.spec
     policy = spec.restartPolicy or "Always"
     has_grace = spec.HasField("terminationGracePeriodSeconds")
-    mains = tuple(_container(c, policy, init=False) for c in spec.containers)
+    app_containers = tuple(_container_plan(c, policy, init=False) for c in spec.containers)
     if is_proxy(pod):
         backoff = _PROXY_BACKOFF
-        mains = tuple(replace(each, probes=_PROXY_PROBES) for each in mains)
+        app_containers = tuple(replace(each, probes=_PROXY_PROBES) for each in app_containers)
     return PodPlan(
         f"{pod.metadata.name}_{pod.metadata.namespace}({pod.metadata.uid})",
-        mains,
-        tuple(_container(c, policy, init=True) for c in spec.initContainers),
+        app_containers,
+        tuple(_container_plan(c, policy, init=True) for c in spec.initContainers),
         tuple(ephemeral_plan(c) for c in spec.ephemeralContainers),
-        grace_ns=spec.terminationGracePeriodSeconds * NS if has_grace else 30 * NS,
-        deadline_ns=spec.activeDeadlineSeconds * NS,
+        grace_ns=spec.terminationGracePeriodSeconds * NS_PER_SECOND if has_grace else 30 * NS_PER_SECOND,
+        deadline_ns=spec.activeDeadlineSeconds * NS_PER_SECOND,
         backoff_initial_ns=backoff.initial_ns,
         backoff_max_ns=backoff.max_ns,
         backoff_reset_ns=backoff.reset_ns,

@@ -1,7 +1,13 @@
-"""In-place resize of a pod: whether the node has the resources, and in which order limits change.
+"""Decisions for the in-place resize of a pod: whether the node has room, and in which order limits change.
 
-A container has the resources of its manifest, those that the node has allocated, and those that are applied
-to its control group. They differ only while a resize is pending or in progress.
+`pods/containers/resizing.py` carries them out. The check for room is also used when the node admits a pod.
+
+A container has three sets of resources, which differ only while a resize is pending or in progress:
+
+- desired: the resources in its manifest;
+- allocated: the resources that the node has granted to it;
+- applied: the resources that are in force in its cgroup.
+
 Source: Kubernetes' KEP 1287 and pkg/kubelet/allocation.
 """
 
@@ -16,6 +22,7 @@ from orchestra_agent.pod_model.lifecycle.plans import container_of
 from orchestra_agent.pod_model.lifecycle.states import Amounts, ContainerState, Phase, PodState
 from orchestra_agent.runtime.contract import ResourceLimits
 
+# The types of the pod conditions that report a resize.
 PENDING = "PodResizePending"
 IN_PROGRESS = "PodResizeInProgress"
 _RESIZABLE = ("cpu", "memory")
@@ -23,35 +30,38 @@ _RESIZABLE = ("cpu", "memory")
 
 @dataclass(frozen=True, slots=True)
 class NodeResources:
-    """What all pods together may request, and what other pods do. Missing resources are unlimited."""
+    """The resources of a node by name, with CPU in millicores and memory in bytes."""
 
+    # The total that all pods together may request. A resource that is missing here is unlimited.
     allocatable: Mapping[str, int] = field(default_factory=dict)
+    # The requests of all pods except the pod that is being checked.
     used: Mapping[str, int] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
-class Refusal:
-    """A refused resize. reason: Deferred (retried later) or Infeasible (never possible on this node)."""
+class ResizeRefusal:
+    """Why the node refuses a resize."""
 
+    # Deferred if the resize is retried later, or Infeasible if it is never possible on this node.
     reason: str
     message: str
 
 
-def amounts(resources: core.ResourceRequirements) -> Amounts:
-    """Requests and limits as plain data, for checkpoints."""
+def to_amounts(resources: core.ResourceRequirements) -> Amounts:
+    """Converts requests and limits to sorted tuples, which can be compared and stored in a checkpoint."""
     return tuple(
-        (which, name, quantity.string)
-        for which, found in (("limits", resources.limits), ("requests", resources.requests))
-        for name, quantity in sorted(found.items())
+        (section, name, quantity.string)
+        for section, quantities in (("limits", resources.limits), ("requests", resources.requests))
+        for name, quantity in sorted(quantities.items())
     )
 
 
-def resources_of(given: Amounts) -> core.ResourceRequirements:
-    """The inverse of `amounts`."""
-    found = core.ResourceRequirements()
-    for which, name, text in given:
-        getattr(found, which)[name].string = text
-    return found
+def from_amounts(entries: Amounts) -> core.ResourceRequirements:
+    """The inverse of `to_amounts`."""
+    resources = core.ResourceRequirements()
+    for section, name, text in entries:
+        getattr(resources, section)[name].string = text
+    return resources
 
 
 def _containers(pod: core.Pod) -> list[core.Container]:
@@ -59,59 +69,64 @@ def _containers(pod: core.Pod) -> list[core.Container]:
 
 
 def allocate_initial(state: PodState, pod: core.Pod) -> None:
-    """Allocates the manifest's resources to containers that have none yet."""
+    """Allocates the desired resources to each container that has no allocation yet."""
     for container in _containers(pod):
-        c = state.container(container.name)
-        if c is not None and c.allocated is None:
-            c.allocated = c.applied = amounts(container.resources)
+        container_state = state.container(container.name)
+        if container_state is not None and container_state.allocated is None:
+            container_state.allocated = container_state.applied = to_amounts(container.resources)
 
 
 def allocate(state: PodState, pod: core.Pod) -> list[ContainerState]:
-    """Allocates the manifest's resources. Returns the containers whose allocation has changed."""
+    """Allocates the desired resources. Returns the containers whose allocation has changed."""
     changed = []
     for container in _containers(pod):
-        c = state.container(container.name)
-        wanted = amounts(container.resources)
-        if c is not None and c.allocated != wanted:
-            changed.append(c)
-            c.allocated = wanted
+        container_state = state.container(container.name)
+        desired = to_amounts(container.resources)
+        if container_state is not None and container_state.allocated != desired:
+            changed.append(container_state)
+            container_state.allocated = desired
     return changed
 
 
-def differs(state: PodState, pod: core.Pod) -> bool:
-    """Whether the manifest has other resources than those allocated."""
+def is_resize_requested(state: PodState, pod: core.Pod) -> bool:
+    """Whether the desired resources of any container differ from its allocated resources."""
     return any(
-        c.allocated != amounts(container.resources)
+        container_state.allocated != to_amounts(container.resources)
         for container in _containers(pod)
-        if (c := state.container(container.name)) is not None
+        if (container_state := state.container(container.name)) is not None
     )
 
 
 def is_in_progress(state: PodState) -> bool:
-    """Whether resources are allocated that some control group does not have yet."""
-    return state.pod_limits is not None or any(c.applied != c.allocated for c in state.containers)
+    """Whether allocated resources have yet to be applied to the cgroup of a container or of the pod."""
+    return state.pod_limits is not None or any(
+        container_state.applied != container_state.allocated for container_state in state.containers
+    )
 
 
 def with_amounts(pod: core.Pod, state: PodState, *, applied: bool = False) -> core.Pod:
-    """The pod with its allocated resources, or with `applied` those in force, in place of the manifest's."""
-    if not applied and not differs(state, pod):
+    """Returns the pod with its allocated resources in place of the desired ones.
+
+    With `applied` it has the applied resources instead. The argument `pod` is never modified.
+    """
+    if not applied and not is_resize_requested(state, pod):
         return pod
-    found = core.Pod()
-    found.CopyFrom(pod)
-    for container in _containers(found):
-        c = state.container(container.name)
-        if c is None:
+    copy = core.Pod()
+    copy.CopyFrom(pod)
+    for container in _containers(copy):
+        container_state = state.container(container.name)
+        if container_state is None:
             continue
-        given = c.applied if applied else c.allocated
-        if given is not None and given != amounts(container.resources):
-            container.resources.CopyFrom(resources_of(given))
-    return found
+        entries = container_state.applied if applied else container_state.allocated
+        if entries is not None and entries != to_amounts(container.resources):
+            container.resources.CopyFrom(from_amounts(entries))
+    return copy
 
 
-def refusal(wanted: core.Pod, allocated: core.Pod, node: NodeResources) -> Refusal | None:
-    """Why a resize is not possible now, or None. Requests for less are never refused."""
+def check_resize(desired: core.Pod, allocated: core.Pod, node: NodeResources) -> ResizeRefusal | None:
+    """Returns why a resize is not possible now, or None. Lowering a request is never refused."""
     before = pod_amounts(allocated.spec)
-    after = pod_amounts(wanted.spec)
+    after = pod_amounts(desired.spec)
     for name in _RESIZABLE:
         requested = after.get(name, 0)
         capacity = node.allocatable.get(name)
@@ -119,18 +134,18 @@ def refusal(wanted: core.Pod, allocated: core.Pod, node: NodeResources) -> Refus
             continue
         if requested > capacity:
             details = f"{name}, requested: {requested}, capacity: {capacity}"
-            return Refusal("Infeasible", f"Node didn't have enough capacity: {details}")
+            return ResizeRefusal("Infeasible", f"Node didn't have enough capacity: {details}")
         used = node.used.get(name, 0)
         if requested + used > capacity:
             details = f"{name}, requested: {requested}, used: {used}, capacity: {capacity}"
-            return Refusal("Deferred", f"Node didn't have enough resource: {details}")
+            return ResizeRefusal("Deferred", f"Node didn't have enough resource: {details}")
     return None
 
 
 def admission_failure(pod: core.Pod, node: NodeResources) -> tuple[str, str] | None:
-    """Why the node has no resources for a new pod (reason, message), or None.
+    """Returns the reason and the message with which a node that lacks room rejects a new pod, or None.
 
-    The scheduler checks this too, but a manifest can name its node itself.
+    The scheduler checks this too, but a manifest with `nodeName` bypasses the scheduler.
 
     Source: Kubernetes' pkg/kubelet/lifecycle (InsufficientResourceError).
     """
@@ -143,61 +158,70 @@ def admission_failure(pod: core.Pod, node: NodeResources) -> tuple[str, str] | N
     return None
 
 
-def restarts_for(container: core.Container, before: Amounts, after: Amounts) -> bool:
+def needs_restart(container: core.Container, before: Amounts, after: Amounts) -> bool:
     """Whether the container's resizePolicy asks for a restart after this change."""
     policies = {policy.resourceName: policy.restartPolicy for policy in container.resizePolicy}
     return any(policies.get(name) == "RestartContainer" for _, name, _ in set(before) ^ set(after))
 
 
-def looser(one: ResourceLimits, other: ResourceLimits) -> ResourceLimits:
-    """The limits that a pod needs while its containers change from those of `one` to those of `other`."""
+def looser_limits(before: ResourceLimits, after: ResourceLimits) -> ResourceLimits:
+    """Returns the higher of each pair of limits, which a pod needs while its containers are being resized."""
 
     def larger(left: int, right: int) -> int:
+        # 0 means unlimited.
         return max(left, right) if left and right else 0
 
     return ResourceLimits(
-        max(one.cpu_request, other.cpu_request),
-        larger(one.cpu_limit, other.cpu_limit),
-        larger(one.memory, other.memory),
-        larger(one.pids, other.pids),
+        max(before.cpu_request, after.cpu_request),
+        larger(before.cpu_limit, after.cpu_limit),
+        larger(before.memory, after.memory),
+        larger(before.pids, after.pids),
     )
 
 
-def running_changes(state: PodState, pod: core.Pod) -> tuple[list[ContainerState], list[ContainerState]]:
-    """Returns two lists of running containers to resize: in place, and by a restart.
+def containers_to_resize(state: PodState, pod: core.Pod) -> tuple[list[ContainerState], list[ContainerState]]:
+    """Returns the running containers that can be resized in place, and those that need a restart for it.
 
-    The first list begins with containers whose memory limit falls.
-    They make room for the others, and only they can
-    be refused.
+    The first list begins with the containers whose memory limit decreases. They make room for the others, and
+    only their change can be refused by the kernel.
     """
     in_place = []
     restarting = []
-    for c in state.containers:
-        if c.phase is not Phase.RUNNING or c.applied == c.allocated:
+    for container_state in state.containers:
+        if container_state.phase is not Phase.RUNNING or container_state.applied == container_state.allocated:
             continue
-        if restarts_for(container_of(pod, c.plan.name), c.applied or (), c.allocated or ()):
-            restarting.append(c)
+        if needs_restart(
+            container_of(pod, container_state.plan.name),
+            container_state.applied or (),
+            container_state.allocated or (),
+        ):
+            restarting.append(container_state)
         else:
-            in_place.append(c)
-    in_place.sort(key=lambda c: _memory_limit(c.allocated) >= _memory_limit(c.applied))
+            in_place.append(container_state)
+    in_place.sort(
+        key=lambda container_state: (
+            _memory_limit(container_state.allocated) >= _memory_limit(container_state.applied)
+        )
+    )
     return in_place, restarting
 
 
-def _memory_limit(given: Amounts | None) -> float:
-    return amounts_of(resources_of(given or ()).limits).get("memory") or float("inf")
+def _memory_limit(entries: Amounts | None) -> float:
+    return amounts_of(from_amounts(entries or ()).limits).get("memory") or float("inf")
 
 
 def memory_in_use_message(subject: str, limit: int, used: int) -> str:
-    """The kubelet's words for a memory limit that is too low. subject: `pod` or `container "NAME"`.
+    """Returns the kubelet's message for a memory limit that is below the current usage.
 
-    used: the working set in bytes. It is not shown if the kernel has refused the limit because of page cache.
+    `subject` is `pod` or `container "NAME"`. `used` is the working set in bytes. It is omitted if it is below
+    the limit, which happens when the kernel has refused the limit because of the page cache.
     """
     message = f"attempting to set {subject} memory limit ({limit}) below current usage"
     return f"cannot decrease memory limits: {message}" + (f" ({used})" if used >= limit else "")
 
 
 def completion_message(pod: core.Pod) -> str:
-    """The message of the event ResizeCompleted, which lists the resources of all containers as JSON."""
+    """Returns the message of the Event ResizeCompleted, which lists all containers' resources as JSON."""
     summary = {
         name: [{"name": each.name, "resources": _as_json(each.resources)} for each in containers]
         for name, containers in (
@@ -210,7 +234,7 @@ def completion_message(pod: core.Pod) -> str:
 
 
 def _as_json(resources: core.ResourceRequirements) -> dict[str, dict[str, str]]:
-    found: dict[str, dict[str, str]] = {}
-    for which, name, quantity in amounts(resources):
-        found.setdefault(which, {})[name] = quantity
-    return found
+    result: dict[str, dict[str, str]] = {}
+    for section, name, quantity in to_amounts(resources):
+        result.setdefault(section, {})[name] = quantity
+    return result

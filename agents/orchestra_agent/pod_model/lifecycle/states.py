@@ -1,231 +1,265 @@
-"""The state of a pod and its containers, written by the state machines and read by the rest of the agent."""
+"""The state of a pod and its containers on their node.
+
+The state machines in `machine.py` and `container_machine.py` write it, except for the fields about resizing
+and the network, which the pod's worker (`pods/worker.py`) writes. The rest of the node agent only reads it.
+
+`checkpoint.py` stores every attribute, so that a restarted agent can continue. Renaming an attribute needs an
+entry in its table of keys, and the enums' class names and values must not change.
+
+A run is one start of a container: the first is number 1, and each restart is the next. A `plan` holds the
+settings from the manifest.
+"""
 
 from enum import Enum
 from typing import TypeAlias
 
 from orchestra.base.records import dataclass
-from orchestra.base.units import NS_PER_MS
+from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra_agent.pod_model.lifecycle.events import CONFIG_ERROR
-from orchestra_agent.pod_model.lifecycle.plans import NS, ContainerPlan, PodPlan, Probe
+from orchestra_agent.pod_model.lifecycle.plans import ContainerPlan, PodPlan, ProbeType
 
 
 class Stage(Enum):
-    """The stage of a pod's life. A CLOSED pod has ended, and waits to be deleted."""
+    """The stage of a pod's lifecycle. It is more detailed than the phase in the pod's status."""
 
-    OPENING = "opening"
+    OPENING = "opening"  # its volumes and its sandbox are being prepared
     RUNNING = "running"
-    DRAINING = "draining"
-    STOPPING = "stopping"
-    RESTARTING = "restarting"  # all containers are killed, to start again with the first
-    CLOSING = "closing"
-    CLOSED = "closed"
+    DRAINING = "draining"  # it was deleted, and runs on until no node routes new connections to it
+    STOPPING = "stopping"  # its containers are being stopped
+    RESTARTING = (
+        "restarting"  # a RestartAllContainers rule has matched: all containers are killed and restart
+    )
+    CLOSING = "closing"  # all containers have exited, and its sandbox is being removed
+    CLOSED = "closed"  # it has ended, and is kept until it is deleted
 
 
 class Phase(Enum):
     """The phase of a container."""
 
-    WAITING = "waiting"  # for its turn to start
-    STARTING = "starting"
+    WAITING = "waiting"  # it waits for the sandbox, or for earlier containers
+    STARTING = "starting"  # its image is being pulled, or its process is being created
     RUNNING = "running"
-    HOOKED = "hooked"  # its preStop hook runs
-    QUEUED = "queued"  # a sidecar that stops after the containers that need it
-    STOPPING = "stopping"  # has its stop signal
-    BACKOFF = "backoff"  # waits to restart
-    DONE = "done"  # ended for good
+    PRE_STOP = "hooked"  # its preStop hook is running
+    SIGNAL_QUEUED = (
+        "queued"  # a sidecar that gets its stop signal after the containers that need it have exited
+    )
+    STOPPING = "stopping"  # it has been sent its stop signal or SIGKILL
+    BACKOFF = "backoff"  # it waits for a restart, or for another attempt to start
+    DONE = "done"  # it has ended and is not restarted, unless the whole pod restarts
 
 
-# (`limits` or `requests`, resource, quantity) of each resource of a container.
+# The resources of a container, as entries such as ("limits", "memory", "64Mi") and ("requests", "cpu", "1").
 Amounts: TypeAlias = tuple[tuple[str, str, str], ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Termination:
-    """How a run ended."""
+    """How a run of a container has ended. Checkpoints store the fields in this order."""
 
     code: int
+    # The signal that ended the main process, or 0.
     signal: int
     reason: str
     message: str
+    # Both times are by the wall clock.
     started_ns: int
     finished_ns: int
     run: int
 
 
 class ContainerState:
-    """What is known of one container. Checkpoints store the fields under their names."""
+    """The state of one container. Points in time are by the monotonic clock, except for `started_ns`."""
 
     __slots__ = (
         "allocated",
-        "anew",
         "applied",
-        "attempt_ns",
         "backoff_ns",
-        "config_refused",
-        "current",
+        "grace_ends_ns",
         "image",
         "image_ids",
         "image_signal",
         "initialized",
-        "last",
+        "last_termination",
         "message",
-        "must_restart",
         "phase",
         "plan",
-        "post_started",
+        "post_start_done",
+        "probe_forces_restart",
+        "probe_results",
         "pull_backoff_ns",
         "ready",
         "reason",
-        "results",
+        "restart_requested",
         "retry_at_ns",
         "run",
+        "run_began_ns",
+        "start_blocked",
         "started_ns",
-        "started_up",
-        "stop_at_ns",
+        "startup_passed",
+        "termination",
         "user",
     )
 
     def __init__(self, plan: ContainerPlan) -> None:
         self.plan = plan
         self.phase = Phase.WAITING
-        # The number of the newest run, from 1. restartCount is run - 1.
+        # The number of the newest run; 0 before the first.
         self.run = 0
-        # Wall time, for the status. The other times are monotonic.
+        # When the newest run's program started, by the wall clock, for the status. 0 until it has started.
         self.started_ns = 0
-        self.attempt_ns = 0
+        # When the newest run's program started or, until it has, when its start was requested.
+        self.run_began_ns = 0
+        # The delay of the next restart. It is 0 before the first restart, which is immediate.
         self.backoff_ns = 0
+        # In phase BACKOFF: when the container starts again.
         self.retry_at_ns = 0
-        self.stop_at_ns = 0
+        # While the container is stopping: when it gets SIGKILL.
+        self.grace_ends_ns = 0
         self.ready = False
-        # The postStart hook has run, and then the startup probe has passed, where there are any.
-        self.post_started = False
-        self.started_up = False
-        # Of a sidecar: it has started up once. A restart of it does not hold up other containers.
+        # Whether the postStart hook has finished, or there is none.
+        self.post_start_done = False
+        # Whether the startup probe has passed, or there is none. It implies `post_start_done`.
+        self.startup_passed = False
+        # For a sidecar: whether it has started successfully once. Its restarts then block no other container.
         self.initialized = False
-        # A probe has failed: the container restarts whatever its exit code.
-        self.must_restart = False
+        # Whether it is stopping after a failed liveness or startup probe, and restarts after any exit code.
+        self.probe_forces_restart = False
+        # Why the container waits, for `state.waiting.message` in its status.
         self.message = ""
-        # The last start failed because of its configuration or its image, and nothing ran.
-        self.config_refused = False
+        # Whether the last attempt to start failed before anything ran, for lack of an image or configuration.
+        self.start_blocked = False
+        # The `state.waiting.reason` while `start_blocked` is true.
         self.reason = CONFIG_ERROR
+        # The delay after the last failed image pull. It is 0 if the last pull has succeeded.
         self.pull_backoff_ns = 0
-        # Of the newest run: its image as the manifest named it, (volume or "", id) of each image that it
-        # uses, and its image's stop signal if that counts.
+        # The newest run's image, as the manifest named it.
         self.image = ""
+        # (volume name, image ID) of each image that the run uses. The name is "" for the container's own
+        # image.
         self.image_ids: tuple[tuple[str, str], ...] = ()
+        # The image's STOPSIGNAL, or 0 if it has none or the manifest overrides it.
         self.image_signal = 0
-        # The ids with which the newest run has started: uid, gid, then its other groups. Empty if unknown.
+        # The ids with which the newest run has started: uid, gid, then supplementary groups. Empty if
+        # unknown.
         self.user: tuple[int, ...] = ()
-        self.current: Termination | None = None
-        self.last: Termination | None = None
-        # It stops in order to restart, whatever its restart policy.
-        self.anew = False
-        # The resources that the node has allocated, and the limits in force (see `resize`). None at first.
+        # The most recent exit. When the next run has started, it moves to `last_termination` and this is
+        # None.
+        self.termination: Termination | None = None
+        self.last_termination: Termination | None = None
+        # Whether it is stopping in order to restart at once, regardless of its restart policy.
+        self.restart_requested = False
+        # The resources that the node has granted, and those in force in the cgroup (see `resize.py`). Both
+        # are None until the pod's worker is created, and always for an ephemeral container.
         self.allocated: Amounts | None = None
         self.applied: Amounts | None = None
-        # probe -> (the last result, how often in a row)
-        self.results: dict[Probe, tuple[bool, int]] = {}
+        # For each type of probe: whether it passed last time, and how many times in a row it had that result.
+        self.probe_results: dict[ProbeType, tuple[bool, int]] = {}
 
     @property
     def stop_signal(self) -> int:
-        """The signal that asks it to end."""
+        """The signal that asks the container to terminate."""
         return self.image_signal or self.plan.stop_signal
 
     @property
-    def live(self) -> bool:
-        """Whether it has a process, or is starting one."""
-        return self.phase in (Phase.STARTING, Phase.RUNNING) or self.stopping
+    def is_active(self) -> bool:
+        """Whether the container is starting, running or stopping."""
+        return self.phase in (Phase.STARTING, Phase.RUNNING) or self.is_stopping
 
     @property
-    def stopping(self) -> bool:
-        """Whether it runs and is stopping."""
-        return self.phase in (Phase.HOOKED, Phase.QUEUED, Phase.STOPPING)
+    def is_stopping(self) -> bool:
+        """Whether the container's stop has begun, and it has not exited yet."""
+        return self.phase in (Phase.PRE_STOP, Phase.SIGNAL_QUEUED, Phase.STOPPING)
 
     @property
-    def restarts(self) -> int:
-        """The restartCount."""
+    def restart_count(self) -> int:
+        """The restartCount in the container's status."""
         return max(0, self.run - 1)
 
     @property
     def never_ran(self) -> bool:
-        """Whether it has never run."""
-        return self.current is None and self.last is None and not self.runs
+        """Whether no run of the container has started or ended yet."""
+        return self.termination is None and self.last_termination is None and not self.is_running
 
     @property
-    def runs(self) -> bool:
-        """Whether its program runs."""
-        return self.phase is Phase.RUNNING or self.stopping
+    def is_running(self) -> bool:
+        """Whether the container's program is running, which includes the time while it is stopping."""
+        return self.phase is Phase.RUNNING or self.is_stopping
 
     @property
     def succeeded(self) -> bool:
-        """Whether it has ended for good with exit code 0."""
-        return self.phase is Phase.DONE and self.current is not None and self.current.code == 0
+        """Whether the container has ended permanently, with exit code 0."""
+        return self.phase is Phase.DONE and self.termination is not None and self.termination.code == 0
 
     @property
-    def passed(self) -> bool:
+    def is_init_complete(self) -> bool:
         """Whether the next container may start after this init container."""
-        return self.initialized if self.plan.sidecar else self.succeeded
+        return self.initialized if self.plan.is_sidecar else self.succeeded
 
 
 class PodState:
-    """What is known of one pod. Checkpoints store the fields under their names."""
+    """The state of one pod. Points in time are by the monotonic clock, except for `start_time_ns`."""
 
     def __init__(self, plan: PodPlan) -> None:
         self.plan = plan
         self.stage = Stage.OPENING
-        self.inits = [ContainerState(c) for c in plan.inits]
-        self.mains = [ContainerState(c) for c in plan.mains]
-        self.ephemerals = [ContainerState(c) for c in plan.ephemerals]
-        # When the pod began: wall time for its status, monotonic time for its deadline.
-        self.begun_ns = 0
-        self.begun_monotonic_ns = 0
+        self.init_containers = [ContainerState(container) for container in plan.init_containers]
+        self.app_containers = [ContainerState(container) for container in plan.app_containers]
+        self.ephemeral_containers = [ContainerState(container) for container in plan.ephemeral_containers]
+        # When the pod started: by the wall clock for its status, and by the monotonic clock for its deadline.
+        self.start_time_ns = 0
+        self.start_monotonic_ns = 0
         self.deleted = False
+        # The termination grace period: the manifest's, or that of the deletion once the pod is deleted.
         self.grace_ns = plan.grace_ns
         # When the grace period ends, once the pod is stopping.
-        self.stop_at_ns = 0
-        # (reason, message) of a failure of the pod as a whole: a deadline, an eviction, a refusal.
-        self.failed: tuple[str, str] | None = None
-        # Why the sandbox cannot be opened yet.
-        self.opening_message = ""
+        self.grace_ends_ns = 0
+        # (reason, message) if the pod as a whole has failed, as by its deadline, an eviction or a rejection.
+        self.failure: tuple[str, str] | None = None
+        # Why the sandbox cannot be opened yet, or "".
+        self.sandbox_error = ""
         # When a pod in stage RESTARTING may start its containers again.
-        self.again_at_ns = 0
-        # The condition of a resize for which the node has no room: (type, reason, message). In checkpoints of
-        # 0.5.0 it may also be that of a resize in progress.
-        self.resize: tuple[str, str, str] | None = None
-        # Of a resize in progress: the pod's generation that asked for it, and why its last attempt failed.
+        self.restart_at_ns = 0
+        # (type, reason, message) of the PodResizePending condition, while the node has no room for a resize.
+        # In a checkpoint of release 0.5.0 it may also be a PodResizeInProgress condition.
+        self.resize_condition: tuple[str, str, str] | None = None
+        # For a resize in progress: the pod's generation that requested it, and why its last attempt failed.
         self.resize_generation = 0
         self.resize_error = ""
-        # The (CPU request, CPU limit, memory limit) of the pod's control group during a resize, else None.
+        # (CPU request, CPU limit, memory limit) of the pod's cgroup during a resize; otherwise None.
         self.pod_limits: tuple[int, int, int] | None = None
-        # The pod's own addresses; none if it shares the node's network.
+        # The pod's IP addresses. Empty if it shares the node's network.
         self.addresses: tuple[str, ...] = ()
         # Whether a NetworkPolicy selected the pod when it was admitted.
-        self.was_selected = False
+        self.selected_by_policy = False
 
     @property
     def containers(self) -> list[ContainerState]:
-        """Init containers first, ephemeral ones last."""
-        return [*self.inits, *self.mains, *self.ephemerals]
+        """All containers: first init containers, then app containers, then ephemeral containers."""
+        return [*self.init_containers, *self.app_containers, *self.ephemeral_containers]
 
     def container(self, name: str) -> ContainerState | None:
-        """The container of that name."""
-        return next((c for c in self.containers if c.plan.name == name), None)
+        """Returns the container with this name, or None."""
+        return next((container for container in self.containers if container.plan.name == name), None)
 
     @property
     def init_failed(self) -> bool:
-        """Whether an init container has failed for good, so that the main containers never start."""
-        return any(c.phase is Phase.DONE and not c.passed for c in self.inits)
+        """Whether an init container has failed permanently, so that the app containers never start."""
+        return any(
+            container.phase is Phase.DONE and not container.is_init_complete
+            for container in self.init_containers
+        )
 
     @property
-    def complete(self) -> bool:
-        """Whether every main container has ended for good."""
+    def is_complete(self) -> bool:
+        """Whether every app container has ended permanently, or can never start."""
         if self.stage is Stage.RESTARTING:
             return False
-        return all(c.phase is Phase.DONE for c in self.mains) or self.init_failed
+        return all(container.phase is Phase.DONE for container in self.app_containers) or self.init_failed
 
 
-def duration(ns: int) -> str:
-    """A duration in Go's format: `10s`, `1m20s`, `500ms`."""
-    if ns < NS:
+def format_duration(ns: int) -> str:
+    """Formats a duration as Go does: `10s`, `1m20s`, `500ms`."""
+    if ns < NS_PER_SECOND:
         return f"{ns // NS_PER_MS}ms"
-    minutes, seconds = divmod(ns // NS, 60)
+    minutes, seconds = divmod(ns // NS_PER_SECOND, 60)
     return f"{minutes}m{seconds}s" if minutes else f"{seconds}s"

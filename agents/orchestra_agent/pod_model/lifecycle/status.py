@@ -1,4 +1,11 @@
-"""Builds a pod's PodStatus from its state."""
+"""Builds the PodStatus that the node agent reports, from the state of the pod's state machine.
+
+It follows the kubelet's rules for the phase, the container statuses and the conditions. `pods/reporting.py`
+calls `status_of`.
+
+A run is one start of a container, numbered from 1. A container's `plan` holds the settings from its manifest.
+The stages of a pod (OPENING and CLOSING refer to its sandbox) are described in `states.Stage`.
+"""
 
 from collections.abc import Mapping, Sequence
 
@@ -9,7 +16,7 @@ from orchestra.objects.pods.readiness import AGENT_CONDITIONS
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import core, meta
 from orchestra_agent.pod_model.lifecycle.events import is_eviction
-from orchestra_agent.pod_model.lifecycle.resize import IN_PROGRESS, PENDING, is_in_progress, resources_of
+from orchestra_agent.pod_model.lifecycle.resize import IN_PROGRESS, PENDING, from_amounts, is_in_progress
 from orchestra_agent.pod_model.lifecycle.states import ContainerState, Phase, PodState, Stage, Termination
 from orchestra_agent.pod_model.spec.environment import HostPort
 
@@ -19,20 +26,28 @@ _MESSAGES_BYTES_MAX = 12 << 10
 
 @dataclass(frozen=True, slots=True)
 class StatusFacts:
-    """Facts that are not in the pod's state. ports: by container name."""
+    """The inputs of a pod's status that are not part of its state."""
 
+    # The node's IP address.
     address: str
+    # The ports on which each container listens, by the container's name.
     ports: Mapping[str, Sequence[HostPort]]
 
 
 def phase_of(state: PodState) -> str:
-    """The pod's phase. Source: Kubernetes, "Pod Lifecycle", and the kubelet's getPhase."""
-    over = state.stage in (Stage.CLOSING, Stage.CLOSED) or state.complete
-    if over and not any(c.live for c in state.containers):
-        good = state.failed is None and all(c.succeeded for c in state.mains)
-        return "Succeeded" if good else "Failed"
-    begun = all(c.plan.sidecar or c.passed for c in state.inits) and not any(c.never_ran for c in state.mains)
-    return "Running" if begun else "Pending"
+    """Returns the pod's phase. Source: Kubernetes, "Pod Lifecycle", and the kubelet's getPhase."""
+    is_over = state.stage in (Stage.CLOSING, Stage.CLOSED) or state.is_complete
+    if is_over and not any(container.is_active for container in state.containers):
+        succeeded = state.failure is None and all(container.succeeded for container in state.app_containers)
+        return "Succeeded" if succeeded else "Failed"
+    is_initialized = all(
+        container.plan.is_sidecar or container.is_init_complete for container in state.init_containers
+    )
+    return (
+        "Running"
+        if is_initialized and not any(container.never_ran for container in state.app_containers)
+        else "Pending"
+    )
 
 
 def is_preparing(state: PodState) -> bool:
@@ -40,98 +55,116 @@ def is_preparing(state: PodState) -> bool:
     return (
         phase_of(state) == "Pending"
         and state.stage in (Stage.OPENING, Stage.RUNNING)
-        and not state.opening_message
-        and not any(c.current or c.config_refused for c in state.containers)
+        and not state.sandbox_error
+        and not any(container.termination or container.start_blocked for container in state.containers)
     )
 
 
 def status_of(
     state: PodState, pod: core.Pod, facts: StatusFacts, previous: core.PodStatus, now_ns: int
 ) -> core.PodStatus:
-    """The status to report. previous: the last one, for the transition times of conditions."""
+    """Returns the status to report. `previous` is the last reported status, for its timestamps."""
     status = core.PodStatus(phase=phase_of(state), observedGeneration=pod.metadata.generation)
-    if state.failed is not None and status.phase == "Failed":
-        status.reason, status.message = state.failed
+    if state.failure is not None and status.phase == "Failed":
+        status.reason, status.message = state.failure
     status.qosClass = pod.status.qosClass or qos_class(pod.spec)
-    known = next((s.startTime for s in (pod.status, previous) if s.HasField("startTime")), None)
-    status.startTime.CopyFrom(known or time_from_ns(state.begun_ns or now_ns))
+    start_time = next((s.startTime for s in (pod.status, previous) if s.HasField("startTime")), None)
+    status.startTime.CopyFrom(start_time or time_from_ns(state.start_time_ns or now_ns))
     status.hostIP = facts.address
     status.hostIPs.add(ip=facts.address)
     if state.stage is not Stage.OPENING:
         for address in state.addresses or (facts.address,):
             status.podIPs.add(ip=address)
         status.podIP = status.podIPs[0].ip
-    if not status.reason or any(c.run for c in state.containers):
-        # Without statuses of containers that never ran, `get pods` shows the reason of the failed pod.
-        _containers(state, pod, facts, status)
-    _conditions(state, pod, status, previous, now_ns)
+    if not status.reason or any(container.run for container in state.containers):
+        # A failed pod whose containers never ran gets no container statuses, so that `kubectl get pods` shows
+        # the pod's own reason.
+        _add_container_statuses(state, pod, facts, status)
+    _add_conditions(state, pod, status, previous, now_ns)
     return status
 
 
-def _containers(state: PodState, pod: core.Pod, facts: StatusFacts, status: core.PodStatus) -> None:
+def _add_container_statuses(
+    state: PodState, pod: core.Pod, facts: StatusFacts, status: core.PodStatus
+) -> None:
     spec = pod.spec
     specs: dict[str, core.Container | core.EphemeralContainerCommon] = {
-        c.name: c for c in (*spec.initContainers, *spec.containers)
+        container.name: container for container in (*spec.initContainers, *spec.containers)
     }
-    specs |= {c.ephemeralContainerCommon.name: c.ephemeralContainerCommon for c in spec.ephemeralContainers}
+    specs |= {
+        container.ephemeralContainerCommon.name: container.ephemeralContainerCommon
+        for container in spec.ephemeralContainers
+    }
     for states, statuses in (
-        (state.inits, status.initContainerStatuses),
-        # The kubelet lists these two by name, and init containers in the order of the manifest.
-        (_by_name(state.mains), status.containerStatuses),
-        (_by_name(state.ephemerals), status.ephemeralContainerStatuses),
+        (state.init_containers, status.initContainerStatuses),
+        # The kubelet sorts app and ephemeral containers by name, and keeps init containers in their order.
+        (_sorted_by_name(state.app_containers), status.containerStatuses),
+        (_sorted_by_name(state.ephemeral_containers), status.ephemeralContainerStatuses),
     ):
-        for c in states:
-            statuses.append(_container(state, c, specs[c.plan.name], facts, pod.metadata.uid))
+        for container in states:
+            statuses.append(
+                _container_status(state, container, specs[container.plan.name], facts, pod.metadata.uid)
+            )
 
 
-def _by_name(containers: list[ContainerState]) -> list[ContainerState]:
-    return sorted(containers, key=lambda c: c.plan.name)
+def _sorted_by_name(containers: list[ContainerState]) -> list[ContainerState]:
+    return sorted(containers, key=lambda container: container.plan.name)
 
 
-def _container(
+def _container_status(
     state: PodState,
-    c: ContainerState,
+    container: ContainerState,
     spec: core.Container | core.EphemeralContainerCommon,
     facts: StatusFacts,
     uid: str,
 ) -> core.ContainerStatus:
-    name = c.plan.name
-    ready = c.succeeded if c.plan.init_only else c.ready and not c.plan.ephemeral
-    found = core.ContainerStatus(
+    name = container.plan.name
+    ready = (
+        container.succeeded
+        if container.plan.is_regular_init
+        else container.ready and not container.plan.is_ephemeral
+    )
+    status = core.ContainerStatus(
         name=name,
         ready=ready,
-        restartCount=c.restarts,
-        image=c.image or spec.image,
-        imageID=dict(c.image_ids).get("", ""),
-        started=c.started_up,
+        restartCount=container.restart_count,
+        image=container.image or spec.image,
+        # `image_ids` has the container's own image under "", and image volumes under their names.
+        imageID=dict(container.image_ids).get("", ""),
+        started=container.startup_passed,
     )
     if spec.lifecycle.stopSignal:
-        found.stopSignal = spec.lifecycle.stopSignal
-    if c.run:
-        found.containerID = container_id(uid, name, c.run)
-    _fill_state(found, c, state)
-    for part in (found.state, found.lastState):
+        status.stopSignal = spec.lifecycle.stopSignal
+    if container.run:
+        status.containerID = container_id(uid, name, container.run)
+    _fill_state(status, container, state)
+    for part in (status.state, status.lastState):
         if part.terminated.message:
             limit = _MESSAGES_BYTES_MAX // len(state.containers)
             part.terminated.message = part.terminated.message.encode()[:limit].decode(errors="ignore")
-    if c.allocated:
-        found.allocatedResources.MergeFrom(resources_of(c.allocated).requests)
-        found.resources.CopyFrom(resources_of((c.applied or ()) if c.runs else c.allocated))
-    elif c.allocated is not None or c.plan.ephemeral:
-        # Go clients take a missing field for a node that cannot resize, or dereference nil.
-        found.resources.SetInParent()
-    if c.user:
-        user = found.user.linux
-        user.uid, user.gid = c.user[:2]
-        user.supplementalGroups.extend(c.user[1:])
+    if container.allocated:
+        status.allocatedResources.MergeFrom(from_amounts(container.allocated).requests)
+        # A running container shows the resources in force in its cgroup, which lag behind during a resize.
+        amounts = (container.applied or ()) if container.is_running else container.allocated
+        status.resources.CopyFrom(from_amounts(amounts))
+    elif container.allocated is not None or container.plan.is_ephemeral:
+        # If the field is missing, Go clients assume that the node cannot resize pods, or dereference nil.
+        status.resources.SetInParent()
+    if container.user:
+        # The tuple is (uid, gid, further groups...). The supplemental groups include the gid.
+        user = status.user.linux
+        user.uid, user.gid = container.user[:2]
+        user.supplementalGroups.extend(container.user[1:])
     for mount in spec.volumeMounts:
-        shown = found.volumeMounts.add(name=mount.name, mountPath=mount.mountPath)
+        mount_status = status.volumeMounts.add(name=mount.name, mountPath=mount.mountPath)
         if mount.readOnly:
             is_recursive = mount.recursiveReadOnly in ("Enabled", "IfPossible")
-            shown.readOnly = True
-            shown.recursiveReadOnly = "Enabled" if is_recursive else "Disabled"
+            mount_status.readOnly = True
+            mount_status.recursiveReadOnly = "Enabled" if is_recursive else "Disabled"
     for port in facts.ports.get(name, ()):
-        entry = found.ports.add(
+        # Orchestra's extension of ContainerStatus: on a shared network the node may choose a container's
+        # ports.
+        entry = status.ports.add(
             containerPort=port.container_port,
             hostPort=port.host_port,
             hostIP=port.host or facts.address,
@@ -139,135 +172,159 @@ def _container(
         )
         if port.name:
             entry.name = port.name
-    return found
+    return status
 
 
-def waiting_reason(state: PodState, c: ContainerState) -> str:
-    """The `waiting.reason` of a container."""
-    if c.config_refused and c.phase in (Phase.BACKOFF, Phase.STARTING):
-        return c.reason
-    if c.phase is Phase.BACKOFF:
+def waiting_reason(state: PodState, container: ContainerState) -> str:
+    """Returns the `state.waiting.reason` of a container that is waiting."""
+    if container.start_blocked and container.phase in (Phase.BACKOFF, Phase.STARTING):
+        return container.reason
+    if container.phase is Phase.BACKOFF:
         return "CrashLoopBackOff"
-    return "PodInitializing" if state.inits else "ContainerCreating"
+    return "PodInitializing" if state.init_containers else "ContainerCreating"
 
 
-def _fill_state(found: core.ContainerStatus, c: ContainerState, state: PodState) -> None:
+def _fill_state(status: core.ContainerStatus, container: ContainerState, state: PodState) -> None:
     """Fills in `state` and `lastState`."""
-    refused = c.config_refused and c.phase in (Phase.BACKOFF, Phase.STARTING)
-    last = c.current
-    if c.runs:
-        found.state.running.startedAt.CopyFrom(time_from_ns(c.started_ns))
-        last = c.last
-    elif refused or c.phase is Phase.BACKOFF or (c.phase is Phase.STARTING and c.message):
-        found.state.waiting.reason = waiting_reason(state, c)
-        found.state.waiting.message = c.message
-    elif c.current is not None and c.phase is not Phase.WAITING:
-        found.state.terminated.CopyFrom(_terminated(c.current, found.containerID))
-        last = c.last
+    is_blocked = container.start_blocked and container.phase in (Phase.BACKOFF, Phase.STARTING)
+    last = container.termination
+    if container.is_running:
+        status.state.running.startedAt.CopyFrom(time_from_ns(container.started_ns))
+        last = container.last_termination
+    elif (
+        is_blocked
+        or container.phase is Phase.BACKOFF
+        or (container.phase is Phase.STARTING and container.message)
+    ):
+        status.state.waiting.reason = waiting_reason(state, container)
+        status.state.waiting.message = container.message
+    elif container.termination is not None and container.phase is not Phase.WAITING:
+        status.state.terminated.CopyFrom(_terminated_state(container.termination, status.containerID))
+        last = container.last_termination
     else:
-        found.state.waiting.reason = waiting_reason(state, c)
-        if state.opening_message:
-            found.state.waiting.message = state.opening_message
+        status.state.waiting.reason = waiting_reason(state, container)
+        if state.sandbox_error:
+            status.state.waiting.message = state.sandbox_error
     if last is not None:
-        found.lastState.terminated.CopyFrom(_terminated(last, found.containerID))
+        status.lastState.terminated.CopyFrom(_terminated_state(last, status.containerID))
 
 
 def container_id(uid: str, name: str, run: int) -> str:
-    """The containerID of a run."""
+    """Returns the containerID of one run of a container. `uid` is the pod's."""
     return f"orchestra://{uid}/{name}/{run}"
 
 
-def _terminated(ended: Termination, newest: str) -> core.ContainerStateTerminated:
+def _terminated_state(termination: Termination, newest_id: str) -> core.ContainerStateTerminated:
     """Returns the status of a run that has ended.
 
-    Its containerID is derived from `newest`, the containerID of the container's newest run.
+    Its containerID is derived from `newest_id`, the containerID of the container's newest run.
     """
-    found = core.ContainerStateTerminated(
-        exitCode=ended.code, reason=ended.reason, containerID=f"{newest.rpartition('/')[0]}/{ended.run}"
+    terminated = core.ContainerStateTerminated(
+        exitCode=termination.code,
+        reason=termination.reason,
+        containerID=f"{newest_id.rpartition('/')[0]}/{termination.run}",
     )
-    if ended.signal:
-        found.signal = ended.signal
-    if ended.message:
-        found.message = ended.message
-    found.startedAt.CopyFrom(time_from_ns(ended.started_ns))
-    found.finishedAt.CopyFrom(time_from_ns(ended.finished_ns))
-    return found
+    if termination.signal:
+        terminated.signal = termination.signal
+    if termination.message:
+        terminated.message = termination.message
+    terminated.startedAt.CopyFrom(time_from_ns(termination.started_ns))
+    terminated.finishedAt.CopyFrom(time_from_ns(termination.finished_ns))
+    return terminated
 
 
-def _conditions(
+def _add_conditions(
     state: PodState, pod: core.Pod, status: core.PodStatus, previous: core.PodStatus, now_ns: int
 ) -> None:
-    before = {c.type: c for c in previous.conditions}
-    others = {c.type: c for c in pod.status.conditions if c.type not in AGENT_CONDITIONS}
+    """Adds the conditions that the agent owns to `status`, and copies all others from the pod."""
+    previous_conditions = {condition.type: condition for condition in previous.conditions}
+    other_conditions = {
+        each.type: each for each in pod.status.conditions if each.type not in AGENT_CONDITIONS
+    }
 
-    def put(kind: str, holds: bool, reason: str = "", message: str = "") -> None:
-        condition = status.conditions.add(type=kind, status="True" if holds else "False")
-        if not holds or reason:
+    def add_condition(condition_type: str, is_true: bool, reason: str = "", message: str = "") -> None:
+        condition = status.conditions.add(type=condition_type, status="True" if is_true else "False")
+        if not is_true or reason:
             condition.reason = reason
-        if not holds and message:
+        if not is_true and message:
             condition.message = message
         if pod.metadata.generation:
             condition.observedGeneration = pod.metadata.generation
-        old = before.get(kind)
-        same = old is not None and old.status == condition.status
-        changed: meta.Time = old.lastTransitionTime if same and old is not None else time_from_ns(now_ns)
-        condition.lastTransitionTime.CopyFrom(changed)
+        old = previous_conditions.get(condition_type)
+        is_unchanged = old is not None and old.status == condition.status
+        transition_time: meta.Time = (
+            old.lastTransitionTime if is_unchanged and old is not None else time_from_ns(now_ns)
+        )
+        condition.lastTransitionTime.CopyFrom(transition_time)
 
-    done = status.phase == "Succeeded"
-    opened = state.stage in (Stage.RUNNING, Stage.DRAINING, Stage.STOPPING)
-    put("PodReadyToStartContainers", opened)
-    incomplete = [c.plan.name for c in state.inits if not c.passed]
-    # Stays True when a sidecar restarts, or init containers run again.
-    begun = any(c.runs or (c.phase is Phase.DONE and c.current is not None) for c in state.mains)
-    if done or begun or not incomplete:
-        put("Initialized", True, "PodCompleted" if done else "")
+    succeeded = status.phase == "Succeeded"
+    has_sandbox = state.stage in (Stage.RUNNING, Stage.DRAINING, Stage.STOPPING)
+    add_condition("PodReadyToStartContainers", has_sandbox)
+    incomplete = [
+        container.plan.name for container in state.init_containers if not container.is_init_complete
+    ]
+    # Initialized stays True when a sidecar restarts, or when the init containers run again.
+    app_has_started = any(
+        container.is_running or (container.phase is Phase.DONE and container.termination is not None)
+        for container in state.app_containers
+    )
+    if succeeded or app_has_started or not incomplete:
+        add_condition("Initialized", True, "PodCompleted" if succeeded else "")
     else:
         message = f"containers with incomplete status: [{' '.join(incomplete)}]"
-        put("Initialized", False, "ContainersNotInitialized", message)
-    if state.stage is Stage.RESTARTING or "PodRestartInPlace" in before:
-        put("PodRestartInPlace", state.stage is Stage.RESTARTING)
+        add_condition("Initialized", False, "ContainersNotInitialized", message)
+    if state.stage is Stage.RESTARTING or "PodRestartInPlace" in previous_conditions:
+        add_condition("PodRestartInPlace", state.stage is Stage.RESTARTING)
     if status.phase in FINISHED:
-        reason = "PodCompleted" if done else "PodFailed"
-        put("Ready", False, reason)
-        put("ContainersReady", False, reason)
+        reason = "PodCompleted" if succeeded else "PodFailed"
+        add_condition("Ready", False, reason)
+        add_condition("ContainersReady", False, reason)
     else:
-        watched = [*state.mains, *(c for c in state.inits if c.plan.sidecar)]
-        unready = [c.plan.name for c in watched if not c.ready]
+        app_and_sidecars = [
+            *state.app_containers,
+            *(container for container in state.init_containers if container.plan.is_sidecar),
+        ]
+        unready = [container.plan.name for container in app_and_sidecars if not container.ready]
         message = f"containers with unready status: [{' '.join(unready)}]"
-        gates = [why for gate in pod.spec.readinessGates if (why := _unmet_gate(gate, others))]
+        unmet_gates = [
+            why for gate in pod.spec.readinessGates if (why := _unmet_gate(gate, other_conditions))
+        ]
         stopping = state.stage is not Stage.RUNNING and state.stage is not Stage.OPENING
         if unready:
-            put("Ready", False, "ContainersNotReady", message)
-        elif gates:
-            put("Ready", False, "ReadinessGatesNotReady", ", ".join(gates))
+            add_condition("Ready", False, "ContainersNotReady", message)
+        elif unmet_gates:
+            add_condition("Ready", False, "ReadinessGatesNotReady", ", ".join(unmet_gates))
         elif stopping and not pod.metadata.HasField("deletionTimestamp"):
-            # Nothing else would take this pod out of its Services. One that is being deleted stays ready, as
-            # with the kubelet: its endpoints are terminating, and get traffic only if no others are left.
-            put("Ready", False, "PodTerminating", "the pod is being stopped")
+            # The pod is stopping without having been deleted, so only this removes it from its Services. A
+            # deleted pod stays ready, as with the kubelet: its endpoints are marked as terminating, and get
+            # traffic only if no other endpoints are left.
+            add_condition("Ready", False, "PodTerminating", "the pod is being stopped")
         else:
-            put("Ready", True)
-        put("ContainersReady", not unready, "ContainersNotReady" if unready else "", message)
-    if state.failed is not None and is_eviction(*state.failed):
-        put("DisruptionTarget", True, "TerminationByKubelet")
-        status.conditions[-1].message = state.failed[1]
-    if status.phase not in FINISHED and state.resize is not None and state.resize[0] == PENDING:
-        put(PENDING, True, state.resize[1])
-        status.conditions[-1].message = state.resize[2]
+            add_condition("Ready", True)
+        add_condition("ContainersReady", not unready, "ContainersNotReady" if unready else "", message)
+    if state.failure is not None and is_eviction(*state.failure):
+        add_condition("DisruptionTarget", True, "TerminationByKubelet")
+        status.conditions[-1].message = state.failure[1]
+    if status.phase not in FINISHED and state.resize_condition is not None:
+        resize_type, reason, message = state.resize_condition
+        if resize_type == PENDING:
+            add_condition(PENDING, True, reason)
+            status.conditions[-1].message = message
     if status.phase not in FINISHED and is_in_progress(state):
-        put(IN_PROGRESS, True, "Error" if state.resize_error else "")
+        add_condition(IN_PROGRESS, True, "Error" if state.resize_error else "")
         if state.resize_error:
             status.conditions[-1].message = state.resize_error
         if state.resize_generation:
             status.conditions[-1].observedGeneration = state.resize_generation
-    for condition in others.values():
+    for condition in other_conditions.values():
         status.conditions.add().CopyFrom(condition)
 
 
 def _unmet_gate(gate: core.PodReadinessGate, conditions: Mapping[str, core.PodCondition]) -> str:
-    """Why a readiness gate does not hold, or ""."""
-    found = conditions.get(gate.conditionType)
-    if found is None:
+    """Returns why a readiness gate is not satisfied, or "" if it is."""
+    condition = conditions.get(gate.conditionType)
+    if condition is None:
         return f'corresponding condition of pod readiness gate "{gate.conditionType}" does not exist.'
-    if found.status == "True":
+    if condition.status == "True":
         return ""
-    return f'the status of pod readiness gate "{gate.conditionType}" is not "True", but {found.status}'
+    return f'the status of pod readiness gate "{gate.conditionType}" is not "True", but {condition.status}'

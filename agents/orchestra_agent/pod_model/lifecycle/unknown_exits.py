@@ -1,10 +1,14 @@
-"""What to report for containers that ended while neither agent nor spawner ran."""
+"""The exit statuses that the node agent reports for containers whose real exit was never observed.
+
+The spawner is the process that is the parent of all containers and records their exits. If it dies, or the
+node reboots, the containers end and their exit statuses are lost.
+"""
 
 from typing import NamedTuple
 
 
 class UnknownExit(NamedTuple):
-    """The exit status to report in place of the unknown one."""
+    """The exit status to report in place of a lost one. The fields begin those of `states.Termination`."""
 
     code: int
     signal: int
@@ -12,11 +16,12 @@ class UnknownExit(NamedTuple):
     message: str
 
 
+# The spawner has died, and the containers were killed with it: 137 is the exit code after signal 9, SIGKILL.
 SPAWNER_LOST = UnknownExit(
     137,
     9,
     "ContainerStatusUnknown",
     "The container could not be located when the node's runtime was started again",
 )
-# Container engines report the same after a reboot.
+# Container runtimes report the same exit code and reason after a reboot.
 REBOOTED = UnknownExit(255, 0, "Unknown", "The node was restarted")

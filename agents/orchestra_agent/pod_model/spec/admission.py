@@ -1,4 +1,10 @@
-"""Admission of a pod by the node: the system, isolation, profiles and sysctls that this node can provide."""
+"""Checks whether this node supports a pod's operating system, isolation, AppArmor profiles and sysctls.
+
+The pod's worker (`pods/worker.py`) calls this before it starts the pod, and rejects the pod otherwise.
+
+Nodes differ in what they support. The node agent may run as root or as an unprivileged ("ordinary") user, its
+containers may get Linux namespaces or be plain processes, and the node may have no pod network.
+"""
 
 from orchestra.objects.pods.isolation import (
     USER_NAMESPACE_REQUIREMENT,
@@ -11,9 +17,10 @@ from orchestra.objects.pods.restrictions import has_user_namespace, needs_apparm
 from orchestra.pb import core
 from orchestra_agent.runtime.contract import UnsupportedFeatures
 
-_LACKS_ALL = UnsupportedFeatures()
-# Namespaced, and harmless to other pods. Source: Kubernetes, "Safe and Unsafe Sysctls".
-_SAFE = (
+# By default every optional security feature counts as unsupported.
+_NOTHING_SUPPORTED = UnsupportedFeatures()
+# Sysctls that are namespaced, and harmless to other pods. Source: Kubernetes, "Safe and Unsafe Sysctls".
+_SAFE_SYSCTLS = (
     "kernel.shm_rmid_forced",
     "net.ipv4.ip_local_port_range",
     "net.ipv4.ip_local_reserved_ports",
@@ -29,31 +36,36 @@ _SAFE = (
 )
 
 
-def refusal(
+def unsupported_pod_failure(
     pod: core.Pod,
-    runtime: str,
-    user: int,
+    isolation: str,
+    agent_uid: int,
     *,
     own_network: bool = False,
-    lacks: UnsupportedFeatures = _LACKS_ALL,
-    ids: int = 0,
+    unsupported: UnsupportedFeatures = _NOTHING_SUPPORTED,
+    id_count: int = 0,
 ) -> tuple[str, str] | None:
-    """Why the pod cannot run here (reason, message), or None.
+    """Returns the reason and the message with which this node rejects the pod, or None if it can run here.
 
-    runtime: the node's isolation, `namespaces` or `host`. user: the agent's user id.
-    own_network: the pod gets a network namespace. ids: how many ids an ordinary user's agent has.
+    isolation: `namespaces` if containers get Linux namespaces, or `host` if they are plain processes.
+    own_network: whether the pod gets a network namespace.
+    unsupported: for each security feature, why the node does not support it, or "".
+    id_count: the number of user ids in the user namespace of an unprivileged agent, or 0 without one.
     """
     if pod.spec.os.name not in ("", "linux"):
         return "PodOSNotSupported", "Failed to admit pod as the OS field doesn't match node OS"
     containers = (*pod.spec.initContainers, *pod.spec.containers)
-    if lacks.apparmor and any(needs_apparmor(pod, each) for each in containers):
-        return "AppArmor", f"Cannot enforce AppArmor: {lacks.apparmor}"
-    if lacks.user_namespaces and has_user_namespace(pod.spec):
-        return "NodeIsolation", f"cannot make {USER_NAMESPACE_REQUIREMENT}: {lacks.user_namespaces}"
-    missing = first_unmet_requirement(runtime_requirements(pod), runtime, str(user) if user else "", str(ids))
+    if unsupported.apparmor and any(needs_apparmor(pod, each) for each in containers):
+        return "AppArmor", f"Cannot enforce AppArmor: {unsupported.apparmor}"
+    if unsupported.user_namespaces and has_user_namespace(pod.spec):
+        return "NodeIsolation", f"cannot make {USER_NAMESPACE_REQUIREMENT}: {unsupported.user_namespaces}"
+    missing = first_unmet_requirement(
+        runtime_requirements(pod), isolation, str(agent_uid) if agent_uid else "", str(id_count)
+    )
     if missing:
-        why = "has no namespaces" if runtime == "host" else "runs as an ordinary user"
+        why = "has no namespaces" if isolation == "host" else "runs as an ordinary user"
         return "NodeIsolation", f"this node's agent {why}: it cannot provide {missing}"
+    # A pod is confined if its namespace enforces a Pod Security level.
     if is_confined(pod) and not own_network and not pod.spec.hostNetwork:
         return "NodeIsolation", "this node has no pod network, and Pod Security forbids sharing the node's"
     for sysctl in pod.spec.securityContext.sysctls:
@@ -61,7 +73,7 @@ def refusal(
         is_network = is_network_sysctl(name)
         if is_network and not own_network:
             return "SysctlForbidden", f'forbidden sysctl: "{name}": the pod shares the node\'s network'
-        if name not in _SAFE:
+        if name not in _SAFE_SYSCTLS:
             return "SysctlForbidden", f'forbidden sysctl: "{name}" not allowlisted'
         if pod.spec.hostIPC and not is_network:
             return "SysctlForbidden", f'forbidden sysctl: "{name}" not allowed with host ipc enabled'

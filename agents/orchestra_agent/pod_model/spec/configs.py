@@ -1,4 +1,9 @@
-"""A cache of the ConfigMaps and Secrets that this node's pods refer to."""
+"""The node agent's cache of the ConfigMaps and Secrets that its pods refer to.
+
+The master (the control plane) pushes these objects over the agent's session, a long-lived stream. Each
+session begins with a list of all of them, followed by changes. An update of one object is a `wire.Order`.
+Environment variables, volumes and image pulls read the cache through a `ConfigLookup`.
+"""
 
 from collections.abc import Callable
 from typing import Final, TypeAlias
@@ -11,58 +16,63 @@ from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 
 Config: TypeAlias = core.ConfigMap | core.Secret
-# (kind, namespace, name): the kind as orchestra.objects.pods.references names it.
-Key: TypeAlias = tuple[str, str, str]
-# (kind, name) -> the object in the pod's namespace, None if it does not exist. Raises: NotKnownYet.
-Lookup: TypeAlias = Callable[[str, str], Config | None]
+# (kind, namespace, name), where the kind is CONFIG_MAP or SECRET.
+ConfigKey: TypeAlias = tuple[str, str, str]
+# Takes a kind and a name, and returns that object from the pod's namespace, or None if it does not exist.
+# Raises: NotKnownYet.
+ConfigLookup: TypeAlias = Callable[[str, str], Config | None]
+# The kind of object for each field of an update's `object`.
 _KINDS: Final = {"config_map": CONFIG_MAP, "secret": SECRET}
 
 
 class NotKnownYet(OrchestraError):
-    """No master has listed the objects yet, so that a missing one may exist."""
+    """An object is not in the cache, but may exist, because no master has sent the full list yet."""
 
 
 def no_configs(kind: str, name: str) -> Config | None:
-    """A Lookup that finds nothing."""
+    """A ConfigLookup that finds nothing."""
     return None
 
 
-class Configs:
-    """The cache. `dump` and `load` store it on disk, so that pods start without a master.
+class ConfigCache:
+    """The cached objects. The agent saves them to disk with `dump`, so that pods can start without a master.
 
-    complete: a master has listed all objects, so that a missing one does not exist.
-    Bound: what the node's pods refer to, 1 MiB each.
+    Its size is bounded by the objects that the node's pods refer to, which have at most 1 MiB each.
     """
 
     def __init__(self) -> None:
+        # Whether a master has sent the full list, so that an object which is missing here does not exist.
         self.complete = False
-        self._objects: dict[Key, Config] = {}
-        # The keys of a session's initial list, while that arrives.
-        self._listed: set[Key] | None = None
-        self._listeners: list[Callable[[Key | None], None]] = []
+        self._objects: dict[ConfigKey, Config] = {}
+        # The keys received so far in a session's initial list, or None if no list is arriving.
+        self._listed: set[ConfigKey] | None = None
+        self._listeners: list[Callable[[ConfigKey | None], None]] = []
 
-    def lookup(self, namespace: str) -> Lookup:
-        """A Lookup for pods of a namespace."""
+    def lookup(self, namespace: str) -> ConfigLookup:
+        """Returns a function that looks up ConfigMaps and Secrets in one namespace."""
 
-        def look(kind: str, name: str) -> Config | None:
-            found = self._objects.get((kind, namespace, name))
-            if found is None and not self.complete:
+        def find(kind: str, name: str) -> Config | None:
+            config = self._objects.get((kind, namespace, name))
+            if config is None and not self.complete:
                 raise NotKnownYet(f'{kind} "{name}" is not known yet: no master has been reached')
-            return found
+            return config
 
-        return look
+        return find
 
-    def subscribe(self, listener: Callable[[Key | None], None]) -> Callable[[], None]:
-        """Calls `listener` with each changed key, and None once complete. Returns the way to unsubscribe."""
+    def subscribe(self, listener: Callable[[ConfigKey | None], None]) -> Callable[[], None]:
+        """Calls `listener` with the key of each changed object, and with None once the cache is complete.
+
+        Returns a function that unsubscribes the listener.
+        """
         self._listeners.append(listener)
         return lambda: self._listeners.remove(listener) if listener in self._listeners else None
 
     def start_list(self) -> None:
-        """Expects the initial list of a new session."""
+        """Begins to collect the initial list of a new session."""
         self._listed = set()
 
     def end_list(self) -> None:
-        """Removes all objects that the initial list did not have."""
+        """Ends the initial list, and removes all cached objects that were not in it."""
         if self._listed is None:
             return
         listed, self._listed = self._listed, None
@@ -75,63 +85,63 @@ class Configs:
         for key in gone:
             self._notify(key)
 
-    def handle(self, order: wire.Order) -> bool:
-        """Handles an order about a ConfigMap or Secret. Returns False for others."""
-        kind = _KINDS.get(order.object.WhichOneof("object") or "")
+    def handle(self, update: wire.Order) -> bool:
+        """Applies an update of a ConfigMap or a Secret. Returns False if it is about another kind."""
+        kind = _KINDS.get(update.object.WhichOneof("object") or "")
         if kind is None:
             return False
-        found: Config = order.object.config_map if kind == CONFIG_MAP else order.object.secret
-        key = (kind, found.metadata.namespace, found.metadata.name)
+        config: Config = update.object.config_map if kind == CONFIG_MAP else update.object.secret
+        key = (kind, config.metadata.namespace, config.metadata.name)
         old = self._objects.get(key)
-        if order.removed:
-            # A new object may have the same name already.
-            if old is not None and old.metadata.uid == found.metadata.uid:
+        if update.removed:
+            # The cache may already hold a newer object with the same name, which must stay.
+            if old is not None and old.metadata.uid == config.metadata.uid:
                 del self._objects[key]
                 self._notify(key)
             return True
         if self._listed is not None:
             self._listed.add(key)
-        copy = _trimmed(found)
+        copy = _trimmed_copy(config)
         if copy != old:
             self._objects[key] = copy
             self._notify(key)
         return True
 
-    def _notify(self, key: Key | None) -> None:
+    def _notify(self, key: ConfigKey | None) -> None:
         for listener in tuple(self._listeners):
             listener(key)
 
     def dump(self) -> bytes:
-        """All objects, for `load`. They include Secrets."""
-        orders = wire.Orders(synced=self.complete)
-        for found in self._objects.values():
-            envelope = orders.orders.add().object
-            if isinstance(found, core.Secret):
-                envelope.secret.CopyFrom(found)
+        """Serializes all objects for `load`. The result contains Secrets in plain text."""
+        updates = wire.Orders(synced=self.complete)
+        for config in self._objects.values():
+            envelope = updates.orders.add().object
+            if isinstance(config, core.Secret):
+                envelope.secret.CopyFrom(config)
             else:
-                envelope.config_map.CopyFrom(found)
-        return orders.SerializeToString()
+                envelope.config_map.CopyFrom(config)
+        return updates.SerializeToString()
 
     def load(self, dumped: bytes) -> None:
-        """Restores a dump. Raises: ValueError."""
+        """Adds the objects that `dump` has serialized. Raises: ValueError."""
         try:
-            orders = wire.Orders.FromString(dumped)
+            updates = wire.Orders.FromString(dumped)
         except DecodeError as error:
             raise ValueError(f"the stored ConfigMaps and Secrets cannot be read: {error}") from error
-        for order in orders.orders:
-            self.handle(order)
-        if orders.synced and not self.complete:
+        for update in updates.orders:
+            self.handle(update)
+        if updates.synced and not self.complete:
             self.complete = True
             self._notify(None)
 
 
-def _trimmed(found: Config) -> Config:
-    """A copy of the fields that pods use. The original would keep the whole message in memory."""
+def _trimmed_copy(config: Config) -> Config:
+    """Copies the fields that pods use. The original would keep its whole batch of updates in memory."""
     copy: Config
-    if isinstance(found, core.Secret):
-        copy = core.Secret(data=found.data)
+    if isinstance(config, core.Secret):
+        copy = core.Secret(data=config.data)
     else:
-        copy = core.ConfigMap(data=found.data, binaryData=found.binaryData)
+        copy = core.ConfigMap(data=config.data, binaryData=config.binaryData)
     for field in ("namespace", "name", "uid"):
-        setattr(copy.metadata, field, getattr(found.metadata, field))
+        setattr(copy.metadata, field, getattr(config.metadata, field))
     return copy

@@ -1,48 +1,60 @@
-"""Works out on which ports the containers of a pod listen, if the pod has an address of its own."""
+"""Computes the ports on which containers listen in a pod that has its own network namespace and IP address.
+
+Orchestra tells a program which port to listen on through the environment variables PORT and PORT_<NAME>, so
+the listening port can differ from the declared containerPort. Each port is returned as a `HostPort`, whose
+`host_port` is the listening port. `pods/sandboxes/network_attachment.py` is the main caller.
+"""
 
 import itertools
 
 from orchestra.pb import core
-from orchestra_agent.pod_model.spec.environment import HostPort, told_port
+from orchestra_agent.pod_model.spec.environment import HostPort, port_if_set_in_env
 
-# A container gets a spare port from here on if another container of the pod has its containerPort.
+# If another container of the pod already listens on a port, a container gets a spare port from this number
+# up.
 _SPARE_PORTS_FROM = 20_000
 
 
-def own_ports(pod: core.Pod, address: str) -> dict[str, list[HostPort]]:
+def listening_ports(pod: core.Pod, address: str) -> dict[str, list[HostPort]]:
     """Returns the ports on which each container listens, by container name.
 
-    Normally that is the containerPort. But on a node's network two containers of a pod can declare the same
-    port, and a program can be told to listen on its hostPort. Such manifests work here too.
+    Normally that is the containerPort. But manifests written for pods that share the node's network must work
+    here too. In those, two containers can declare the same port, and a container can set its PORT variable to
+    its hostPort.
     """
     containers = (*pod.spec.containers, *pod.spec.initContainers)
     declared = {
         number for c in containers for port in c.ports for number in (port.containerPort, port.hostPort)
     }
     spare = (number for number in itertools.count(_SPARE_PORTS_FROM) if number not in declared)
+    # Init containers other than sidecars run one at a time, so their ports cannot conflict.
     runs_alone = {c.name for c in pod.spec.initContainers if c.restartPolicy != "Always"}
+    # The name of the container that listens on each (protocol, port).
     owners: dict[tuple[str, int], str] = {}
-    found: dict[str, list[HostPort]] = {}
+    ports_by_container: dict[str, list[HostPort]] = {}
     for container in containers:
-        ports = found[container.name] = []
+        ports = ports_by_container[container.name] = []
         for port in container.ports:
             protocol = port.protocol or "TCP"
             name = container.name
-            number = told_port(container, port, port.hostPort) or port.containerPort
+            number = port_if_set_in_env(container, port, port.hostPort) or port.containerPort
             if name not in runs_alone and owners.setdefault((protocol, number), name) != name:
                 number = next(spare)
             ports.append(HostPort(port.name, port.containerPort, number, protocol, address))
-    return found
+    return ports_by_container
 
 
 def published_ports(pod: core.Pod) -> list[core.ContainerPort]:
-    """Returns the ports that have a hostPort, each with the port that really listens as its containerPort."""
-    listening = own_ports(pod, "")
+    """Returns the ports that have a hostPort, with each containerPort replaced by the listening port."""
+    listening = listening_ports(pod, "")
     return [
         core.ContainerPort(
-            containerPort=own.host_port, hostPort=port.hostPort, hostIP=port.hostIP, protocol=own.protocol
+            containerPort=actual.host_port,
+            hostPort=port.hostPort,
+            hostIP=port.hostIP,
+            protocol=actual.protocol,
         )
         for container in (*pod.spec.containers, *pod.spec.initContainers)
-        for port, own in zip(container.ports, listening[container.name], strict=True)
+        for port, actual in zip(container.ports, listening[container.name], strict=True)
         if port.hostPort
     ]

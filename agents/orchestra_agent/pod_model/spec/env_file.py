@@ -1,4 +1,6 @@
-"""Reads environment files that an init container has written, for fileKeyRef.
+"""Parses the environment files that an init container writes for a variable with `valueFrom.fileKeyRef`.
+
+`environment.py` is the caller. A file looks like this:
 
     # a comment
     ADDRESS='10.0.0.1'
@@ -11,23 +13,26 @@ Source: Kubernetes, "Define Environment Variable Values Using An Init Container"
 
 
 def env_file_value(text: str, key: str) -> str | None:
-    """The last value of a key, or None."""
-    found: str | None = None
-    at = 0
-    while at < len(text):
-        end = text.find("\n", at)
-        end = len(text) if end < 0 else end
-        name, given, value = text[at:end].strip().partition("=")
-        if given and not name.startswith("#"):
+    """Returns the last value that the file assigns to `key`, or None if it has no such key."""
+    result: str | None = None
+    line_start = 0
+    while line_start < len(text):
+        line_end = _find_or_end(text, "\n", line_start)
+        name, equals_sign, value = text[line_start:line_end].strip().partition("=")
+        if equals_sign and not name.startswith("#"):
             if value.startswith("'"):
-                opening = text.index("='", at) + 1
-                closing = text.find("'", opening + 1)
-                closing = len(text) if closing < 0 else closing
-                value = text[opening + 1 : closing]
-                end = max(end, closing)
-                end = text.find("\n", end)
-                end = len(text) if end < 0 else end
+                # A quoted value may span lines. Text after the closing quote is ignored.
+                opening_quote = text.index("='", line_start) + 1
+                closing_quote = _find_or_end(text, "'", opening_quote + 1)
+                value = text[opening_quote + 1 : closing_quote]
+                line_end = _find_or_end(text, "\n", max(line_end, closing_quote))
             if name == key:
-                found = value
-        at = end + 1
-    return found
+                result = value
+        line_start = line_end + 1
+    return result
+
+
+def _find_or_end(text: str, character: str, start: int) -> int:
+    """Returns the index of the next `character` from `start` on, or the text's length if there is none."""
+    index = text.find(character, start)
+    return len(text) if index < 0 else index

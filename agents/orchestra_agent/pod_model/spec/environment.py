@@ -1,4 +1,14 @@
-"""A container's environment variables, and `$(NAME)` references in its command.
+"""Computes a container's environment variables, and expands `$(NAME)` references in its command.
+
+`pods/containers/container_spec.py` calls this for each start of a container. Downward API volumes use
+`field_value` and `resource_value`.
+
+Besides Kubernetes' variables, Orchestra sets some of its own, because a pod may share the node's network and
+file system, so that the node has to choose its ports and paths:
+
+- HOST and PORT: where to listen for the first declared port;
+- HOST_<NAME> and PORT_<NAME>: the same for each named port;
+- VOLUME_<NAME>: the path of each mounted volume.
 
 Source: Kubernetes, "Define Dependent Environment Variables", and third_party/forked/golang/expansion.
 """
@@ -14,11 +24,11 @@ from orchestra.objects.pods.dns import DEFAULT_DOMAIN, hostname_of
 from orchestra.objects.pods.references import CONFIG_MAP, SECRET
 from orchestra.objects.quantity import NANO, Quantity, parse_quantity, quantity_of_bytes, quantity_of_milli
 from orchestra.pb import core, meta
-from orchestra_agent.pod_model.spec.configs import Config, Lookup, no_configs
+from orchestra_agent.pod_model.spec.configs import Config, ConfigLookup, no_configs
 from orchestra_agent.pod_model.spec.env_file import env_file_value
 
-_KEYED = lazy_pattern(r"^metadata\.(labels|annotations)\['([^']*)'\]$")
-_NOT_A_NAME = lazy_pattern(r"[^A-Z0-9_]")
+_LABEL_OR_ANNOTATION_PATH = lazy_pattern(r"^metadata\.(labels|annotations)\['([^']*)'\]$")
+_INVALID_NAME_CHARACTER = lazy_pattern(r"[^A-Z0-9_]")
 _REFERENCE = lazy_pattern(r"\$\$|\$\(([^()]*)\)")
 
 
@@ -28,24 +38,24 @@ class EnvironmentFailure(OrchestraError):
 
 @dataclass(slots=True)
 class NodeFacts:
-    """What variables can tell about the node.
-
-    address: follows the machine's address.
-    cpu_millis, memory_bytes, storage_bytes: what is allocatable, which is the value of an unset limit.
-    memory_capacity_bytes: all memory, with what is reserved for the system.
-    base: variables of every container, such as PATH. All others override them.
-    pod_addresses: of the pod that the facts are for; none for the node's.
-    of_image: the part of `base` that stays in place of HOSTNAME and of Orchestra's own variables.
-    """
+    """The properties of the node, and of one pod on it, from which environment variables are computed."""
 
     name: str
+    # The node's IP address. The agent updates it when the machine's address changes.
     address: str
+    # The node's allocatable CPU and memory. The downward API reports them for a container without limits.
     cpu_millis: int
     memory_bytes: int
+    # The variables that the container starts from, such as PATH. All other sources override them.
     base: Mapping[str, str]
+    # The pod's IP addresses. Empty if these facts are not about a particular pod.
     pod_addresses: tuple[str, ...] = ()
-    of_image: Mapping[str, str] = field(default_factory=dict)
+    # The variables in `base` that come from the image, and that HOSTNAME and Orchestra's own variables must
+    # not override.
+    kept_image_variables: Mapping[str, str] = field(default_factory=dict)
+    # The node's allocatable ephemeral storage.
     storage_bytes: int = 0
+    # The node's total memory, including the part that is reserved for the system.
     memory_capacity_bytes: int = 0
 
     @property
@@ -59,77 +69,86 @@ def _no_files(volume: str, path: str) -> str | None:
 
 
 @dataclass(frozen=True, slots=True)
-class Origins:
-    """Sources of variables outside the pod's manifest.
+class VariableSources:
+    """The sources of environment variables outside the pod's manifest."""
 
-    services: see service_variables. configs: ConfigMaps and Secrets of the pod's namespace.
-    files: (volume, path) -> the text of a file, None if it does not exist. May raise EnvironmentFailure.
-    """
-
+    # The variables for the Services in the pod's namespace, such as WEB_SERVICE_HOST.
     services: Mapping[str, str] = field(default_factory=dict)
-    configs: Lookup = no_configs
+    # Looks up the ConfigMaps and Secrets in the pod's namespace.
+    configs: ConfigLookup = no_configs
+    # Takes a volume's name and a path, and returns the file's text, or None if it does not exist. It may
+    # raise EnvironmentFailure.
     files: Callable[[str, str], str | None] = _no_files
-    # Those of the Service `kubernetes`, which enableServiceLinks does not switch off.
-    masters: Mapping[str, str] = field(default_factory=dict)
+    # The variables for the Service `kubernetes`, which are set even if enableServiceLinks is false.
+    api_service: Mapping[str, str] = field(default_factory=dict)
+    # The cluster's DNS domain.
     domain: str = DEFAULT_DOMAIN
 
 
-_NOWHERE = Origins()
+_NO_SOURCES = VariableSources()
 
 
 @dataclass(frozen=True, slots=True)
 class HostPort:
-    """A declared containerPort and the port that the container listens on for it.
+    """A declared containerPort, and the port on which the container really listens for it.
 
-    host: the address to listen on, "" for the node's. fixed: it is the manifest's hostPort.
+    Checkpoints store the fields in this order.
     """
 
     name: str
     container_port: int
+    # The listening port: on the node if the pod shares the node's network, otherwise in the pod's namespace.
     host_port: int
     protocol: str = "TCP"
+    # The IP address to listen on, or "" for the node's address.
     host: str = ""
+    # Whether `host_port` is the manifest's hostPort, rather than a port that the node has chosen.
     fixed: bool = False
 
 
 def variable_name(prefix: str, name: str) -> str:
-    """`PORT_` and `http-alt` give `PORT_HTTP_ALT`."""
-    return prefix + _NOT_A_NAME.sub("_", name.upper())
+    """Builds the name of a variable: for example, `PORT_` and `http-alt` give `PORT_HTTP_ALT`."""
+    return prefix + _INVALID_NAME_CHARACTER.sub("_", name.upper())
 
 
-def _port_variables(index: int, name: str) -> list[str]:
-    """The variables with the number of a port. index: its place in the manifest."""
-    return (["PORT"] if index == 0 else []) + ([variable_name("PORT_", name)] if name else [])
+def _port_variable_names(index: int, name: str) -> list[str]:
+    """Returns the names of the variables that hold a port's number. `index` is its position in `ports`."""
+    names = ["PORT"] if index == 0 else []
+    if name:
+        names.append(variable_name("PORT_", name))
+    return names
 
 
 def fixed_port(container: core.Container, port: core.ContainerPort) -> int:
-    """The containerPort, if the manifest sets PORT or PORT_<NAME> to it or runs an image's program; else 0.
+    """Returns the containerPort if the program listens on exactly that port, or 0 if the node may choose.
 
-    The program listens on that port then, so the node has to reserve the same one.
+    That is assumed if the container runs its image's own command, or if the manifest sets PORT or PORT_<NAME>
+    to the containerPort. The node then has to reserve that very port.
     """
     if container.image and not container.command:
         return port.containerPort
-    return told_port(container, port, port.containerPort)
+    return port_if_set_in_env(container, port, port.containerPort)
 
 
-def told_port(container: core.Container, port: core.ContainerPort, number: int) -> int:
-    """`number`, if the manifest itself sets the port's variable to it; else 0."""
-    names = _port_variables(list(container.ports).index(port), port.name)
+def port_if_set_in_env(container: core.Container, port: core.ContainerPort, number: int) -> int:
+    """Returns `number` if the manifest's `env` sets this port's PORT variable to it, and otherwise 0."""
+    names = _port_variable_names(list(container.ports).index(port), port.name)
     return number if any(e.name in names and e.value == str(number) for e in container.env) else 0
 
 
 def port_mismatch(
-    ports: Sequence[HostPort], variables: Mapping[str, str], of_image: Sequence[str] = ()
+    ports: Sequence[HostPort], variables: Mapping[str, str], image_env: Sequence[str] = ()
 ) -> str:
-    """A warning if a PORT variable of the manifest differs from the container's host port, else "".
+    """Returns a warning if the manifest sets a PORT variable to another port than the node has chosen, or "".
 
-    of_image: the image's variables, as NAME=value.
+    `image_env` has the image's variables as NAME=value. A value that comes from there causes no warning.
     """
     for index, port in enumerate(ports):
-        for name in _port_variables(index, port.name):
-            if variables.get(name) != str(port.host_port) and f"{name}={variables.get(name)}" not in of_image:
+        for name in _port_variable_names(index, port.name):
+            value = variables.get(name)
+            if value != str(port.host_port) and f"{name}={value}" not in image_env:
                 return (
-                    f"the manifest sets {name} to {variables.get(name)}, but on this node port "
+                    f"the manifest sets {name} to {value}, but on this node port "
                     f"{port.container_port} of the container is {port.host_port}, which probes and Services "
                     f"use: remove {name} from env, and the node sets it"
                 )
@@ -148,12 +167,12 @@ def expand(text: str, variables: Mapping[str, str]) -> str:
 
 
 def unknown_references(text: str, variables: Mapping[str, str]) -> list[str]:
-    """The names in `$(NAME)` that are no variables."""
+    """Returns the names in `$(NAME)` references that are not defined in `variables`."""
     return [match[1] for match in _REFERENCE.finditer(text) if match[0] != "$$" and match[1] not in variables]
 
 
 def command_of(container: core.Container, variables: Mapping[str, str]) -> list[str]:
-    """The container's command and args, expanded."""
+    """Returns the container's command and args, with their references expanded."""
     return [expand(word, variables) for word in (*container.command, *container.args)]
 
 
@@ -163,28 +182,31 @@ def environment_of(
     node: NodeFacts,
     ports: Sequence[HostPort] | None,
     volumes: Mapping[str, str],
-    origins: Origins = _NOWHERE,
+    sources: VariableSources = _NO_SOURCES,
 ) -> dict[str, str]:
-    """All variables of a container. Later sources override earlier ones, and `env` overrides all.
+    """Returns all environment variables of a container. Later sources override earlier ones; `env` is last.
 
-    volumes: the path of each volume in this container, for VOLUME_<NAME>. ports: None for no HOST and PORT.
+    `ports` is None if the container should get no HOST and PORT variables. `volumes` has the path at which
+    the container sees each volume, by the volume's name.
     Raises: EnvironmentFailure, NotKnownYet.
     """
     variables = dict(node.base)
     if pod.spec.enableServiceLinks or not pod.spec.HasField("enableServiceLinks"):
-        variables.update(origins.services)
-    variables.update(origins.masters)
-    own = {"HOSTNAME": hostname_of(pod, origins.domain), **_port_values(node, ports)}
-    own.update((variable_name("VOLUME_", name), path) for name, path in volumes.items())
-    variables.update((name, value) for name, value in own.items() if name not in node.of_image)
+        variables.update(sources.services)
+    variables.update(sources.api_service)
+    generated = {"HOSTNAME": hostname_of(pod, sources.domain), **_port_variables(node, ports)}
+    generated.update((variable_name("VOLUME_", name), path) for name, path in volumes.items())
+    variables.update(
+        (name, value) for name, value in generated.items() if name not in node.kept_image_variables
+    )
     if any(port.host_port != port.container_port for port in ports or ()):
-        # The image's own port would not be reached.
-        variables.update(_port_values(node, ports))
+        # The node has chosen another port, so a PORT from the image must not win: nothing would reach it.
+        variables.update(_port_variables(node, ports))
     for source in container.envFrom:
-        variables.update(_env_from(source, origins.configs))
+        variables.update(_env_from(source, sources.configs))
     for entry in container.env:
         if entry.HasField("valueFrom"):
-            value = _value_from(pod, container, entry, node, origins)
+            value = _value_from(pod, container, entry, node, sources)
             if value is None:
                 continue
         else:
@@ -193,8 +215,8 @@ def environment_of(
     return variables
 
 
-def _port_values(node: NodeFacts, ports: Sequence[HostPort] | None) -> dict[str, str]:
-    """HOST, PORT, and the same for each port with a name."""
+def _port_variables(node: NodeFacts, ports: Sequence[HostPort] | None) -> dict[str, str]:
+    """Returns the variables HOST and PORT, and HOST_<NAME> and PORT_<NAME> for each named port."""
     variables = {} if ports is None else {"HOST": node.pod_address}
     for index, port in enumerate(ports or ()):
         if index == 0:
@@ -207,8 +229,8 @@ def _port_values(node: NodeFacts, ports: Sequence[HostPort] | None) -> dict[str,
     return variables
 
 
-def _env_from(source: core.EnvFromSource, configs: Lookup) -> dict[str, str]:
-    """The variables of an envFrom entry: all keys of a ConfigMap or Secret."""
+def _env_from(source: core.EnvFromSource, configs: ConfigLookup) -> dict[str, str]:
+    """Returns the variables of an envFrom entry, one for each key of a ConfigMap or Secret."""
     reference: core.ConfigMapEnvSource | core.SecretEnvSource
     if source.HasField("configMapRef"):
         kind = CONFIG_MAP
@@ -216,22 +238,22 @@ def _env_from(source: core.EnvFromSource, configs: Lookup) -> dict[str, str]:
     else:
         kind = SECRET
         reference = source.secretRef
-    found = configs(kind, reference.localObjectReference.name)
-    if found is None:
+    config = configs(kind, reference.localObjectReference.name)
+    if config is None:
         if reference.optional:
             return {}
         raise EnvironmentFailure(f'{kind} "{reference.localObjectReference.name}" not found')
-    return {source.prefix + key: _text(kind, found, key) for key in sorted(found.data)}
+    return {source.prefix + key: _value_as_text(kind, config, key) for key in sorted(config.data)}
 
 
-def _text(kind: str, found: Config, key: str) -> str:
-    """A value as text. Bytes that are no UTF-8 survive as surrogates."""
-    value = found.data[key]
+def _value_as_text(kind: str, config: Config, key: str) -> str:
+    """Returns the value of a key as text. Bytes that are not valid UTF-8 are kept as surrogates."""
+    value = config.data[key]
     text = value.decode("utf-8", "surrogateescape") if isinstance(value, bytes) else value
-    return _checked(text, f'{kind} "{found.metadata.name}"', key)
+    return _reject_zero_bytes(text, f'{kind} "{config.metadata.name}"', key)
 
 
-def _checked(text: str, where: str, key: str) -> str:
+def _reject_zero_bytes(text: str, where: str, key: str) -> str:
     if "\0" in text:
         raise EnvironmentFailure(
             f"{where}: the value of {key} has a zero byte, which variables cannot hold: mount it as a volume"
@@ -240,7 +262,7 @@ def _checked(text: str, where: str, key: str) -> str:
 
 
 def _value_from(
-    pod: core.Pod, container: core.Container, entry: core.EnvVar, node: NodeFacts, origins: Origins
+    pod: core.Pod, container: core.Container, entry: core.EnvVar, node: NodeFacts, sources: VariableSources
 ) -> str | None:
     source = entry.valueFrom
     if source.HasField("fieldRef"):
@@ -248,48 +270,48 @@ def _value_from(
     if source.HasField("resourceFieldRef"):
         return resource_value(pod, container, source.resourceFieldRef, node)
     if source.HasField("configMapKeyRef"):
-        return _keyed(CONFIG_MAP, source.configMapKeyRef, origins.configs)
+        return _key_ref_value(CONFIG_MAP, source.configMapKeyRef, sources.configs)
     if source.HasField("secretKeyRef"):
-        return _keyed(SECRET, source.secretKeyRef, origins.configs)
+        return _key_ref_value(SECRET, source.secretKeyRef, sources.configs)
     if source.HasField("fileKeyRef"):
-        return _file_value(source.fileKeyRef, origins)
+        return _file_value(source.fileKeyRef, sources)
     raise EnvironmentFailure(f"env {entry.name}: valueFrom has a source that this node does not support")
 
 
-def _file_value(reference: core.FileKeySelector, origins: Origins) -> str | None:
-    text = origins.files(reference.volumeName, reference.path)
+def _file_value(reference: core.FileKeySelector, sources: VariableSources) -> str | None:
+    text = sources.files(reference.volumeName, reference.path)
     value = None if text is None else env_file_value(text, reference.key)
     where = f'file {reference.path} of volume "{reference.volumeName}"'
     if value is not None:
-        return _checked(value, where, reference.key)
+        return _reject_zero_bytes(value, where, reference.key)
     if reference.optional:
         return None
     raise EnvironmentFailure(f"{where} " + ("not found" if text is None else f"has no key {reference.key}"))
 
 
-def _keyed(
-    kind: str, reference: core.ConfigMapKeySelector | core.SecretKeySelector, configs: Lookup
+def _key_ref_value(
+    kind: str, reference: core.ConfigMapKeySelector | core.SecretKeySelector, configs: ConfigLookup
 ) -> str | None:
     name = reference.localObjectReference.name
-    found = configs(kind, name)
-    if found is not None and reference.key in found.data:
-        return _text(kind, found, reference.key)
+    config = configs(kind, name)
+    if config is not None and reference.key in config.data:
+        return _value_as_text(kind, config, reference.key)
     if reference.optional:
         return None
-    if found is None:
+    if config is None:
         raise EnvironmentFailure(f'{kind} "{name}" not found')
-    title = "ConfigMap" if kind == CONFIG_MAP else "Secret"
+    kind_name = "ConfigMap" if kind == CONFIG_MAP else "Secret"
     raise EnvironmentFailure(
-        f"couldn't find key {reference.key} in {title} {found.metadata.namespace}/{name}"
+        f"couldn't find key {reference.key} in {kind_name} {config.metadata.namespace}/{name}"
     )
 
 
 def field_value(pod: core.Pod, path: str, node: NodeFacts) -> str:
-    """The value of a fieldRef. Raises: EnvironmentFailure."""
-    keyed = _KEYED.match(path)
-    if keyed:
-        found: str = getattr(pod.metadata, keyed[1]).get(keyed[2], "")
-        return found
+    """Returns the value of a fieldRef. Raises: EnvironmentFailure."""
+    match = _LABEL_OR_ANNOTATION_PATH.match(path)
+    if match:
+        value: str = getattr(pod.metadata, match[1]).get(match[2], "")
+        return value
     values = {
         "metadata.name": pod.metadata.name,
         "metadata.namespace": pod.metadata.namespace,
@@ -309,9 +331,9 @@ def field_value(pod: core.Pod, path: str, node: NodeFacts) -> str:
 def resource_value(
     pod: core.Pod, container: core.Container, source: core.ResourceFieldSelector, node: NodeFacts
 ) -> str:
-    """The value of a resourceFieldRef in units of its divisor, rounded up.
+    """Returns the value of a resourceFieldRef in units of its divisor, rounded up.
 
-    container: used if the source names none. Raises: EnvironmentFailure.
+    `container` is used if the reference has no containerName. Raises: EnvironmentFailure.
     """
     if source.containerName:
         containers = [*pod.spec.initContainers, *pod.spec.containers]
@@ -319,18 +341,18 @@ def resource_value(
         if not named:
             raise EnvironmentFailure(f"container {source.containerName} not found")
         container = named[0]
-    which, _, resource = source.resource.partition(".")
-    if which not in ("limits", "requests") or not resource:
+    section, _, resource = source.resource.partition(".")
+    if section not in ("limits", "requests") or not resource:
         raise EnvironmentFailure(f"unsupported resource: {source.resource}")
-    amount = _amount(getattr(container.resources, which), resource)
-    if which == "limits" and not amount.nanos:
+    amount = _amount(getattr(container.resources, section), resource)
+    if section == "limits" and not amount.nanos:
         amount = _default_limit(pod, resource, node)
     divisor = parse_quantity(source.divisor.string or "1")
     return str(_divide_up(amount, divisor))
 
 
 def _default_limit(pod: core.Pod, resource: str, node: NodeFacts) -> Quantity:
-    """What stands for a limit that a container lacks: the pod-level limit, or else the node's allocatable."""
+    """Returns the default for a container's missing limit: the pod-level limit, or the node's allocatable."""
     if resource in ("cpu", "memory"):
         pod_level = _amount(pod.spec.resources.limits, resource)
         if pod_level.nanos:
@@ -346,5 +368,5 @@ def _amount(quantities: Mapping[str, meta.Quantity], resource: str) -> Quantity:
 
 
 def _divide_up(amount: Quantity, divisor: Quantity) -> int:
-    by = divisor.nanos or NANO
-    return -(-amount.nanos // by)
+    divisor_nanos = divisor.nanos or NANO
+    return -(-amount.nanos // divisor_nanos)

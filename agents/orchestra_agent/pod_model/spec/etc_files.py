@@ -1,6 +1,8 @@
-"""A pod's /etc/hostname, /etc/hosts and /etc/resolv.conf.
+"""Generates a pod's /etc/hostname, /etc/hosts and /etc/resolv.conf.
 
-Source: the kubelet's managed hosts file and its resolv.conf of dnsPolicy and dnsConfig.
+`pods/sandboxes/sandbox.py` passes them to the container runtime when it creates the pod's sandbox.
+
+Source: the kubelet's managed hosts file, and its handling of dnsPolicy and dnsConfig.
 """
 
 from collections.abc import Iterable, Sequence
@@ -20,9 +22,9 @@ from orchestra.objects.pods.dns import (
 )
 from orchestra.pb import core
 
-_MANAGED = "# Kubernetes-managed hosts file.\n"
-_MANAGED_ON_NODE = "# Kubernetes-managed hosts file (host network).\n"
-_LOCAL = (
+_HOSTS_HEADER = "# Kubernetes-managed hosts file.\n"
+_HOST_NETWORK_HEADER = "# Kubernetes-managed hosts file (host network).\n"
+_STANDARD_ENTRIES = (
     "127.0.0.1\tlocalhost\n"
     "::1\tlocalhost ip6-localhost ip6-loopback\n"
     "fe00::0\tip6-localnet\nfe00::0\tip6-mcastprefix\nfe00::1\tip6-allnodes\nfe00::2\tip6-allrouters\n"
@@ -50,63 +52,63 @@ class ResolvConf:
 def pod_files(
     pod: core.Pod, addresses: Sequence[str], node_hosts: str, node_resolv_conf: str, dns: ClusterDns
 ) -> dict[str, str]:
-    """The contents by path, where they differ from the node's files.
+    """Returns the text of each file that the pod sees in place of the node's file, by path.
 
-    A pod with hostNetwork has the node's names and its own hostAliases.
+    `addresses` are the pod's IP addresses; `node_hosts` and `node_resolv_conf` are the texts of the node's
+    files. A pod with hostNetwork keeps the node's host name and hosts entries, and adds its hostAliases.
     """
     files = {"/etc/resolv.conf": resolv_conf(pod, node_resolv_conf, dns)}
-    aliases = "".join(f"{alias.ip}\t{'	'.join(alias.hostnames)}\n" for alias in pod.spec.hostAliases)
+    aliases = "".join(alias.ip + "\t" + "\t".join(alias.hostnames) + "\n" for alias in pod.spec.hostAliases)
     if aliases:
         aliases = f"\n# Entries added by HostAliases.\n{aliases}"
     if pod.spec.hostNetwork:
+        # Containers without an image run on the node's own files, and keep its /etc/hosts if possible.
         if any(each.image for each in (*pod.spec.initContainers, *pod.spec.containers)):
-            files["/etc/hosts"] = _MANAGED_ON_NODE + node_hosts + aliases
+            files["/etc/hosts"] = _HOST_NETWORK_HEADER + node_hosts + aliases
         elif aliases:
             files["/etc/hosts"] = node_hosts + aliases
         return files
     name = hostname_of(pod, dns.domain)
-    is_overridden = name == pod.spec.hostnameOverride
-    names = (
-        [name]
-        if is_overridden
-        else list(filter(None, (qualified_hostname(pod, dns.domain), short_hostname(pod))))
-    )
-    own = "".join("\t".join([address, *names]) + "\n" for address in addresses)
-    files["/etc/hosts"] = f"{_MANAGED}{_LOCAL}{own}{aliases}"
+    if name == pod.spec.hostnameOverride:
+        names = [name]
+    else:
+        names = [each for each in (qualified_hostname(pod, dns.domain), short_hostname(pod)) if each]
+    pod_entries = "".join("\t".join([address, *names]) + "\n" for address in addresses)
+    files["/etc/hosts"] = f"{_HOSTS_HEADER}{_STANDARD_ENTRIES}{pod_entries}{aliases}"
     files["/etc/hostname"] = f"{name}\n"
     return files
 
 
 def parse_resolv_conf(text: str) -> ResolvConf:
-    """Reads a resolv.conf. The last search line counts; the other lines add up."""
-    found = ResolvConf()
+    """Parses a resolv.conf. The last `search` or `domain` line wins; the other lines accumulate."""
+    config = ResolvConf()
     for line in text.splitlines():
         word, *rest = line.split() or [""]
         if word == "nameserver":
-            found.servers += rest[:1]
+            config.servers += rest[:1]
         elif word in ("search", "domain"):
             # systemd-resolved writes "search ." for an empty list.
-            found.searches = [domain.removesuffix(".") for domain in rest if domain != "."]
+            config.searches = [domain.removesuffix(".") for domain in rest if domain != "."]
         elif word == "options":
-            found.options.update((name, value) for name, _, value in (each.partition(":") for each in rest))
-    return found
+            config.options.update((name, value) for name, _, value in (each.partition(":") for each in rest))
+    return config
 
 
 def resolv_conf(pod: core.Pod, node_resolv_conf: str, dns: ClusterDns) -> str:
-    """What the pod's dnsPolicy gives, with its dnsConfig added."""
-    base = _of_policy(pod, parse_resolv_conf(node_resolv_conf), dns)
+    """Returns the pod's resolv.conf: the settings for its dnsPolicy, with its dnsConfig added."""
+    base = _settings_for_policy(pod, parse_resolv_conf(node_resolv_conf), dns)
     config = pod.spec.dnsConfig
     servers = _unique([*base.servers, *filter(is_single_word, config.nameservers)])[:NAMESERVERS_MAX]
     searches = _unique([*base.searches, *filter(is_single_word, config.searches)])[:SEARCHES_MAX]
     searches = [domain for domain in searches if len(domain) <= DOMAIN_MAX]
     while len(" ".join(searches)) > SEARCH_LINE_MAX:
         searches.pop()
-    own = {
+    pod_options = {
         each.name: each.value
         for each in config.options
         if each.name and is_single_word(each.name + each.value)
     }
-    options = base.options | own
+    options = base.options | pod_options
     lines = [f"nameserver {server}" for server in servers]
     if searches:
         lines.append(f"search {' '.join(searches)}")
@@ -116,22 +118,23 @@ def resolv_conf(pod: core.Pod, node_resolv_conf: str, dns: ClusterDns) -> str:
     return "".join(f"{line}\n" for line in lines)
 
 
-def _of_policy(pod: core.Pod, node: ResolvConf, dns: ClusterDns) -> ResolvConf:
+def _settings_for_policy(pod: core.Pod, node: ResolvConf, dns: ClusterDns) -> ResolvConf:
     policy = pod.spec.dnsPolicy
     if policy == "None":
         return ResolvConf()
     if not dns.address or (pod.spec.hostNetwork and policy != "ClusterFirstWithHostNet"):
         return node
     if policy == "Default":
-        # The node's DNS forwards to the resolvers that the pod cannot reach. Without any, loopback is meant.
-        servers = [dns.address if _only_for_the_node(server) else server for server in node.servers]
+        # Resolvers that the pod cannot reach are replaced by the node's cluster DNS server, which forwards to
+        # them. An empty list means loopback, so it is replaced too.
+        servers = [dns.address if _is_node_local(server) else server for server in node.servers]
         return ResolvConf(servers or [dns.address], node.searches, node.options)
     searches = [f"{pod.metadata.namespace}.svc.{dns.domain}", f"svc.{dns.domain}", dns.domain]
     return ResolvConf([dns.address], [*searches, *node.searches], {"ndots": "5"})
 
 
-def _only_for_the_node(server: str) -> bool:
-    """Whether an address is on loopback or names a device, as fe80::1%eth0 does."""
+def _is_node_local(server: str) -> bool:
+    """Whether a resolver's address works only in the node's network, like loopback or fe80::1%eth0."""
     return is_loopback(host_port(server, 53)) or server in ("0.0.0.0", "::") or "%" in server
 
 

@@ -1,4 +1,11 @@
-"""Merges what an image says with a container's manifest, which overrides it as in Kubernetes."""
+"""Merges an image's configuration with a container's manifest, which overrides it as in Kubernetes.
+
+The modules in `pods/containers` call this when they start a container. Two things are specific to Orchestra:
+
+- `orchestra push` builds an image from a folder of files. Without a base image, the result "stands on the
+  node": it contains only /app, and the container takes all other files from the node.
+- The node can tell a program where to listen, through the environment variables HOST and PORT.
+"""
 
 import re
 from collections.abc import Mapping
@@ -12,19 +19,24 @@ from orchestra_agent.images.contract import Image, ImageConfig, stands_on_node
 _SIGNAL_MAX: Final = 64
 
 
-def image_variables(image: Image, of_node: Mapping[str, str]) -> dict[str, str]:
+def image_variables(image: Image, node_variables: Mapping[str, str]) -> dict[str, str]:
     """Returns the environment that a container of this image starts from, before the manifest's is added.
 
-    `of_node` has the variables of containers without an image. They apply if the image stands on the node.
+    `node_variables` is the environment of containers without an image. It applies if the image stands on the
+    node.
     """
-    own = dict(entry.split("=", 1) for entry in image.config.env if "=" in entry[1:] and "\0" not in entry)
-    return {**(of_node if stands_on_node(image) else {"PATH": labels.DEFAULT_PATH}), **own}
+    # Malformed entries are skipped: those without a name, without "=", or with a zero byte.
+    from_image = dict(
+        entry.split("=", 1) for entry in image.config.env if "=" in entry[1:] and "\0" not in entry
+    )
+    defaults = node_variables if stands_on_node(image) else {"PATH": labels.DEFAULT_PATH}
+    return {**defaults, **from_image}
 
 
 def kept_variables(image: Image, variables: Mapping[str, str]) -> Mapping[str, str]:
-    """Returns which of an image's variables the node must not set, such as the HOSTNAME=0.0.0.0 of Next.js.
+    """Returns the image's variables that the node must not override, such as Next.js's HOSTNAME=0.0.0.0.
 
-    A folder that `orchestra push` has built expects the node's values, whatever its base image says.
+    An image that `orchestra push` has built expects the node's values, whatever its base image sets.
     """
     is_pushed = stands_on_node(image) or image.config.labels.get(labels.BUILT_BY) == labels.PUSH
     return {} if is_pushed else variables
@@ -33,7 +45,7 @@ def kept_variables(image: Image, variables: Mapping[str, str]) -> Mapping[str, s
 def expects_port_variables(container: core.Container, config: ImageConfig) -> bool:
     """Returns whether a container's program may be written to read the variables HOST and PORT.
 
-    Other programs should not get them, because they may take them for the address of a database.
+    Other programs should not get them, because they may mistake them for the address of a database.
     """
     texts = (*container.args, *(entry.value for entry in container.env))
     is_named = any("$(PORT" in text or "$(HOST" in text.replace("$(HOSTNAME)", "") for text in texts)
@@ -41,10 +53,11 @@ def expects_port_variables(container: core.Container, config: ImageConfig) -> bo
 
 
 def listening_address(container: core.Container, pod_address: str) -> str:
-    """Returns the HOST of an image's program in a network of its own.
+    """Returns the value of HOST for an image's program in a pod with its own network namespace.
 
-    A server that reads it unasked has to listen on localhost too, as it does without the variable. A manifest
-    that refers to it may also hand it to others, and gets the pod's address.
+    If the manifest does not mention HOST, the value is the wildcard address: a server that happens to read
+    the variable must still listen on localhost, as it would without it. A manifest that mentions HOST may
+    advertise it to other pods, so it gets the pod's address.
     """
     texts = (*container.command, *container.args, *(entry.value for entry in container.env))
     if any(re.search(r"\bHOST\b", text) for text in texts):
@@ -57,13 +70,13 @@ def with_image_command(container: core.Container, config: ImageConfig, words: li
 
     A command replaces the image's Entrypoint and Cmd. Args alone replace only its Cmd.
     """
-    # `ENTRYPOINT [""]` takes back the Entrypoint of a base image.
+    # `ENTRYPOINT [""]` clears the Entrypoint of a base image.
     entrypoint = () if list(config.entrypoint) == [""] else config.entrypoint
     return words if container.command else [*entrypoint, *(words or config.cmd)]
 
 
 def stop_signal(container: core.Container, config: ImageConfig) -> int:
-    """Returns the number of the image's stop signal, or 0 if that is invalid or the manifest names one."""
+    """Returns the number of the image's stop signal, or 0 if it is invalid or the manifest overrides it."""
     name = "" if container.lifecycle.stopSignal else config.stop_signal.upper()
     numbers = {str(number): number for number in range(1, _SIGNAL_MAX + 1)}
     return numbers.get(name) or SIGNALS.get(f"SIG{name.removeprefix('SIG')}", 0)

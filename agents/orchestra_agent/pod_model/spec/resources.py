@@ -1,4 +1,7 @@
-"""Control-group limits and OOM scores from a pod's requests and limits.
+"""Computes cgroup limits and OOM scores from a pod's resource requests and limits.
+
+The node agent uses them when it creates a pod's sandbox, starts a container, or resizes a pod. CPU amounts
+are in millicores, and memory amounts in bytes.
 
 Source: Kubernetes' pkg/kubelet/cm (ResourceConfigForPod) and pkg/kubelet/qos (GetContainerOOMScoreAdjust).
 """
@@ -8,15 +11,15 @@ from orchestra.objects.pods.resources import amounts_of, pod_amounts, pod_limits
 from orchestra.pb import core
 from orchestra_agent.runtime.contract import ResourceLimits
 
-# oom_score_adj goes from -1000 (never killed) to 1000 (killed first). The agent and its spawner have -999.
+# oom_score_adj ranges from -1000 (never killed) to 1000 (killed first). The agent's own processes have -999.
 _GUARANTEED_SCORE = -997
-_FIRST_SCORE = 1000
+_BEST_EFFORT_SCORE = 1000
 
 
 def container_limits(pod: core.Pod, container: core.Container) -> ResourceLimits:
-    """The limits of one container. Where it has none it gets the pod-level ones.
+    """Returns the cgroup limits of one container. A limit that it does not set defaults to the pod-level one.
 
-    Runtimes such as the JVM size themselves by their own control group, and do not see the pod's.
+    The reason is that runtimes such as the JVM size themselves by their own cgroup, and do not see the pod's.
     """
     requests = amounts_of(container.resources.requests)
     limits = amounts_of(container.resources.limits)
@@ -27,7 +30,7 @@ def container_limits(pod: core.Pod, container: core.Container) -> ResourceLimits
 
 
 def limits_of_pod(pod: core.Pod, pids: int) -> ResourceLimits:
-    """The limits of all containers of a pod together. pids: processes and threads, 0 for no limit."""
+    """Returns the limits of the pod's cgroup. `pids` limits its processes and threads; 0 means no limit."""
     limits = pod_limits(pod.spec)
     requests = pod_amounts(pod.spec)
     return ResourceLimits(requests.get("cpu", 0), limits.get("cpu", 0), limits.get("memory", 0), pids)
@@ -38,24 +41,25 @@ def _memory_request(container: core.Container) -> int:
 
 
 def oom_score(pod: core.Pod, container: core.Container, node_memory: int) -> int:
-    """A container's oom_score_adj: the more memory it requests, the later it is killed.
+    """Returns a container's oom_score_adj: the more memory it requests, the later it is killed.
 
-    node_memory: the node's capacity in bytes.
+    `node_memory` is the node's memory capacity in bytes.
     """
-    kind = pod.status.qosClass or qos_class(pod.spec)
-    if kind == "Guaranteed" or pod.spec.priorityClassName == "system-node-critical":
+    qos = pod.status.qosClass or qos_class(pod.spec)
+    if qos == "Guaranteed" or pod.spec.priorityClassName == "system-node-critical":
         return _GUARANTEED_SCORE
-    if kind == "BestEffort":
-        return _FIRST_SCORE
+    if qos == "BestEffort":
+        return _BEST_EFFORT_SCORE
     requested = _memory_request(container)
     if container.restartPolicy == "Always" and container in pod.spec.initContainers:
         # A sidecar is not killed before the containers that it serves.
         requested = max(requested, min(map(_memory_request, pod.spec.containers)))
-    # The containers share what the pod requests beyond their own requests.
-    if of_pod := amounts_of(pod.spec.resources.requests).get("memory", 0):
-        alone = core.PodSpec(initContainers=pod.spec.initContainers, containers=pod.spec.containers)
-        beyond = of_pod - pod_amounts(alone).get("memory", 0)
-        requested += beyond // (len(alone.initContainers) + len(alone.containers))
+    if pod_level_request := amounts_of(pod.spec.resources.requests).get("memory", 0):
+        # The part of the pod-level request that exceeds the containers' requests is divided evenly among
+        # them.
+        spec = core.PodSpec(initContainers=pod.spec.initContainers, containers=pod.spec.containers)
+        surplus = pod_level_request - pod_amounts(spec).get("memory", 0)
+        requested += surplus // (len(spec.initContainers) + len(spec.containers))
     score = 1000 - 1000 * requested // max(1, node_memory)
-    # Killed before every Guaranteed container, and after every BestEffort one.
-    return min(max(score, 1000 + _GUARANTEED_SCORE), _FIRST_SCORE - 1)
+    # A Burstable container is killed before every Guaranteed container, and after every BestEffort container.
+    return min(max(score, 1000 + _GUARANTEED_SCORE), _BEST_EFFORT_SCORE - 1)

@@ -1,7 +1,15 @@
-"""Decides for each start of a container which AppArmor profile it gets, and what the node cannot do for it.
+"""Chooses a container's AppArmor profile, and lists the security settings that this node cannot enforce.
 
-Admission has refused the pods that ask for too much. It has not seen ephemeral containers, nor the pods that
-an earlier release has admitted: the first are refused here, and the others run on with a warning.
+`pods/containers/runner.py` calls this for each start of a container, and records the ignored settings as
+Warning Events.
+
+The node's admission check (`admission.py`) has already rejected most pods that need unsupported features. It
+has not seen ephemeral containers, which are refused here. Nor has it seen pods that an earlier release of the
+agent has admitted, which keep running with a warning.
+
+In this module, `isolation` is NAMESPACES if containers get Linux namespaces; otherwise they are plain
+processes, for which nothing can be mounted. `unsupported` tells, for each security feature, why the node does
+not support it, and has "" for a supported feature.
 """
 
 from collections.abc import Iterator
@@ -15,56 +23,72 @@ from orchestra_agent.pod_model.spec.security import SecurityFailure
 from orchestra_agent.runtime.contract import DEFAULT_APPARMOR, ContainerSpec, UnsupportedFeatures
 
 _NO_MOUNTS = "it is ignored: this node has no namespaces"
-# Other volumes are copies for this pod alone, such as that of a ConfigMap or of the token.
-_SHARED = ("emptyDir", "ephemeral", "hostPath", "nfs", "persistentVolumeClaim")
+# The volume types whose files are shared with other containers or with the node, so that `readOnly` matters.
+# Other volumes, such as a ConfigMap's or the token's, are copies for this pod alone.
+_SHARED_VOLUME_TYPES = ("emptyDir", "ephemeral", "hostPath", "nfs", "persistentVolumeClaim")
 
 
-def restricted(
-    spec: ContainerSpec, pod: core.Pod, container: core.Container, isolation: str, lacks: UnsupportedFeatures
+def with_apparmor_profile(
+    spec: ContainerSpec,
+    pod: core.Pod,
+    container: core.Container,
+    isolation: str,
+    unsupported: UnsupportedFeatures,
 ) -> ContainerSpec:
-    """Adds the container's AppArmor profile to its spec. Raises: SecurityFailure."""
+    """Returns the runtime's spec of a container with its AppArmor profile added.
+
+    Raises: SecurityFailure for an invalid profile, or an ephemeral container that needs an unsupported
+    feature.
+    """
     if any(each.ephemeralContainerCommon.name == container.name for each in pod.spec.ephemeralContainers):
-        if lacks.apparmor and container.securityContext.appArmorProfile.type not in ("", "Unconfined"):
-            raise SecurityFailure(f"Cannot enforce AppArmor: {lacks.apparmor}")
+        if unsupported.apparmor and container.securityContext.appArmorProfile.type not in ("", "Unconfined"):
+            raise SecurityFailure(f"Cannot enforce AppArmor: {unsupported.apparmor}")
         if isolation != NAMESPACES and container.securityContext.readOnlyRootFilesystem:
             raise SecurityFailure(
                 "this node's agent has no namespaces: it cannot provide readOnlyRootFilesystem"
             )
-    if lacks.apparmor or spec.security is None:
+    if unsupported.apparmor or spec.security is None:
         return spec
-    name = _profile(pod, container, is_image=spec.root.base == "image")
+    name = _apparmor_profile(pod, container, is_image=spec.root.base == "image")
     return replace(spec, security=replace(spec.security, apparmor=name))
 
 
-def _profile(pod: core.Pod, container: core.Container, *, is_image: bool) -> str:
-    """As under containerd, an image gets the default profile unless its manifest says otherwise."""
-    asked = restrictions.apparmor_of(pod, container)
-    if asked.type == "Localhost":
-        if not asked.localhostProfile.strip():
+def _apparmor_profile(pod: core.Pod, container: core.Container, *, is_image: bool) -> str:
+    """Returns the name of the container's AppArmor profile, or "" for none.
+
+    As under containerd, a container that runs an image gets the default profile unless its manifest chooses
+    another. A container that runs on the node's own files gets none by default.
+    """
+    profile = restrictions.apparmor_of(pod, container)
+    if profile.type == "Localhost":
+        if not profile.localhostProfile.strip():
             raise SecurityFailure("appArmorProfile: the type Localhost needs the name of a profile")
-        return asked.localhostProfile
-    if asked.type == "Unconfined" or container.securityContext.privileged:
+        return profile.localhostProfile
+    if profile.type == "Unconfined" or container.securityContext.privileged:
         return ""
-    return DEFAULT_APPARMOR if asked.type or is_image else ""
+    return DEFAULT_APPARMOR if profile.type or is_image else ""
 
 
 def ignored_fields(
-    pod: core.Pod, container: core.Container, isolation: str, lacks: UnsupportedFeatures
+    pod: core.Pod, container: core.Container, isolation: str, unsupported: UnsupportedFeatures
 ) -> list[str]:
-    """A sentence for each field that should restrict the container, and has no effect on this node."""
-    found = (
+    """Returns a warning for each field that should restrict the container, but has no effect on this node."""
+    ignored = (
         *restrictions.ignored_annotations(pod),
         *restrictions.ignored_in_pod(pod.spec),
         *restrictions.ignored_in_container(container),
-        *_ignored_here(pod, container, isolation, lacks),
+        *_ignored_here(pod, container, isolation, unsupported),
     )
-    return list(dict.fromkeys(f"{field}: {fate}" for field, fate in found))
+    return list(dict.fromkeys(f"{field}: {explanation}" for field, explanation in ignored))
 
 
 def ignored_ids(
     pod: core.Pod, container: core.Container, spec: ContainerSpec, *, has_users: bool
 ) -> Iterator[str]:
-    """The same for users and groups. has_users: whether the pod's sandbox has a user namespace."""
+    """Yields a warning for each ignored setting about users and groups.
+
+    `has_users` tells whether the pod's sandbox really has a user namespace.
+    """
     if restrictions.has_user_namespace(pod.spec) and not has_users:
         yield "hostUsers: it is ignored, because an earlier release has started the pod: replace it"
     has_group = any(
@@ -75,22 +99,25 @@ def ignored_ids(
 
 
 def _ignored_here(
-    pod: core.Pod, container: core.Container, isolation: str, lacks: UnsupportedFeatures
+    pod: core.Pod, container: core.Container, isolation: str, unsupported: UnsupportedFeatures
 ) -> Iterator[tuple[str, str]]:
-    if lacks.apparmor and restrictions.needs_apparmor(pod, container):
-        yield "appArmorProfile", f"it is ignored: {lacks.apparmor}"
+    """Yields (field, explanation) for each field that is supported elsewhere, but is ignored here."""
+    if unsupported.apparmor and restrictions.needs_apparmor(pod, container):
+        yield "appArmorProfile", f"it is ignored: {unsupported.apparmor}"
     if pod.spec.runtimeClassName and is_static(pod):
         yield "runtimeClassName", "it is ignored: a static pod has the node's own runtime"
     if isolation == NAMESPACES:
         return
     if container.securityContext.procMount == "Default":
         yield "securityContext.procMount", _NO_MOUNTS
-    claims = {each.name for each in pod.spec.volumes if each.volumeSource.persistentVolumeClaim.readOnly}
-    shared = {
+    read_only_claims = {
+        each.name for each in pod.spec.volumes if each.volumeSource.persistentVolumeClaim.readOnly
+    }
+    shared_volumes = {
         each.name
         for each in pod.spec.volumes
-        if any(field.name in _SHARED for field, _ in each.volumeSource.ListFields())
+        if any(field.name in _SHARED_VOLUME_TYPES for field, _ in each.volumeSource.ListFields())
     }
     for index, mount in enumerate(container.volumeMounts):
-        if mount.name in claims or (mount.readOnly and mount.name in shared):
+        if mount.name in read_only_claims or (mount.readOnly and mount.name in shared_volumes):
             yield f"volumeMounts[{index}].readOnly", _NO_MOUNTS

@@ -1,8 +1,11 @@
-"""Merges the securityContexts of a pod and a container into what the runtime needs.
+"""Merges the securityContexts of a pod and a container into the `Security` that the runtime applies.
 
-The container's fields override the pod's. An image has the defaults of Kubernetes with containerd.
-A container on the node's own files has stricter ones: the node's set-uid programs do not work for it, it
-cannot make devices, and it has a seccomp filter.
+`pods/containers/container_spec.py` calls this for each start of a container. The container's fields override
+the pod's. The defaults depend on the container's root file system:
+
+- A container that runs an image (`of_image`) has the defaults of Kubernetes with containerd.
+- Orchestra can also run a container on the node's own files. Its defaults are stricter: the node's set-uid
+  programs do not work for it, it cannot create device files, and it has a seccomp filter.
 """
 
 import posixpath
@@ -15,23 +18,24 @@ from orchestra.objects.pods.static_pods import is_proxy
 from orchestra.pb import core
 from orchestra_agent.runtime.contract import Security
 
+# Values of `Security.seccomp`. Any other value is the path of a profile.
 RUNTIME_DEFAULT = "default"
 UNCONFINED = ""
 
 ALL_CAPABILITIES = (1 << len(CAPABILITIES)) - 1
-# containerd's default set without MKNOD, which only images get.
-_DEFAULT = (
+# containerd's default capabilities without MKNOD, which only containers that run an image get.
+_DEFAULT_NAMES = (
     "AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "NET_BIND_SERVICE", "NET_RAW",
     "SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT",
 )  # fmt: skip
 
 
 class SecurityFailure(OrchestraError):
-    """A securityContext contradicts itself, or asks for something that this node does not have."""
+    """A securityContext contradicts itself, or needs a feature that this node does not have."""
 
 
 def capability_mask(names: Iterable[str]) -> int:
-    """A bit for each name, with or without `CAP_`. ALL sets all bits. Raises: SecurityFailure."""
+    """Converts capability names, with or without `CAP_`, to a bit mask. Raises: SecurityFailure."""
     mask = 0
     for name in names:
         word = normalize_capability(name)
@@ -44,34 +48,37 @@ def capability_mask(names: Iterable[str]) -> int:
     return mask
 
 
-DEFAULT_CAPABILITIES = capability_mask(_DEFAULT)
-IMAGE_CAPABILITIES = capability_mask((*_DEFAULT, "MKNOD"))
+DEFAULT_CAPABILITIES = capability_mask(_DEFAULT_NAMES)
+IMAGE_CAPABILITIES = capability_mask((*_DEFAULT_NAMES, "MKNOD"))
 
 
 def security_of(
     pod: core.Pod, container: core.Container, agent_user: int, image_user: str = "", *, of_image: bool = False
 ) -> Security:
-    """The container's security. Raises: SecurityFailure.
+    """Returns the user and the privileges of a container. Raises: SecurityFailure.
 
-    agent_user: the user id that it has by default. image_user: USER of its image, which takes root.
-    of_image: whether its root is the image's, and not the node's files.
+    agent_user: the container's default uid. It is 0 unless the node agent is unprivileged.
+    image_user: the image's USER. It applies only if `agent_user` is 0, because changing users needs root.
+    of_image: whether the container's root file system is its image, rather than the node's files.
     """
-    own = container.securityContext
-    shared = pod.spec.securityContext
-    user = _either(own, shared, "runAsUser")
-    group = _either(own, shared, "runAsGroup")
+    container_context = container.securityContext
+    pod_context = pod.spec.securityContext
+    user = _effective_field(container_context, pod_context, "runAsUser")
+    group = _effective_field(container_context, pod_context, "runAsGroup")
     image_user = "" if agent_user or user is not None else image_user
-    name = image_user.partition(":")[0]
+    image_user_name = image_user.partition(":")[0]
     if of_image and not agent_user and user is None:
         # The kubelet drops the GROUP of USER:GROUP, and looks up root's groups as for any user.
-        image_user = name or "0"
-    default = int(name[:32]) if name.isdecimal() else agent_user
-    if _either(own, shared, "runAsNonRoot") and not (default if user is None else user):
+        image_user = image_user_name or "0"
+    # The slice protects int() from an overlong number.
+    default_uid = int(image_user_name[:32]) if image_user_name.isdecimal() else agent_user
+    effective_uid = default_uid if user is None else user
+    if _effective_field(container_context, pod_context, "runAsNonRoot") and effective_uid == 0:
         where = f'(pod: "{pod.metadata.name}", container: {container.name})'
-        if name not in ("", "root") and not name.isdecimal():
+        if image_user_name not in ("", "root") and not image_user_name.isdecimal():
             raise SecurityFailure(
-                f"container has runAsNonRoot and image has non-numeric user ({name}), cannot verify user is "
-                f"non-root {where}: set securityContext.runAsUser"
+                f"container has runAsNonRoot and image has non-numeric user ({image_user_name}), cannot "
+                f"verify user is non-root {where}: set securityContext.runAsUser"
             )
         if user is None:
             raise SecurityFailure(
@@ -79,71 +86,99 @@ def security_of(
             )
         raise SecurityFailure(f"container's runAsUser breaks non-root policy {where}")
     if agent_user and user == agent_user:
-        # An agent without privileges offers only its own user, which has another id in the user namespace.
+        # An unprivileged agent can run containers only as its own user. That user has another id inside the
+        # agent's user namespace, so the ids are left unchanged rather than set.
         user = group = None
-    groups = [*shared.supplementalGroups]
-    if shared.HasField("fsGroup"):
-        groups.append(shared.fsGroup)
-    escalates = own.allowPrivilegeEscalation if own.HasField("allowPrivilegeEscalation") else of_image
-    privileged = own.privileged
+    groups = [*pod_context.supplementalGroups]
+    if pod_context.HasField("fsGroup"):
+        groups.append(pod_context.fsGroup)
+    escalates = (
+        container_context.allowPrivilegeEscalation
+        if container_context.HasField("allowPrivilegeEscalation")
+        else of_image
+    )
+    privileged = container_context.privileged
+    default_seccomp = UNCONFINED if of_image else RUNTIME_DEFAULT
     return Security(
         user=user,
         group=group,
         groups=tuple(sorted(set(groups))),
-        named_groups=shared.supplementalGroupsPolicy != "Strict",
-        capabilities=ALL_CAPABILITIES if privileged else _capabilities(own.capabilities, of_image),
+        named_groups=pod_context.supplementalGroupsPolicy != "Strict",
+        capabilities=ALL_CAPABILITIES
+        if privileged
+        else _capabilities(container_context.capabilities, of_image),
         privileged=privileged,
         new_privileges=privileged or escalates,
-        read_only=own.readOnlyRootFilesystem,
-        unmasked=privileged or own.procMount == "Unmasked",
-        seccomp=UNCONFINED
-        if privileged
-        else _seccomp(own, shared, UNCONFINED if of_image else RUNTIME_DEFAULT),
+        read_only=container_context.readOnlyRootFilesystem,
+        unmasked=privileged or container_context.procMount == "Unmasked",
+        seccomp=UNCONFINED if privileged else _seccomp(container_context, pod_context, default_seccomp),
         devices=_devices(pod, container),
         image_user=image_user,
+        # A pod is confined if its namespace enforces a Pod Security level.
         confined=is_confined(pod),
         of_image=of_image,
-        hides_accounts=of_image and any(map(_hides_accounts, container.volumeMounts)),
+        hides_accounts=of_image and any(map(_hides_account_files, container.volumeMounts)),
+        # The node's ingress proxy (HAProxy) gets ambient capabilities, which work for a user other than root.
         is_ambient=is_proxy(pod),
-        # The proxy would preempt a backend with a small request at each answer, and be a third slower.
+        # It also gets SCHED_BATCH. Otherwise it would preempt a backend that has a small CPU request at each
+        # response, and be a third slower.
         is_batch=is_proxy(pod),
     )
 
 
-def _hides_accounts(mount: core.VolumeMount) -> bool:
+def _hides_account_files(mount: core.VolumeMount) -> bool:
+    """Whether a volume mount covers the image's /etc/passwd or /etc/group."""
     return posixpath.normpath(mount.mountPath).lstrip("/") in ("etc", "etc/passwd", "etc/group")
 
 
 def _capabilities(wanted: core.Capabilities, of_image: bool) -> int:
-    """Applies `add` and `drop` to the default set. Raises: SecurityFailure."""
-    add, drop = ([normalize_capability(name) for name in names] for names in (wanted.add, wanted.drop))
+    """Applies `add` and `drop` to the default capabilities, and returns a mask. Raises: SecurityFailure."""
+    add = [normalize_capability(name) for name in wanted.add]
+    drop = [normalize_capability(name) for name in wanted.drop]
     if not of_image:
         added = capability_mask(wanted.add)
         dropped = capability_mask(wanted.drop)
         # "drop ALL, add X" means X alone.
         return added if "ALL" in drop else (DEFAULT_CAPABILITIES | added) & ~dropped
-    kept = 0 if "ALL" in drop else ALL_CAPABILITIES if "ALL" in add else IMAGE_CAPABILITIES
-    # runc passes over a name that it does not know. The API has warned of it.
-    added, dropped = (capability_mask(set(names) & set(CAPABILITIES)) for names in (add, drop))
-    return (kept | added) & ~dropped
+    if "ALL" in drop:
+        base = 0
+    elif "ALL" in add:
+        base = ALL_CAPABILITIES
+    else:
+        base = IMAGE_CAPABILITIES
+    # Like runc, ignore unknown names. The API server has already warned about them.
+    added = capability_mask(set(add) & set(CAPABILITIES))
+    dropped = capability_mask(set(drop) & set(CAPABILITIES))
+    return (base | added) & ~dropped
 
 
-def _either(own: core.SecurityContext, shared: core.PodSecurityContext, name: str) -> int | None:
-    """A field of the container's context, else of the pod's, else None."""
-    for context in (own, shared):
+def _effective_field(
+    container_context: core.SecurityContext, pod_context: core.PodSecurityContext, name: str
+) -> int | None:
+    """Returns a field of the container's securityContext, or else of the pod's, or else None."""
+    for context in (container_context, pod_context):
         if context.HasField(name):  # type: ignore[arg-type]
             found: int = getattr(context, name)
             return found
     return None
 
 
-def _seccomp(own: core.SecurityContext, shared: core.PodSecurityContext, unset: str) -> str:
-    """`default`, "" for no filter, or the path of a profile in the data directory; else `unset`."""
-    profile = own.seccompProfile if own.HasField("seccompProfile") else shared.seccompProfile
+def _seccomp(
+    container_context: core.SecurityContext, pod_context: core.PodSecurityContext, default: str
+) -> str:
+    """Returns the value of `Security.seccomp`, which is `default` if the manifest chooses no profile.
+
+    The path of a Localhost profile is relative to the agent's data directory.
+    """
+    profile = (
+        container_context.seccompProfile
+        if container_context.HasField("seccompProfile")
+        else pod_context.seccompProfile
+    )
     if profile.type == "Unconfined":
         return UNCONFINED
     if profile.type != "Localhost":
-        return RUNTIME_DEFAULT if profile.type else unset
+        return RUNTIME_DEFAULT if profile.type else default
     name = profile.localhostProfile
     if not name or name.startswith("/") or ".." in name.split("/"):
         raise SecurityFailure(f'localhostProfile "{name}" is not a path below the agent\'s seccomp folder')
@@ -151,7 +186,7 @@ def _seccomp(own: core.SecurityContext, shared: core.PodSecurityContext, unset: 
 
 
 def _devices(pod: core.Pod, container: core.Container) -> tuple[str, ...]:
-    """Device paths from the pod's annotations for all containers and for this one."""
+    """Returns the node's devices that the pod's annotations request for all containers or for this one."""
     annotations = pod.metadata.annotations
     found: list[str] = []
     for key in (DEVICES, f"{DEVICES}.{container.name}"):

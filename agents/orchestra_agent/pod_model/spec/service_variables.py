@@ -1,8 +1,12 @@
-"""Environment variables for Services, such as WEB_SERVICE_HOST, named as in Kubernetes.
+"""Computes the environment variables for Services, such as WEB_SERVICE_HOST, named as in Kubernetes.
 
-Their values are the cluster IP and the Service's ports. On a node without a pod network they are the node's
-address and the node ports. Other Services have their loopback address there, as have those with
-externalTrafficPolicy Local, whose node ports may not answer on this node.
+`pods/containers/runner.py` calls this for each start of a container. Normally the values are the Service's
+cluster IP and ports.
+
+On a node without a pod network, cluster IPs do not work, and the node agent proxies Services in user space.
+There the values are the node's address and the Service's node ports. A Service without node ports is reached
+at a loopback address that the proxy has assigned to it. So is a Service with externalTrafficPolicy Local,
+whose node ports may not answer on this node.
 
 Source: Kubernetes, pkg/kubelet/envvars.
 """
@@ -14,7 +18,7 @@ from orchestra.base.addresses import host_port
 from orchestra.pb import core
 from orchestra_agent.pod_model.spec.environment import variable_name
 
-# Each has seven variables, and the kernel starts no program with more than 2 MiB of them.
+# A Service has at least seven variables, and the kernel limits a program's environment to 2 MiB.
 SERVICES_MAX = 1000
 
 
@@ -28,58 +32,64 @@ class ListenAddress(Protocol):
     def port(self) -> int: ...
 
 
-# Tells where the ports of a Service answer on loopback.
-Places = Callable[[core.Service], Sequence[tuple[ListenAddress, core.ServicePort]]]
+# Returns the loopback address and port at which the proxy listens for each port of a Service.
+LoopbackLookup = Callable[[core.Service], Sequence[tuple[ListenAddress, core.ServicePort]]]
 
 
-def no_places(service: core.Service) -> Sequence[tuple[ListenAddress, core.ServicePort]]:
-    """The Places of a node without loopback addresses for Services."""
+def no_loopback_addresses(service: core.Service) -> Sequence[tuple[ListenAddress, core.ServicePort]]:
+    """The LoopbackLookup of a node that has no loopback addresses for Services."""
     return ()
 
 
 def cluster_ip_variables(services: Iterable[core.Service]) -> dict[str, str]:
-    """The variables on a node with a pod network."""
-    found: dict[str, str] = {}
-    for service in _first(services):
+    """Returns the variables for a pod that can reach cluster IPs."""
+    variables: dict[str, str] = {}
+    for service in _first_by_name(services):
         if service.spec.clusterIP not in ("", "None"):
-            found |= _variables(service, service.spec.clusterIP, [(p, p.port) for p in service.spec.ports])
-    return found
+            variables |= _variables_of_service(
+                service, service.spec.clusterIP, [(p, p.port) for p in service.spec.ports]
+            )
+    return variables
 
 
 def service_variables(
-    services: Iterable[core.Service], address: str, places: Places = no_places
+    services: Iterable[core.Service], address: str, loopback_lookup: LoopbackLookup = no_loopback_addresses
 ) -> dict[str, str]:
-    """The variables on a node without a pod network. address: the node's."""
-    found: dict[str, str] = {}
-    for service in _first(services):
+    """Returns the variables for a pod that cannot reach cluster IPs. `address` is the node's IP address."""
+    variables: dict[str, str] = {}
+    for service in _first_by_name(services):
         ports = [port for port in service.spec.ports if port.nodePort and (port.protocol or "TCP") == "TCP"]
         if ports and service.spec.externalTrafficPolicy != "Local":
-            found |= _variables(service, address, [(port, port.nodePort) for port in ports])
-        elif told := places(service):
-            found |= _variables(service, told[0][0].host, [(port, place.port) for place, port in told])
-    return found
+            variables |= _variables_of_service(service, address, [(port, port.nodePort) for port in ports])
+        elif listeners := loopback_lookup(service):
+            first_listener, _ = listeners[0]
+            numbered_ports = [(port, listener.port) for listener, port in listeners]
+            variables |= _variables_of_service(service, first_listener.host, numbered_ports)
+    return variables
 
 
-def _first(services: Iterable[core.Service]) -> list[core.Service]:
+def _first_by_name(services: Iterable[core.Service]) -> list[core.Service]:
     return sorted(services, key=lambda service: service.metadata.name)[:SERVICES_MAX]
 
 
-def _variables(service: core.Service, host: str, ports: list[tuple[core.ServicePort, int]]) -> dict[str, str]:
-    """Returns the variables of one Service. `ports` pairs each port with the number at which it answers."""
+def _variables_of_service(
+    service: core.Service, host: str, ports: list[tuple[core.ServicePort, int]]
+) -> dict[str, str]:
+    """Returns the variables of one Service. `ports` pairs each of its ports with the number to connect to."""
     name = variable_name("", service.metadata.name)
-    found = {}
+    variables = {}
     for port, number in ports:
         protocol = port.protocol or "TCP"
         url = f"{protocol.lower()}://{host_port(host, number)}"
-        found[f"{name}_SERVICE_HOST"] = host
-        found.setdefault(f"{name}_SERVICE_PORT", str(number))
+        variables[f"{name}_SERVICE_HOST"] = host
+        variables.setdefault(f"{name}_SERVICE_PORT", str(number))
         if port.name:
-            found[variable_name(f"{name}_SERVICE_PORT_", port.name)] = str(number)
+            variables[variable_name(f"{name}_SERVICE_PORT_", port.name)] = str(number)
         # Docker's link variables.
-        found.setdefault(f"{name}_PORT", url)
+        variables.setdefault(f"{name}_PORT", url)
         prefix = f"{name}_PORT_{port.port}_{protocol}"
-        found[prefix] = url
-        found[f"{prefix}_PROTO"] = protocol.lower()
-        found[f"{prefix}_PORT"] = str(number)
-        found[f"{prefix}_ADDR"] = host
-    return found
+        variables[prefix] = url
+        variables[f"{prefix}_PROTO"] = protocol.lower()
+        variables[f"{prefix}_PORT"] = str(number)
+        variables[f"{prefix}_ADDR"] = host
+    return variables

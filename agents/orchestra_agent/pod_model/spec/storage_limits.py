@@ -1,4 +1,6 @@
-"""Whether a pod exceeds its ephemeral-storage limits or the size limit of a volume.
+"""Checks whether a pod exceeds its ephemeral-storage limits or the sizeLimit of an emptyDir volume.
+
+`pods/managers/evictions.py` measures the disk usage, calls this module, and evicts such a pod.
 
 Source: Kubernetes' pkg/kubelet/eviction (localStorageEviction), with the same messages.
 """
@@ -13,34 +15,42 @@ STORAGE = "ephemeral-storage"
 
 
 def volume_limits(pod: core.Pod) -> dict[str, int]:
-    """The size limits of emptyDir volumes on disk. The kernel enforces those of volumes in memory."""
-    found = {}
+    """Returns the sizeLimit in bytes of each emptyDir on disk. The kernel limits volumes in memory."""
+    limits = {}
     for volume in pod.spec.volumes:
-        empty = volume.volumeSource.emptyDir
-        if volume.volumeSource.HasField("emptyDir") and empty.medium != "Memory" and empty.sizeLimit.string:
-            found[volume.name] = parse_quantity(empty.sizeLimit.string).value()
-    return found
+        empty_dir = volume.volumeSource.emptyDir
+        if (
+            volume.volumeSource.HasField("emptyDir")
+            and empty_dir.medium != "Memory"
+            and empty_dir.sizeLimit.string
+        ):
+            limits[volume.name] = parse_quantity(empty_dir.sizeLimit.string).value()
+    return limits
 
 
 def has_limits(pod: core.Pod) -> bool:
-    """Whether the pod has any such limit."""
+    """Whether any emptyDir on disk has a sizeLimit, or any container has an ephemeral-storage limit."""
     return bool(volume_limits(pod)) or any(STORAGE in c.resources.limits for c in pod.spec.containers)
 
 
-def exceeded(
+def exceeded_limit_message(
     pod: core.Pod, volumes: Mapping[str, int], containers: Mapping[str, int], total: int
 ) -> str | None:
-    """Why to evict the pod, or None. volumes, containers: bytes by name. total: of the whole pod."""
+    """Returns the eviction message if the pod exceeds a limit, and otherwise None.
+
+    The arguments are the disk usage in bytes: of each volume and each container by name, and of the whole
+    pod.
+    """
     for name, limit in volume_limits(pod).items():
         if 0 < limit < volumes.get(name, 0):
             return f'Usage of EmptyDir volume "{name}" exceeds the limit "{quantity_of_bytes(limit)}". '
     limit = pod_limits(pod.spec).get(STORAGE, 0)
     if 0 < limit < total:
-        shown = quantity_of_bytes(limit)
-        return f"Pod ephemeral local storage usage exceeds the total limit of containers {shown}. "
+        quantity = quantity_of_bytes(limit)
+        return f"Pod ephemeral local storage usage exceeds the total limit of containers {quantity}. "
     for container in pod.spec.containers:
         limit = amounts_of(container.resources.limits).get(STORAGE, 0)
         if 0 < limit < containers.get(container.name, 0):
-            shown = quantity_of_bytes(limit)
-            return f'Container {container.name} exceeded its local ephemeral storage limit "{shown}". '
+            quantity = quantity_of_bytes(limit)
+            return f'Container {container.name} exceeded its local ephemeral storage limit "{quantity}". '
     return None

@@ -1,5 +1,6 @@
-"""Starts and resizes the containers of one pod, on behalf of the pod's worker.
+"""Starts and resizes the containers of one pod, for the pod's worker (`pods/worker.py`).
 
-`runner.py` is the entry point. It gets images through `pod_images.py`, and the runtime's description of each
-container from `container_spec.py`.
+Start reading at `runner.py`. It gets images through `pod_images.py`, and builds the container runtime's
+description of each container with `container_spec.py`. `resizing.py` changes the limits of running
+containers.
 """

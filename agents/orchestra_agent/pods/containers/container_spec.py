@@ -1,4 +1,15 @@
-"""Builds the runtime's description of a container from its manifest."""
+"""Builds the `ContainerSpec` from which the container runtime starts a container, out of its manifest.
+
+`runner.py` calls `container_spec` for each run (each start of a container, numbered from 1). Orchestra runs
+containers in more ways than Kubernetes does:
+
+- The root file system may be an image or the node's own files. An image that "stands on the node" is a mix:
+  it has only /app, built by `orchestra push`, and takes all other files from the node.
+- On a node without Linux namespaces, containers are plain processes and nothing can be mounted for them.
+  Environment variables then give them the real paths of their volumes.
+- The node agent may be an unprivileged user. With ranges in /etc/subuid and /etc/subgid it runs in a user
+  namespace that has `user_ids.own.count` ids; otherwise that count is 0.
+"""
 
 import os
 from collections.abc import Sequence
@@ -17,15 +28,15 @@ from orchestra_agent.pod_model.spec.environment import (
     EnvironmentFailure,
     HostPort,
     NodeFacts,
-    Origins,
+    VariableSources,
     command_of,
     environment_of,
 )
 from orchestra_agent.pod_model.spec.resources import container_limits, oom_score
 from orchestra_agent.pod_model.spec.security import RUNTIME_DEFAULT, UNCONFINED, SecurityFailure, security_of
-from orchestra_agent.pods.containers.node_programs import shown_paths
+from orchestra_agent.pods.containers.node_programs import visible_paths
 from orchestra_agent.pods.containers.pod_images import ContainerImages
-from orchestra_agent.pods.containers.termination_message import VARIABLE, make_message_file
+from orchestra_agent.pods.containers.termination_message import TERMINATION_LOG_VARIABLE, make_message_file
 from orchestra_agent.runtime.contract import ContainerSpec, Root, Security, VolumeMount
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.directory import PodDirectory
@@ -35,54 +46,68 @@ from orchestra_agent.volumes.mounts import devices_of, mounts_of, volume_paths
 
 @dataclass(frozen=True, slots=True)
 class StartContext:
-    """What a container needs from its node. spawner_root: see Runtime."""
+    """The inputs for a container's start that do not come from its manifest."""
 
     settings: AgentSettings
     node: NodeFacts
+    # `namespaces` if containers get Linux namespaces, or `host` if they are plain processes.
     isolation: str
     directory: PodDirectory
+    # The path prefix through which the agent reaches the mount namespace of the runtime's process, or "".
     spawner_root: str = ""
-    origins: Origins = field(default_factory=Origins)
-    # The files of the pod's ServiceAccount.
-    account: Path | None = None
+    variable_sources: VariableSources = field(default_factory=VariableSources)
+    # The directory with the token and other files of the pod's ServiceAccount, or None if it gets none.
+    service_account_dir: Path | None = None
     images: ContainerImages = field(default_factory=ContainerImages)
+    # Why this node cannot run images, or "" if it can.
     why_no_images: str = ""
 
 
 def _with_base_variables(pod: core.Pod, context: StartContext, security: Security) -> NodeFacts:
+    """Returns the node's facts with this container's base variables, which are the node's or its image's."""
     base = dict(context.node.base)
     image = context.images.image
     if security.user is not None or security.image_user:
-        # The spawner sets the user's, from the container's /etc/passwd.
+        # The runtime sets HOME for that user, from the container's /etc/passwd.
         base.pop("HOME", None)
     if image is None:
         return replace(context.node, base=base)
     base = image_settings.image_variables(image, base)
     if security.of_image and pod.spec.hostNetwork:
         base.setdefault("HOSTNAME", os.uname().nodename)
-    return replace(context.node, base=base, of_image=image_settings.kept_variables(image, base))
+    return replace(context.node, base=base, kept_image_variables=image_settings.kept_variables(image, base))
 
 
 def _root(pod: core.Pod, images: ContainerImages) -> Root:
+    """Chooses the container's root file system."""
     if images.image is not None and not stands_on_node(images.image):
         return Root("image", images.layers, images.image.config.volumes)
     if is_confined(pod) or is_proxy(pod):
-        return Root("programs", images.layers, shown=shown_paths())
+        # A pod under Pod Security, and the node's ingress proxy, see only the node's programs and libraries.
+        return Root("programs", images.layers, shown=visible_paths())
+    # With "live", the container sees the node's files read-only, instead of below a writable overlay.
     return Root("live" if pod.metadata.annotations.get(NODE_FILES) == "live" else "node", images.layers)
 
 
 def _security(pod: core.Pod, container: core.Container, image_user: str, *, of_image: bool) -> Security:
-    """With subordinate ids an image has users as under root. On the node's files the agent's user stays."""
-    user = 0 if of_image and user_ids.own.count else user_ids.machine_user()
-    found = security_of(pod, container, user, image_user, of_image=of_image)
-    if of_image and 0 < user_ids.own.count <= (last := max(found.user or 0, found.group or 0, *found.groups)):
+    """Returns the container's user and privileges, within the limits of the agent's own user.
+
+    If an unprivileged agent has a user namespace, an image can use all ids in it, as if the agent were root.
+    A container on the node's files runs as the agent's user.
+    """
+    id_count = user_ids.own.count
+    user = 0 if of_image and id_count else user_ids.machine_user()
+    security = security_of(pod, container, user, image_user, of_image=of_image)
+    highest_id = max(security.user or 0, security.group or 0, *security.groups)
+    if of_image and 0 < id_count <= highest_id:
         raise SecurityFailure(
-            f"the container needs the id {last}, and /etc/subuid and /etc/subgid give this node's agent only "
-            f"those up to {user_ids.own.count - 1}"
+            f"the container needs the id {highest_id}, and /etc/subuid and /etc/subgid give this node's "
+            f"agent only those up to {id_count - 1}"
         )
-    # The user's groups on the machine have no ids in the namespace: they can be kept, but not asked for.
-    needs_own_groups = (found.devices and not found.groups) or (not of_image and found.user is None)
-    return replace(found, keeps_groups=True) if user_ids.own.count and needs_own_groups else found
+    # The groups of the agent's user, which grant access to devices and to the node's files, have no ids in
+    # the user namespace. A process can inherit them, but cannot set them.
+    needs_own_groups = (security.devices and not security.groups) or (not of_image and security.user is None)
+    return replace(security, keeps_groups=True) if id_count and needs_own_groups else security
 
 
 def container_spec(
@@ -93,64 +118,73 @@ def container_spec(
     ports: Sequence[HostPort] | None,
     target: str = "",
 ) -> ContainerSpec:
-    """Builds the description of a run. name: the run's. target: the run whose PID namespace it joins, or "".
+    """Builds the runtime's description of one run, and creates the files and directories that it needs.
 
-    Raises: EnvironmentFailure, VolumeFailure, NotKnownYet, OSError.
+    name: the runtime's name of the run, `<pod uid>/<container>/<run>`.
+    ports: the container's ports, or None if it should get no HOST and PORT variables.
+    target: the name of the run whose PID namespace an ephemeral container joins, or "".
+    Raises: EnvironmentFailure, SecurityFailure, VolumeFailure, NotKnownYet, OSError.
     """
-    mounted = context.isolation == "namespaces"
+    can_mount = context.isolation == "namespaces"
     image = context.images.image
     config = image.config if image is not None else ImageConfig()
     root = _root(pod, context.images)
     security = _security(pod, container, config.user, of_image=root.base == "image")
-    check_node_has(security, context.settings.data_dir)
+    check_devices_and_seccomp(security, context.settings.data_dir)
     node = _with_base_variables(pod, context, security)
-    if node.of_image and ports is not None and node.pod_address != node.address:
+    if node.kept_image_variables and ports is not None and node.pod_address != node.address:
+        # An image's program in a pod with its own IP address may get a wildcard address as its HOST.
         variables = {"HOST": image_settings.listening_address(container, node.pod_address), **node.base}
-        node = replace(node, base=variables, of_image=variables)
-    plain = environment_of(pod, container, node, ports, {}, context.origins)
+        node = replace(node, base=variables, kept_image_variables=variables)
+    # The environment is computed twice: subPathExpr needs it, and it includes the volumes' paths.
+    environment_without_volumes = environment_of(pod, container, node, ports, {}, context.variable_sources)
     in_image = image is not None and not stands_on_node(image)
     mounts = mounts_of(
         pod,
         container,
         context.directory,
-        plain,
+        environment_without_volumes,
         context.spawner_root,
         context.images.volumes,
         in_image=in_image,
     )
-    paths = volume_paths(container, mounts, mounted=mounted)
+    paths = volume_paths(container, mounts, mounted=can_mount)
     for volume, device in devices_of(pod, container, context.directory).items():
         mounts.append(device)
-        paths[volume] = device.target if mounted else device.source
-    environment = environment_of(pod, container, node, ports, paths, context.origins)
+        paths[volume] = device.target if can_mount else device.source
+    environment = environment_of(pod, container, node, ports, paths, context.variable_sources)
     run = int(name.rpartition("/")[2])
-    message_path, message_mounts = make_message_file(container, context.directory, run, mounted=mounted)
-    environment.setdefault(VARIABLE, message_path)
-    # Kubernetes mounts the token when a pod is created, so that an ephemeral container has none.
-    late = (each.ephemeralContainerCommon.name for each in pod.spec.ephemeralContainers)
-    is_late = in_image and container.name in late
-    if context.account is not None and not is_late and not (mounted and _covers_account(mounts, in_image)):
-        source = str(context.account)
+    message_path, message_mounts = make_message_file(container, context.directory, run, can_mount=can_mount)
+    environment.setdefault(TERMINATION_LOG_VARIABLE, message_path)
+    # Kubernetes adds the token's mount when a pod is created, so an ephemeral container does not get it.
+    ephemeral_names = (each.ephemeralContainerCommon.name for each in pod.spec.ephemeralContainers)
+    is_ephemeral_image = in_image and container.name in ephemeral_names
+    if (
+        context.service_account_dir is not None
+        and not is_ephemeral_image
+        and not (can_mount and _covers_service_account(mounts, in_image))
+    ):
+        source = str(context.service_account_dir)
         mounts.append(VolumeMount(source, service_account_files.MOUNT_PATH, True, source, kind="token"))
         environment.setdefault(
-            service_account_files.FOLDER_VARIABLE, service_account_files.MOUNT_PATH if mounted else source
+            service_account_files.FOLDER_VARIABLE, service_account_files.MOUNT_PATH if can_mount else source
         )
     argv = image_settings.with_image_command(container, config, command_of(container, environment))
     if not argv:
         why = context.why_no_images or "its image has none either"
-        advice = ": set command" * (why != ONLY_FOLDERS)
+        advice = "" if why == ONLY_FOLDERS else ": set command"
         raise EnvironmentFailure(f"container {container.name} has no command, and {why}{advice}")
-    default = context.settings.working_directory if image is None else config.working_dir or "/"
-    directory = container.workingDir or default
+    default_directory = context.settings.working_directory if image is None else (config.working_dir or "/")
+    directory = container.workingDir or default_directory
     if not directory:
         directory = str(context.directory.work(container.name))
         os.makedirs(directory, exist_ok=True)
         if security.user is not None and os.geteuid() == 0:
             os.chown(directory, security.user, -1 if security.group is None else security.group)
-        # Mounted, because the agent's data directory is hidden from containers.
+        # It needs a mount, because it is in the agent's data directory, which is hidden from containers.
         mounts.append(VolumeMount(directory, directory, False, directory))
-    elif not mounted:
-        directory = _in_volume(directory, mounts)
+    elif not can_mount:
+        directory = _real_working_directory(directory, mounts)
     return ContainerSpec(
         name,
         pod.metadata.uid,
@@ -158,7 +192,7 @@ def container_spec(
         environment,
         directory,
         str(context.directory.log(container.name, run)),
-        (*mounts, *message_mounts) if mounted else (),
+        (*mounts, *message_mounts) if can_mount else (),
         str(context.directory.scratch),
         context.settings.log_bytes_max,
         context.settings.log_files_max,
@@ -172,8 +206,12 @@ def container_spec(
     )
 
 
-def _covers_account(mounts: Sequence[VolumeMount], in_image: bool) -> bool:
-    """Whether a volume is at the place of the token. Without an image, also one above it but an emptyDir."""
+def _covers_service_account(mounts: Sequence[VolumeMount], in_image: bool) -> bool:
+    """Whether a volume is mounted at the path of the ServiceAccount token, which is then not mounted.
+
+    In a container on the node's files, a volume at a parent directory counts too, unless it is an emptyDir
+    (whose `kind` is "disk" or "memory").
+    """
     for mount in mounts:
         target = os.path.normpath(f"/{mount.target.lstrip('/')}").rstrip("/")
         if in_image and target != service_account_files.MOUNT_PATH:
@@ -184,21 +222,22 @@ def _covers_account(mounts: Sequence[VolumeMount], in_image: bool) -> bool:
     return False
 
 
-def _in_volume(directory: str, mounts: Sequence[VolumeMount]) -> str:
-    """Without mounts: the real path of a working directory that is in a volume. Creates it.
+def _real_working_directory(directory: str, mounts: Sequence[VolumeMount]) -> str:
+    """Returns the path on the node for a working directory, where volumes cannot be mounted.
 
-    Raises: VolumeFailure, OSError.
+    A directory inside a volume's mountPath is translated to the volume's real location, and is created. Any
+    other is returned unchanged. Raises: VolumeFailure, OSError.
     """
     for mount in sorted(mounts, key=lambda mount: len(mount.target), reverse=True):
         target = mount.target.rstrip("/")
         if f"{directory}/".startswith(f"{target}/"):
-            below = directory.removeprefix(target).strip("/")
-            make_subpath(mount.source, below)
-            return f"{mount.source}/{below}" if below else mount.source
+            relative_path = directory.removeprefix(target).strip("/")
+            make_subpath(mount.source, relative_path)
+            return f"{mount.source}/{relative_path}" if relative_path else mount.source
     return directory
 
 
-def check_node_has(security: Security, data_dir: Path) -> None:
+def check_devices_and_seccomp(security: Security, data_dir: Path) -> None:
     """Checks that the node has the container's devices and seccomp profile. Raises: SecurityFailure."""
     for path in security.devices:
         if not os.path.exists(path):

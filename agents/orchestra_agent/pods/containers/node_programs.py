@@ -1,6 +1,8 @@
-"""Lists what a confined pod sees of its node when it has no image: programs, libraries, and their settings.
+"""Lists the node's programs, libraries and their configuration files, which a restricted container may see.
 
-The list allows, and all else is hidden, because nobody can list where a machine's owner keeps secrets.
+A container without an image runs on the node's own files. If Pod Security applies to its pod, or it is the
+node's ingress proxy, `container_spec.py` gives it only the paths listed here. This is an allowlist, because
+it is impossible to list all places where a machine's owner may keep secrets.
 """
 
 import glob
@@ -16,7 +18,8 @@ import orchestra_agent
 
 _PREFIXES: Final = ("", "/usr", "/usr/local")
 _BELOW_PREFIX: Final = ("bin", "sbin", "lib", "lib32", "lib64", "libexec", "include", "share")
-# Patterns. /etc/ssl and /etc/pki also have private keys.
+# Glob patterns below /etc. Only parts of /etc/ssl and /etc/pki are listed, because they also hold private
+# keys.
 _IN_ETC: Final = (
     "alternatives", "ca-certificates", "crypto-policies", "debian_version", "fonts", "gai.conf", "group",
     "host.conf", "inputrc", "java-*", "ld-musl-*.path", "ld.so.cache", "ld.so.conf", "ld.so.conf.d",
@@ -24,15 +27,16 @@ _IN_ETC: Final = (
     "pki/tls/cert.pem", "pki/tls/certs", "pki/tls/openssl.cnf", "protocols", "python3", "python3.*",
     "services", "shells", "ssl/cert.pem", "ssl/certs", "ssl/openssl.cnf", "terminfo", "timezone",
 )  # fmt: skip
-# Only these: a virtual environment may have been made in a home or a project's folder.
+# Only these parts of a Python installation, because a virtual environment may have been created directly in a
+# home directory or a project's directory.
 _BELOW_PYTHON: Final = ("bin", "lib", "lib64", "pyvenv.cfg")
 
 
-def shown_paths() -> tuple[str, ...]:
-    """The files, folders and links that exist now. None is below another."""
+def visible_paths() -> tuple[str, ...]:
+    """Returns the allowed paths that exist on the node now, omitting those below another returned path."""
     paths = [f"{prefix}/{name}" for prefix in _PREFIXES for name in _BELOW_PREFIX]
     paths += [path for name in _IN_ETC for path in glob.glob(f"/etc/{name}")]
-    # The Python that runs Orchestra is first in a container's PATH if it is in the agent's.
+    # A container inherits the agent's PATH, so its `python3` may be the Python that runs Orchestra.
     pythons = {sys.prefix, sys.base_prefix}
     paths += [
         f"{prefix}/{name}"
@@ -40,5 +44,5 @@ def shown_paths() -> tuple[str, ...]:
         for name in _BELOW_PYTHON
     ]
     paths += [*orchestra.__path__, *orchestra_agent.__path__, str(Path(google.protobuf.__file__).parents[2])]
-    found = set(filter(os.path.lexists, map(os.path.normpath, paths)))
-    return tuple(sorted(path for path in found if found.isdisjoint(map(str, Path(path).parents))))
+    existing = set(filter(os.path.lexists, map(os.path.normpath, paths)))
+    return tuple(sorted(path for path in existing if existing.isdisjoint(map(str, Path(path).parents))))

@@ -1,4 +1,14 @@
-"""Gets the images of one pod's containers and volumes, and holds them until the pod ends."""
+"""Pulls the images of one pod's containers and image volumes, and holds them until the pod ends.
+
+The node's image store never garbage-collects an image that has a holder. This module also restarts a
+container whose image has changed in the manifest. `runner.py` calls `fetch` before each run (each start of a
+container), and the pod's worker calls `update` after each change.
+
+Orchestra can run a container without an image, on the node's own files. A node without Linux namespaces has
+to do so, and `why_no_images` then gives the reason. The only images that such a node can use are pushed
+folders: `orchestra push` stores them in the registry of the masters (the control plane). They contain only
+/app, and "stand on the node", which provides all other files.
+"""
 
 import asyncio
 import contextlib
@@ -28,11 +38,11 @@ from orchestra_agent.pod_model.spec.configs import NotKnownYet
 from orchestra_agent.pod_model.spec.image_settings import stop_signal
 from orchestra_agent.pods.context import WorkerContext
 
-# The least time between two reports of a pull's progress, because each costs the masters a write.
-_PROGRESS_S: Final = 2.0
-# A kubelet reports a pod as ready for about a second after its image has changed. Programs that read or write
-# the pod right after their change rely on that.
-_SWAP_S: Final = 1.0
+# The minimum time between two reports of a pull's progress, because each report costs the masters a write.
+_PROGRESS_INTERVAL_S: Final = 2.0
+# The delay before a container restarts for a new image. A kubelet reports a pod as ready for about a second
+# after its image has changed, and clients that read or write the pod right after their change rely on that.
+_RESTART_DELAY_S: Final = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +60,7 @@ class ContainerImages:
 class PodImages:
     """Pulls and holds the images of one pod. `send` delivers an event to the pod's state machine."""
 
-    # The pod as `follow` has last seen it.
+    # The pod's manifest from the last call of `update`.
     _pod: core.Pod
 
     def __init__(
@@ -60,24 +70,28 @@ class PodImages:
         self._state = state
         self._context = context
         self._send = send
+        # The names under which this pod holds images in the store.
         self._holders: set[str] = set()
-        self._swap: asyncio.TimerHandle | None = None
+        # The timer that restarts the containers whose image has changed.
+        self._restart_timer: asyncio.TimerHandle | None = None
         # The running pull of each container, with the image that its manifest named when the pull began.
         self._pulls: dict[str, tuple[str, asyncio.Task[ContainerImages]]] = {}
-        for c in state.containers:
-            for volume, image_id in c.image_ids if c.live else ():
-                if context.images is not None:
-                    context.images.hold(image_id, self._holder(c.plan.name, volume))
+        # After a restart of the agent, hold the images of the containers that are still running.
+        for container in state.containers:
+            if container.is_active and context.images is not None:
+                for volume, image_id in container.image_ids:
+                    context.images.hold(image_id, self._holder(container.plan.name, volume))
 
     def _holder(self, container: str, volume: str) -> str:
+        """Returns the holder's name for a volume's image, or for the container's own if `volume` is ""."""
         holder = f"{self._uid}/{container}/{volume}"
         self._holders.add(holder)
         return holder
 
     async def fetch(self, pod: core.Pod, container: core.Container, run: int) -> ContainerImages:
-        """Gets a container's image and those of the volumes that it mounts, and pulls them if need be.
+        """Returns a container's image and those of the volumes that it mounts, and pulls them if necessary.
 
-        Raises: ImageFailure, with the reason PULL_ABANDONED when `follow` has ended the pull.
+        Raises: ImageFailure, with the reason PULL_ABANDONED if `update` has cancelled the pull.
         """
         mounted = {mount.name for mount in container.volumeMounts}
         wanted = {
@@ -86,9 +100,10 @@ class PodImages:
             if volume.name in mounted and volume.volumeSource.HasField("image")
         }
         if container.image:
+            # The container's own image has the empty volume name.
             wanted[""] = (container.image, container.imagePullPolicy)
         if self._context.why_no_images:
-            # A node without namespaces runs pushed folders, which only the masters have.
+            # An image can be a pushed folder only if its name has no registry host.
             may_be_pushed = (
                 container.image
                 and not self._context.settings.ignores_images
@@ -99,7 +114,7 @@ class PodImages:
             return ContainerImages()
         pull = asyncio.create_task(self._fetch(self._context.images, pod, container, run, wanted))
         self._pulls[container.name] = (container.image, pull)
-        self.follow(pod)
+        self.update(pod)
         try:
             await asyncio.wait([pull])
         finally:
@@ -121,89 +136,98 @@ class PodImages:
 
         `wanted` maps a volume's name, or "" for the container itself, to a reference and a pull policy.
         """
-        found = {}
+        fetched = {}
         for volume, (reference, policy) in wanted.items():
             report = _PullReport(pod, container.name, run, reference, self._context, self._send)
             holder = self._holder(container.name, volume)
             try:
-                found[volume] = await images.ensure(
-                    reference, policy, self._secrets(pod), holder, report.progress
+                fetched[volume] = await images.ensure(
+                    reference, policy, self._pull_secrets(pod), holder, report.progress
                 )
             except ImageFailure as error:
-                if self._context.why_no_images and _runs_without(container, error):
+                if self._context.why_no_images and _may_run_without_image(container, error):
                     return ContainerImages()
                 state = self._state.container(container.name)
                 if error.reason == PULL_ERROR and state is not None and state.pull_backoff_ns:
-                    report.backs_off()
+                    report.record_backoff()
                 raise ImageFailure(f'Failed to pull image "{reference}": {error}', error.reason) from None
             finally:
                 if report.timer is not None:
                     report.timer.cancel()
-            if self._context.why_no_images and not stands_on_node(found[volume]):
-                # The node has it from a time when it had namespaces.
+            if self._context.why_no_images and not stands_on_node(fetched[volume]):
+                # The image was pulled while the node still had namespaces, and cannot be used now.
                 images.release(holder)
                 return ContainerImages()
-            report.done(found[volume])
-        ids = tuple((volume, image.id) for volume, image in found.items())
-        own = found.pop("", None)
-        signal = stop_signal(container, own.config) if own is not None else 0
+            report.record_success(fetched[volume])
+        ids = tuple((volume, image.id) for volume, image in fetched.items())
+        own_image = fetched.pop("", None)
+        signal = stop_signal(container, own_image.config) if own_image is not None else 0
         self._send(events.ImagesReady(container.name, run, container.image, ids, signal))
-        volumes = {name: await images.flattened(image) for name, image in found.items()}
-        if own is None:
+        volumes = {name: await images.flattened(image) for name, image in fetched.items()}
+        if own_image is None:
             return ContainerImages(volumes=volumes)
-        is_stacked = own.layers and self._context.runtime.stacks_layers
-        return ContainerImages(own, own.layers if is_stacked else (await images.flattened(own),), volumes)
+        # Without overlayfs, the runtime needs all layers merged into one directory.
+        is_stacked = own_image.layers and self._context.runtime.stacks_layers
+        return ContainerImages(
+            own_image, own_image.layers if is_stacked else (await images.flattened(own_image),), volumes
+        )
 
-    def _secrets(self, pod: core.Pod) -> list[bytes]:
-        look = self._context.configs.lookup(pod.metadata.namespace)
-        found = []
+    def _pull_secrets(self, pod: core.Pod) -> list[bytes]:
+        """Returns the Docker configurations in the pod's imagePullSecrets."""
+        lookup = self._context.configs.lookup(pod.metadata.namespace)
+        docker_configs = []
         for reference in pod.spec.imagePullSecrets:
             # As in Kubernetes, the pull is tried without a Secret that is missing.
             with contextlib.suppress(NotKnownYet):
-                secret = look(SECRET, reference.name)
+                secret = lookup(SECRET, reference.name)
                 if isinstance(secret, core.Secret):
-                    found += docker_configs_of(secret)
-        return found
+                    docker_configs += docker_configs_of(secret)
+        return docker_configs
 
-    def follow(self, pod: core.Pod) -> None:
-        """Ends pulls that the pod does not need any more, and restarts containers whose image has changed."""
-        runs = self._state.stage is Stage.RUNNING
+    def update(self, pod: core.Pod) -> None:
+        """Cancels pulls that the pod no longer needs, and schedules restarts for changed images."""
+        is_running = self._state.stage is Stage.RUNNING
         for name, (reference, pull) in self._pulls.items():
-            if not runs or reference != container_of(pod, name).image:
+            if not is_running or reference != container_of(pod, name).image:
                 pull.cancel()
         self._pod = pod
-        if self._swap is None and self._outdated():
-            self._swap = asyncio.get_running_loop().call_later(_SWAP_S, self._restart_outdated)
+        if self._restart_timer is None and self._outdated_containers():
+            self._restart_timer = asyncio.get_running_loop().call_later(
+                _RESTART_DELAY_S, self._restart_outdated
+            )
 
-    def _outdated(self) -> list[ContainerState]:
-        """Returns the containers that run another image than the pod names, and that may be restarted."""
+    def _outdated_containers(self) -> list[ContainerState]:
+        """Returns the containers whose image differs from the manifest's, and that may be restarted."""
+        if self._state.stage is not Stage.RUNNING:
+            return []
         return [
-            c
-            for c in (self._state.containers if self._state.stage is Stage.RUNNING else ())
-            if c.phase is Phase.RUNNING
-            and c.plan.policy != "Never"
-            and c.image
-            and c.image != container_of(self._pod, c.plan.name).image
+            container
+            for container in self._state.containers
+            if container.phase is Phase.RUNNING
+            and container.plan.restart_policy != "Never"
+            and container.image
+            and container.image != container_of(self._pod, container.plan.name).image
         ]
 
     def _restart_outdated(self) -> None:
-        self._swap = None
-        for c in self._outdated():
-            message = f"Container {c.plan.name} definition changed, will be restarted"
-            self._send(events.Restart(c.plan.name, c.run, message))
+        self._restart_timer = None
+        for container in self._outdated_containers():
+            message = f"Container {container.plan.name} definition changed, will be restarted"
+            self._send(events.RestartRequested(container.plan.name, container.run, message))
 
     def release(self) -> None:
-        """Lets go of all the pod's images, after its processes have ended."""
-        if self._swap is not None:
-            self._swap.cancel()
+        """Releases all of the pod's images, after its processes have ended."""
+        if self._restart_timer is not None:
+            self._restart_timer.cancel()
         while self._holders and self._context.images is not None:
             self._context.images.release(self._holders.pop())
 
 
-def _runs_without(container: core.Container, error: ImageFailure) -> bool:
-    """Whether a node without namespaces passes over an image that it cannot get, and uses its own files.
+def _may_run_without_image(container: core.Container, error: ImageFailure) -> bool:
+    """Whether a node without namespaces runs a container on its own files after failing to get the image.
 
-    A container that has a command does not wait for masters that are away.
+    If no master has answered, the image might be a pushed folder. A container without a command or args then
+    waits for the masters, and any other container starts without the image.
     """
     if isinstance(error, NoPushedFolder):
         return not error.unanswered or bool(container.command or container.args)
@@ -212,7 +236,7 @@ def _runs_without(container: core.Container, error: ImageFailure) -> bool:
 
 @dataclass(slots=True)
 class _PullReport:
-    """Reports one pull in events and in the pod's status."""
+    """Reports the progress of one pull in Kubernetes Events and in the pod's status."""
 
     pod: core.Pod
     container: str
@@ -220,13 +244,16 @@ class _PullReport:
     reference: str
     context: WorkerContext
     send: Callable[[events.Event], None]
+    # When the download began, by time.monotonic(). It is 0 as long as nothing had to be downloaded.
     began: float = 0.0
+    # The end of the status message, such as ": 1.0 of 3.5 MB".
     amount: str = ""
+    # The timer of the next progress report.
     timer: asyncio.TimerHandle | None = None
 
-    def progress(self, arrived: int, total: int) -> None:
-        self.amount = f": {arrived / 1e6:.1f} of {total / 1e6:.1f} MB" if total else ""
-        if self.context.why_no_images and not total:
+    def progress(self, arrived_bytes: int, total_bytes: int) -> None:
+        self.amount = f": {arrived_bytes / 1e6:.1f} of {total_bytes / 1e6:.1f} MB" if total_bytes else ""
+        if self.context.why_no_images and not total_bytes:
             # It is not known yet whether this node can use the image.
             return
         if not self.began:
@@ -234,20 +261,20 @@ class _PullReport:
             self._record("Pulling", f'Pulling image "{self.reference}"')
             self._report()
         elif self.timer is None:
-            self.timer = asyncio.get_running_loop().call_later(_PROGRESS_S, self._report)
+            self.timer = asyncio.get_running_loop().call_later(_PROGRESS_INTERVAL_S, self._report)
 
     def _report(self) -> None:
         self.timer = None
         self.send(events.Pulling(self.container, self.run, f'pulling image "{self.reference}"{self.amount}'))
 
-    def done(self, image: Image) -> None:
+    def record_success(self, image: Image) -> None:
         if self.began:
             took = f"in {time.monotonic() - self.began:.2f}s. Image size: {image.size_bytes} bytes."
             self._record("Pulled", f'Successfully pulled image "{self.reference}" {took}')
         else:
             self._record("Pulled", f'Container image "{self.reference}" already present on machine')
 
-    def backs_off(self) -> None:
+    def record_backoff(self) -> None:
         self._record("BackOff", f'Back-off pulling image "{self.reference}"')
 
     def _record(self, reason: str, message: str) -> None:

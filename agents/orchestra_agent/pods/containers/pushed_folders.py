@@ -1,7 +1,12 @@
-"""Fits a pushed folder, which stands on the node's files, to its node.
+"""Adapts the container of a pushed folder to the node that it runs on.
 
-Without namespaces nothing can be mounted at /app. Each run then gets a copy of the folder in place of a
-writable layer, and its command, variables and working directory name that copy.
+A pushed folder is an image that `orchestra push` has built without a base image. It contains only /app, and
+the container takes all other files, such as Python, from the node. `runner.py` calls `adapt_to_node` for each
+run (each start of such a container).
+
+On a node without Linux namespaces, nothing can be mounted at /app. Each run then gets a copy of the folder in
+place of a writable layer, and the paths in its command, variables and working directory are rewritten to
+point to that copy.
 """
 
 import os
@@ -26,27 +31,26 @@ from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.mounts import mounts_of
 
 _APP: Final = "/app"
-# A path below /app that is a word, follows `=`, or is part of a list.
+# Matches a path below /app at the start of a word, or after `=`, a quote, a bracket or a list separator.
 _BELOW_APP: Final = re.compile(r"""(?<![^\s=:,;'"(<>])/app(/[^\s:,;'"()<>]+)""")
 
 
-async def fitted(
+async def adapt_to_node(
     spec: ContainerSpec, pod: core.Pod, container: core.Container, context: StartContext
 ) -> ContainerSpec:
-    """Returns the spec with which a pushed folder runs here.
+    """Checks the node's Python version, and returns the spec with which the pushed folder runs on this node.
 
     Raises: EnvironmentFailure, VolumeFailure, OSError.
     """
     image = context.images.image
-    if (
-        image
-        and (needed := image.config.labels.get(labels.PYTHON))
-        and (own := await in_thread(python_version)) not in ("", needed)
-    ):
-        raise EnvironmentFailure(
-            f"the image's packages are for Python {needed}, and this node's python3 is now {own}: "
-            "restart its agent, and run `orchestra push` again"
-        )
+    needed = image.config.labels.get(labels.PYTHON) if image else None
+    if needed:
+        installed = await in_thread(python_version)
+        if installed not in ("", needed):
+            raise EnvironmentFailure(
+                f"the image's packages are for Python {needed}, and this node's python3 is now {installed}: "
+                "restart its agent, and run `orchestra push` again"
+            )
     if context.isolation == NAMESPACES:
         return spec
     volumes = await in_thread(mounts_of, pod, container, context.directory, spec.environment)
@@ -56,67 +60,73 @@ async def fitted(
 def with_own_copy(
     spec: ContainerSpec, directory: PodDirectory, volumes: Sequence[VolumeMount]
 ) -> ContainerSpec:
-    """Copies the image's /app for one run, and returns the spec that runs there. Blocks.
+    """Copies the image's /app for one run, and returns a spec that uses the copy. It does blocking I/O.
 
-    A volume below /app becomes a link in the copy. Raises: OSError.
+    A volume with a mountPath below /app becomes a symbolic link in the copy. Raises: OSError.
     """
     _, container, run = spec.container.split("/")
     layer = directory.layer(container, int(run))
-    # A start that has failed leaves its copy behind.
+    # A start that has failed may have left its copy behind.
     for old in (directory.layer(container, int(run) - 1), layer):
         remove_tree(old)
     layer.mkdir(parents=True)
-    app = f"{layer.resolve()}{_APP}"
-    _copy(spec.root.layers[0] + _APP, app)
+    app_copy = f"{layer.resolve()}{_APP}"
+    _copy_tree(spec.root.layers[0] + _APP, app_copy)
     for volume in sorted(volumes, key=lambda each: each.target):
-        link = Path(_moved_folder(os.path.normpath(volume.target), app))
-        if link.parent.resolve().is_relative_to(app):
+        link = Path(_path_in_copy(os.path.normpath(volume.target), app_copy))
+        if link.parent.resolve().is_relative_to(app_copy):
             link.parent.mkdir(parents=True, exist_ok=True)
             remove_tree(link)
             link.unlink(missing_ok=True)
             link.symlink_to(volume.source)
-    working_directory = _moved_folder(spec.working_directory, app)
+    working_directory = _path_in_copy(spec.working_directory, app_copy)
     if working_directory != spec.working_directory:
         os.makedirs(working_directory, exist_ok=True)
-    environment = {name: _moved(value, app, app) for name, value in spec.environment.items()}
+    environment = {
+        name: _rewrite_paths(value, app_copy, app_copy) for name, value in spec.environment.items()
+    }
     if paths := environment.get("PYTHONPATH"):
-        environment["PYTHONPATH"] = ":".join(_moved_folder(each, app) for each in paths.split(":"))
-    # The word after -c is a line for a shell.
+        environment["PYTHONPATH"] = ":".join(_path_in_copy(each, app_copy) for each in paths.split(":"))
+    # The word after -c is a shell command line, in which the copy's path has to be quoted.
     argv = [
-        _moved(word, app, shlex.quote(app) if before == "-c" else app)
-        for before, word in zip(("", *spec.argv), spec.argv, strict=False)
+        _rewrite_paths(word, app_copy, shlex.quote(app_copy) if previous_word == "-c" else app_copy)
+        for previous_word, word in zip(("", *spec.argv), spec.argv, strict=False)
     ]
     return replace(spec, argv=argv, environment=environment, working_directory=working_directory)
 
 
-def _moved_folder(path: str, app: str) -> str:
-    return app + path.removeprefix(_APP) if f"{path}/".startswith(f"{_APP}/") else path
+def _path_in_copy(path: str, app_copy: str) -> str:
+    """Returns the location of `path` in the copy of /app. A path outside /app is returned unchanged."""
+    return app_copy + path.removeprefix(_APP) if f"{path}/".startswith(f"{_APP}/") else path
 
 
-def _moved(text: str, app: str, written: str) -> str:
-    """Makes the paths in a text name the copy. One that names no file stays: it may be part of a URL."""
-    if text.startswith(f"{_APP}/") and os.path.lexists(_moved_folder(text, app)):
-        return written + text.removeprefix(_APP)
+def _rewrite_paths(text: str, app_copy: str, replacement: str) -> str:
+    """Replaces /app by `replacement` in the paths that a text contains.
+
+    A path that does not exist in the copy stays unchanged, because it may be part of a URL.
+    """
+    if text.startswith(f"{_APP}/") and os.path.lexists(_path_in_copy(text, app_copy)):
+        return replacement + text.removeprefix(_APP)
     return _BELOW_APP.sub(
-        lambda found: written + found[1] if os.path.lexists(app + found[1]) else found[0], text
+        lambda match: replacement + match[1] if os.path.lexists(app_copy + match[1]) else match[0], text
     )
 
 
-def _copy(source: str, app: str) -> None:
-    """Copies a tree. Hard links would let a program that writes to its files change the node's image."""
-    waiting = [(source, app)]
-    while waiting:
-        origin, folder = waiting.pop()
-        os.mkdir(folder)
-        os.chmod(folder, 0o755)
-        for entry in list(os.scandir(origin)):
-            path = f"{folder}/{entry.name}"
+def _copy_tree(source: str, app_copy: str) -> None:
+    """Copies a directory tree. Hard links would let a program that writes to its files corrupt the image."""
+    pending = [(source, app_copy)]
+    while pending:
+        source_dir, target_dir = pending.pop()
+        os.mkdir(target_dir)
+        os.chmod(target_dir, 0o755)
+        for entry in list(os.scandir(source_dir)):
+            path = f"{target_dir}/{entry.name}"
             if entry.is_symlink():
-                os.symlink(_moved_folder(os.readlink(entry.path), app), path)
+                os.symlink(_path_in_copy(os.readlink(entry.path), app_copy), path)
             elif entry.is_dir():
-                waiting.append((entry.path, path))
+                pending.append((entry.path, path))
             elif entry.is_file():
-                with open(entry.path, "rb") as read, open(path, "wb") as written:
-                    while os.sendfile(written.fileno(), read.fileno(), None, 1 << 30):
+                with open(entry.path, "rb") as reader, open(path, "wb") as writer:
+                    while os.sendfile(writer.fileno(), reader.fileno(), None, 1 << 30):
                         pass
                 os.chmod(path, stat.S_IMODE(entry.stat().st_mode) & 0o755)

@@ -1,11 +1,13 @@
-"""In-place resize: changes the limits of a pod's control groups, and restarts containers that ask for it.
+"""In-place resize: changes the limits of a pod's cgroups, and restarts containers whose resizePolicy says so.
 
-Each pod's worker has one `Resizing`. It calls `sync` when the manifest changes or a container starts or ends,
-and `before_start` before each start of a container. The decisions are in `pod_model/lifecycle/resize.py`.
+Each pod's worker has one `PodResizer`. The worker calls `sync` when the manifest changes or a container
+starts or ends, and `before_start` is called before each run (each start of a container). The decisions are in
+`pod_model/lifecycle/resize.py`. A container's resources are first desired (in the manifest), then allocated
+(granted by the node), and finally applied (in force in its cgroup).
 
-The kernel dictates the order of the changes. With cgroup v1 it refuses a CPU quota of a pod that is below
-that of one of its containers. So the pod's limits are raised first, then those of the running containers
-change, and the pod's limits are lowered last, when no container runs with its old ones any more.
+The kernel dictates the order of the changes. With cgroup v1 it refuses a pod's CPU quota that is below that
+of one of its containers. So the pod's limits are raised first, then the limits of the running containers
+change, and the pod's limits are lowered last, when no container runs with its old limits any more.
 """
 
 import asyncio
@@ -24,15 +26,17 @@ from orchestra_agent.pod_model.spec.resources import container_limits, limits_of
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.runtime.contract import ResourceLimits, RuntimeFailure, RuntimeLost
 
-# A memory limit cannot go below what is in use. The container may free some later.
+# The delay before a failed resize is retried. A memory limit cannot go below the current usage, but the
+# container may free memory later.
 _RETRY_S = 5.0
 
 
-class Resizing:
-    """Brings the allocated resources in line with the manifest, when the node has enough.
+class PodResizer:
+    """Allocates and applies the resources in one pod's manifest, once the node has room for them.
 
-    requests: the allocated requests of the whole pod.
-    changed: called when the allocation or the progress of a resize may have changed.
+    send: delivers an event to the pod's state machine.
+    spawn: runs a coroutine as a background task of the pod's worker.
+    on_change: called when the allocation or the progress of a resize may have changed.
     """
 
     def __init__(
@@ -40,85 +44,92 @@ class Resizing:
         state: PodState,
         pod: core.Pod,
         context: WorkerContext,
-        tell: Callable[[events.Event], Awaitable[None]],
+        send: Callable[[events.Event], Awaitable[None]],
         spawn: Callable[[Coroutine[Any, Any, None]], object],
-        changed: Callable[[], None],
+        on_change: Callable[[], None],
     ) -> None:
         self._state = state
         # The newest manifest.
         self.pod = pod
         self._context = context
-        self._tell = tell
+        self._send = send
         self._spawn = spawn
-        self._changed = changed
+        self._on_change = on_change
         self._retry: asyncio.TimerHandle | None = None
         self._lock = asyncio.Lock()
-        # For each container, the newest run whose limits were given to the runtime.
-        self._launched: dict[str, int] = {}
+        # For each container, the number of the newest run whose limits have been passed to the runtime.
+        self._launched_runs: dict[str, int] = {}
         resize.allocate_initial(state, pod)
+        # The allocated requests of the whole pod, by resource name.
         self.requests = pod_amounts(self.allocated().spec)
 
     def allocated(self) -> core.Pod:
-        """The pod with its allocated resources, with which its containers start."""
+        """Returns the pod's manifest with the allocated resources, with which its containers start."""
         return resize.with_amounts(self.pod, self._state)
 
     @property
     def has_work(self) -> bool:
         """Whether a resize is requested, pending or in progress."""
         state = self._state
-        return state.resize is not None or resize.is_in_progress(state) or resize.differs(state, self.pod)
+        return (
+            state.resize_condition is not None
+            or resize.is_in_progress(state)
+            or resize.is_resize_requested(state, self.pod)
+        )
 
     def close(self) -> None:
-        """Cancels a retry."""
+        """Cancels a scheduled retry."""
         if self._retry is not None:
             self._retry.cancel()
 
-    def reconsider(self) -> None:
+    def retry_if_deferred(self) -> None:
         """Retries a deferred resize, because another pod has ended or has shrunk."""
         if phase_of(self._state) in FINISHED:
-            # Each report of a finished pod retries all deferred resizes, and a retry reports the pod again.
+            # This avoids an endless loop: each status report of a finished pod retries all deferred resizes,
+            # and each retry reports the pod's status again.
             return
-        if self._state.resize is not None and self._state.resize[1] == "Deferred":
+        # The condition is (type, reason, message).
+        if self._state.resize_condition is not None and self._state.resize_condition[1] == "Deferred":
             self._spawn(self.sync())
 
     async def sync(self) -> None:
-        """Takes a resize as far as is possible now."""
+        """Advances the resize as far as is possible now."""
         async with self._lock:
-            if resize.differs(self._state, self.pod):
+            if resize.is_resize_requested(self._state, self.pod):
                 self._allocate()
             else:
-                self._state.resize = None
+                self._state.resize_condition = None
             await self._apply()
-        self._changed()
+        self._on_change()
 
     async def before_start(self, container: str, run: int) -> None:
-        """Gives the pod the limits that fit a container which is about to start with its allocation."""
+        """Adjusts the pod's cgroup for a container that is about to start with its allocated resources."""
         if resize.is_in_progress(self._state):
-            self._launched.pop(container, None)
+            self._launched_runs.pop(container, None)
             await self.sync()
-        self._launched[container] = run
+        self._launched_runs[container] = run
 
     def _allocate(self) -> None:
         pod = self.pod
         state = self._state
-        refused = resize.refusal(pod, self.allocated(), self._context.resources_for(pod.metadata.uid))
-        if refused is not None:
-            condition = (resize.PENDING, refused.reason, refused.message)
-            if state.resize != condition:
-                state.resize = condition
-                event = instructions.RecordEvent("Warning", f"Resize{refused.reason}", refused.message, "")
+        refusal = resize.check_resize(pod, self.allocated(), self._context.resources_for(pod.metadata.uid))
+        if refusal is not None:
+            condition = (resize.PENDING, refusal.reason, refusal.message)
+            if state.resize_condition != condition:
+                state.resize_condition = condition
+                event = instructions.RecordEvent("Warning", f"Resize{refusal.reason}", refusal.message, "")
                 self._context.reporter.record(pod, event)
             return
         resize.allocate(state, pod)
-        state.resize = None
+        state.resize_condition = None
         state.resize_generation = pod.metadata.generation
         state.resize_error = ""
         self.requests = pod_amounts(pod.spec)
-        self._changed()
+        self._on_change()
         self._context.pod_resized()
 
     async def _apply(self) -> None:
-        """Applies the allocated resources, or notes why that fails and tries again later."""
+        """Applies the allocated resources. If that fails, it records the error and schedules a retry."""
         state = self._state
         if not resize.is_in_progress(state):
             return
@@ -138,7 +149,7 @@ class Resizing:
             self._context.record(self.pod, "Normal", "ResizeCompleted", message)
 
     async def _change_limits(self) -> bool:
-        """Changes what can change now. Returns False if a container has yet to start or end.
+        """Changes all limits that can change now. Returns False if a container still has to start or exit.
 
         Raises: RuntimeFailure.
         """
@@ -149,47 +160,53 @@ class Resizing:
             before = limits_of_pod(resize.with_amounts(self.pod, state, applied=True), pids)
             state.pod_limits = (before.cpu_request, before.cpu_limit, before.memory)
         wanted = limits_of_pod(after, pids)
-        await self._limit_pod(resize.looser(ResourceLimits(*state.pod_limits, pids), wanted))
-        for c in state.containers:
-            if not self._has_limits(c):
-                c.applied = c.allocated
-        in_place, restarting = resize.running_changes(state, after)
-        for c in in_place:
-            await self._limit(container_limits(after, container_of(after, c.plan.name)), c)
-            c.applied = c.allocated
-        for c in restarting:
-            message = f"Container {c.plan.name} resize requires restart"
-            await self._tell(events.Restart(c.plan.name, c.run, message))
-        if any(c.applied != c.allocated for c in state.containers):
+        await self._set_pod_limits(resize.looser_limits(ResourceLimits(*state.pod_limits, pids), wanted))
+        for container_state in state.containers:
+            if not self._has_limits(container_state):
+                container_state.applied = container_state.allocated
+        in_place, restarting = resize.containers_to_resize(state, after)
+        for container_state in in_place:
+            await self._set_limits(
+                container_limits(after, container_of(after, container_state.plan.name)), container_state
+            )
+            container_state.applied = container_state.allocated
+        for container_state in restarting:
+            message = f"Container {container_state.plan.name} resize requires restart"
+            await self._send(events.RestartRequested(container_state.plan.name, container_state.run, message))
+        if any(container_state.applied != container_state.allocated for container_state in state.containers):
             return False
-        await self._limit_pod(wanted)
+        await self._set_pod_limits(wanted)
         return True
 
-    def _has_limits(self, c: ContainerState) -> bool:
-        """Whether a container has a control group, or is getting one whose limits are already decided."""
-        if c.phase is Phase.STARTING:
-            return self._launched.get(c.plan.name) == c.run
-        return c.runs
+    def _has_limits(self, container_state: ContainerState) -> bool:
+        """Whether a container has a cgroup, or is getting one whose limits are already decided."""
+        if container_state.phase is Phase.STARTING:
+            return self._launched_runs.get(container_state.plan.name) == container_state.run
+        return container_state.is_running
 
-    async def _limit_pod(self, limits: ResourceLimits) -> None:
+    async def _set_pod_limits(self, limits: ResourceLimits) -> None:
         amounts = (limits.cpu_request, limits.cpu_limit, limits.memory)
         if amounts != self._state.pod_limits:
-            await self._limit(limits)
+            await self._set_limits(limits)
             self._state.pod_limits = amounts
 
-    async def _limit(self, limits: ResourceLimits, c: ContainerState | None = None) -> None:
-        """Sets the limits of a container, or else of the pod. Raises: RuntimeFailure, worded for users."""
+    async def _set_limits(
+        self, limits: ResourceLimits, container_state: ContainerState | None = None
+    ) -> None:
+        """Sets a container's limits, or the pod's if it is None. Raises: RuntimeFailure, worded for users."""
         runtime = self._context.runtime
         uid = self.pod.metadata.uid
-        group = uid if c is None else f"{uid}/{c.plan.name}/{c.run}"
-        subject = "pod" if c is None else f'container "{c.plan.name}"'
+        cgroup = (
+            uid if container_state is None else f"{uid}/{container_state.plan.name}/{container_state.run}"
+        )
+        subject = "pod" if container_state is None else f'container "{container_state.plan.name}"'
         try:
-            await runtime.set_limits(group, limits)
+            await runtime.set_limits(cgroup, limits)
         except RuntimeLost:
             raise
         except RuntimeFailure as error:
             if error.errno != errno.EBUSY:
                 raise RuntimeFailure(f"cannot set the {subject} limits: {error}") from None
-            usage = (await runtime.stats(uid)).get(group)
+            usage = (await runtime.stats(uid)).get(cgroup)
             used = 0 if usage is None else usage.memory_bytes
             raise RuntimeFailure(resize.memory_in_use_message(subject, limits.memory, used)) from None

@@ -1,7 +1,10 @@
-"""A container's termination message: a file that it can write, which is read when it exits.
+"""A container's termination message: a file that the container can write, and that is read when it exits.
 
-With namespaces the file is mounted at terminationMessagePath. The variable TERMINATION_LOG has its path with
-and without namespaces, so that one manifest serves both.
+`container_spec.py` creates the file for each run (each start of a container), and `runner.py` reads it.
+
+If containers get Linux namespaces, the file is mounted at terminationMessagePath. On other nodes nothing can
+be mounted. The environment variable TERMINATION_LOG has the file's path in both cases, so that one manifest
+works on all nodes.
 """
 
 import os
@@ -14,22 +17,23 @@ from orchestra_agent.pod_model.lifecycle import events
 from orchestra_agent.runtime.contract import VolumeMount
 from orchestra_agent.volumes.directory import PodDirectory
 
-VARIABLE = "TERMINATION_LOG"
+TERMINATION_LOG_VARIABLE = "TERMINATION_LOG"
 _BYTES_MAX = 4096
 _PATH_DEFAULT = "/dev/termination-log"
 
 
 def message_file(directory: PodDirectory, container: str, run: int) -> Path:
-    """The file on the node of one run."""
+    """Returns the path on the node of one run's termination message."""
     return directory.path / f"last-words/{container}/{run}"
 
 
 def make_message_file(
-    container: core.Container, directory: PodDirectory, run: int, *, mounted: bool
+    container: core.Container, directory: PodDirectory, run: int, *, can_mount: bool
 ) -> tuple[str, tuple[VolumeMount, ...]]:
-    """Makes an empty file that any user may write. Returns its path in the container, and its mount.
+    """Creates an empty file that any user may write, and deletes the files of earlier runs.
 
-    Deletes the files of earlier runs. Raises: OSError.
+    Returns the path at which the container sees it, and its mount, or no mount unless `can_mount` is true.
+    Raises: OSError.
     """
     file = str(message_file(directory, container.name, run))
     folder = os.path.dirname(file)
@@ -40,36 +44,39 @@ def make_message_file(
             os.unlink(f"{folder}/{name}")
     os.close(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC))
     os.chmod(file, 0o666)
-    if not mounted:
+    if not can_mount:
         return file, ()
     path = container.terminationMessagePath or _PATH_DEFAULT
     path = path if path.startswith("/") else f"/{path}"
     return path, (VolumeMount(file, path, False, file),)
 
 
-def with_message(exit_: events.Exited, container: core.Container, directory: PodDirectory) -> events.Exited:
-    """Adds the message from the container's file, or from the end of its log if the manifest says so."""
-    text = _read(message_file(directory, exit_.container, exit_.run))
-    if not text and exit_.code and container.terminationMessagePolicy == "FallbackToLogsOnError":
+def with_termination_message(
+    exited: events.Exited, container: core.Container, directory: PodDirectory
+) -> events.Exited:
+    """Returns the exit event with the file's text, or the log's end under FallbackToLogsOnError, added."""
+    text = _read(message_file(directory, exited.container, exited.run))
+    if not text and exited.code and container.terminationMessagePolicy == "FallbackToLogsOnError":
         from orchestra_agent.pods.logs.reader import end_of_log
 
-        text = end_of_log(directory.log(exit_.container, exit_.run))
-    return replace(exit_, message=": ".join(filter(None, (exit_.message, text))))
+        text = end_of_log(directory.log(exited.container, exited.run))
+    return replace(exited, message=": ".join(filter(None, (exited.message, text))))
 
 
 def _read(file: Path) -> str:
-    """The last 4 KiB, or "" if the file is gone.
+    """Returns the last 4 KiB of the file, or "" if it is gone.
 
-    Only a regular file is read: without isolation the container may have replaced it by a link or a pipe.
+    Only a regular file is read, because a container without namespaces may have replaced it by a link or a
+    pipe.
     """
     try:
         fd = os.open(file, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
     except OSError:
         return ""
     try:
-        found = os.fstat(fd)
-        if not stat.S_ISREG(found.st_mode):
+        file_stat = os.fstat(fd)
+        if not stat.S_ISREG(file_stat.st_mode):
             return ""
-        return os.pread(fd, _BYTES_MAX, max(0, found.st_size - _BYTES_MAX)).decode(errors="replace")
+        return os.pread(fd, _BYTES_MAX, max(0, file_stat.st_size - _BYTES_MAX)).decode(errors="replace")
     finally:
         os.close(fd)

@@ -1,4 +1,5 @@
-"""Reads the log files that the spawner writes for containers.
+"""Reads the log files of containers, which the container runtime writes and rotates.
 
-`server/streams/logs.py` sends them to clients, and a termination message may fall back to a log's end.
+Start reading at `reader.py`. `server/streams/logs.py` uses it for `kubectl logs`, and
+`pods/containers/termination_message.py` for the policy FallbackToLogsOnError.
 """

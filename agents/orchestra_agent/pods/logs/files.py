@@ -1,6 +1,11 @@
-"""The log files of one container: n.log for run n, and n.log.1, n.log.2 … for its older parts.
+"""Finds and opens the log files of one container, for `reader.py`.
 
-The spawner writes and rotates them (see `runtime.spawner.capture`).
+Each run (each start of a container, numbered from 1) has its own log: `N.log` for run N, and `N.log.1`,
+`N.log.2` and so on for its older, rotated parts. The container runtime writes and rotates them
+(`runtime/spawner/containers/log_capture.py`).
+
+A file consists of records in the CRI log format, one per line. A long line of output is split over several
+records, all but the last of which are tagged P, for partial.
 """
 
 import os
@@ -8,100 +13,110 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
-from orchestra_agent.pods.logs.records import TAG_AT
+from orchestra_agent.pods.logs.records import TAG_OFFSET
 
-# A chunk fits into one HTTP/2 frame. Larger ones are slower.
+# How much of a log is read at a time. A chunk fits into one HTTP/2 frame, and larger chunks are slower.
 CHUNK_BYTES = 240 << 10
 _ROTATED_MAX = 100
 
 
 class LogFailure(OrchestraError):
-    """The log cannot be read; str() says why."""
+    """The log cannot be read; str() gives the reason."""
 
 
 def runs_of(directory: Path) -> list[int]:
-    """The runs of a container that have a log, the oldest first."""
+    """Returns the numbers of the runs that have a log in a container's log directory, in ascending order."""
     try:
         names = [entry.name for entry in directory.iterdir()]
     except FileNotFoundError:
         return []
-    return sorted(int(n.removesuffix(".log")) for n in names if n.endswith(".log") and n[:-4].isdigit())
+    return sorted(
+        int(name.removesuffix(".log")) for name in names if name.endswith(".log") and name[:-4].isdigit()
+    )
 
 
 def open_files(path: Path, newer_than: os.stat_result | None = None) -> list[int]:
-    """Opens a run's files, the oldest first. newer_than: leaves out this file and older ones.
+    """Opens the log files of a run, and returns their file descriptors, the oldest file first.
 
-    Raises: LogFailure. It opens the newest first, because rotation makes files older: so none is missed. A
-    file that is opened twice is recognized by its inode.
+    `path` is the newest file. The file that `newer_than` describes, and all older files, are omitted.
+
+    The files are opened from the newest to the oldest. A concurrent rotation moves files in the same
+    direction, so none is missed, and a file that is opened twice is recognized by its inode. Raises:
+    LogFailure.
     """
-    found: list[int] = []
+    files: list[int] = []
     inodes = set()
     missing = 0
     for number in range(_ROTATED_MAX):
         try:
             fd = os.open(f"{path}.{number}" if number else path, os.O_RDONLY | os.O_CLOEXEC)
         except FileNotFoundError:
-            # During a rotation one name is missing for a moment. Two are the end.
+            # During a rotation one name is missing for a moment. Two missing names in a row mark the end.
             missing += 1
             if missing > 1:
                 break
             continue
         except OSError as error:
-            for opened in found:
+            for opened in files:
                 os.close(opened)
             raise LogFailure(f"the log cannot be read: {error.strerror}") from error
         missing = 0
-        now = os.fstat(fd)
-        if newer_than is not None and (now.st_dev, now.st_ino) == (newer_than.st_dev, newer_than.st_ino):
+        file_stat = os.fstat(fd)
+        if newer_than is not None and (file_stat.st_dev, file_stat.st_ino) == (
+            newer_than.st_dev,
+            newer_than.st_ino,
+        ):
             os.close(fd)
             break
-        if now.st_ino in inodes:
+        if file_stat.st_ino in inodes:
             os.close(fd)
             continue
-        inodes.add(now.st_ino)
-        found.insert(0, fd)
-    return found
+        inodes.add(file_stat.st_ino)
+        files.insert(0, fd)
+    return files
 
 
 def end_of_records(fd: int) -> int:
-    """The offset after the last complete record: one may just be being written."""
+    """Returns the offset after the last complete record of a file. Another may be only partly written."""
     size = os.fstat(fd).st_size
     begin = max(0, size - CHUNK_BYTES)
     return begin + os.pread(fd, size - begin, begin).rfind(b"\n") + 1
 
 
 def start_of_tail(files: list[int], lines: int, size: int) -> tuple[int, int]:
-    """(index of the file, offset) where the last `lines` lines begin. Reads backwards from the end.
+    """Returns where the last `lines` lines of output begin, as an index into `files` and an offset.
 
-    size: up to where the newest file counts.
+    `files` has file descriptors, the oldest file first. Only the first `size` bytes of the newest file count.
     """
     if lines == 0:
         return len(files) - 1, size
-    missing = lines
+    lines_left = lines
     for index in range(len(files) - 1, -1, -1):
-        after = -1
+        # The offset of the record that follows the current one in this file, or -1 for none.
+        next_start = -1
         for start in _record_starts(files[index], size if index == len(files) - 1 else None):
             # A record begins a line unless the record before it is partial.
-            if after >= 0 and os.pread(files[index], 1, start + TAG_AT) != b"P":
-                missing -= 1
-                if not missing:
-                    return index, after
-            after = start
-        # The record before a file's first one is in an older file: takes it for a complete one.
-        missing -= after == 0
-        if not missing:
+            if next_start >= 0 and os.pread(files[index], 1, start + TAG_OFFSET) != b"P":
+                lines_left -= 1
+                if not lines_left:
+                    return index, next_start
+            next_start = start
+        if next_start == 0:
+            # The record before a file's first record is in an older file. Assume that it is not partial.
+            lines_left -= 1
+        if not lines_left:
             return index, 0
     return 0, 0
 
 
 def _record_starts(fd: int, size: int | None) -> Iterator[int]:
-    """The offset of each record in a file, the last record first."""
+    """Yields the offset of each record, the last one first. Unless `size` is None, the file ends there."""
     end = position = os.fstat(fd).st_size if size is None else size
     while position > 0:
         size = min(CHUNK_BYTES, position)
         position -= size
         block = os.pread(fd, size, position)
-        # The newline at the very end begins no record.
+        # No record begins after the newline at the very end.
         search_to = len(block) - 1 if position + size == end else len(block)
         while (search_to := block.rfind(b"\n", 0, search_to)) >= 0:
             yield position + search_to + 1

@@ -1,6 +1,9 @@
-"""Reads a container's log across rotations, and follows it.
+"""Reads a container's log across its rotated files, and optionally follows it as it grows.
 
-It holds one chunk of records at a time, so a slow client slows down the reading.
+It serves `kubectl logs`, `kubectl attach`, and termination messages. Each run (each start of a container) has
+its own log, and `path` is always the newest file of that log. A record is one line of a log file, in the CRI
+log format (see `records.py`). Only one chunk of records is in memory at a time, so a slow client slows down
+the reading.
 """
 
 import asyncio
@@ -17,17 +20,17 @@ from orchestra_agent.pods.logs.files import (
     open_files,
     start_of_tail,
 )
-from orchestra_agent.pods.logs.records import STAMP, Renderer
+from orchestra_agent.pods.logs.records import TIMESTAMP_BYTES, Renderer
 from orchestra_agent.pods.logs.watch import LogWatch
 
-# A termination message from a log has at most this. Source: Kubernetes, FallbackToLogsOnError.
+# The limits of a termination message that is taken from a log. Source: Kubernetes, FallbackToLogsOnError.
 _MESSAGE_LINES_MAX = 80
 _MESSAGE_BYTES_MAX = 2048
 
 
 @dataclass(frozen=True, slots=True)
-class Position:
-    """A place between two records of a run. Rotation renames files, so a file is named by its inode."""
+class LogPosition:
+    """A position between two records. The file is identified by its inode, because rotation renames it."""
 
     inode: int
     offset: int
@@ -35,34 +38,38 @@ class Position:
 
 @dataclass(frozen=True, slots=True)
 class LogQuery:
-    """What to read. tail_lines, limit_bytes: negative for all.
-
-    since: an RFC 3339 time with nanoseconds, "" for all. tty: whether the container has a terminal.
-    at: where an earlier reading stopped; tail_lines is ignored then.
-    """
+    """The part of a log to read, and how to format it."""
 
     follow: bool = False
+    # A negative number means all lines.
     tail_lines: int = -1
+    # Records before this RFC 3339 time, which has nanoseconds, are omitted. "" omits none.
     since: str = ""
     timestamps: bool = False
+    # A negative number means no limit.
     limit_bytes: int = -1
+    # Whether the container has a terminal, whose CR LF line endings are converted to LF.
     tty: bool = False
-    at: Position | None = None
+    # The position at which an earlier read has stopped, in order to continue there. It overrides
+    # `tail_lines`.
+    at: LogPosition | None = None
 
 
 class _Reader:
-    """Reads the files of one run, from the first wanted record on. Raises: LogFailure."""
+    """Reads the files of one run, starting at the first record that the query selects. Raises: LogFailure."""
 
     def __init__(self, path: Path, query: LogQuery) -> None:
         self._path = path
-        # Those that are not read yet, the oldest first.
+        # The file descriptors of the files that are not completely read yet, the oldest first.
         self._files = open_files(path)
+        # The beginning of a record whose end has not been read yet.
         self._partial = b""
-        # The first bytes of the newest file, while waiting for more of it.
-        self._first_stamp: bytes | None = None
+        # While waiting for more output: the newest file's first timestamp, in order to detect a truncation.
+        self._first_timestamp: bytes | None = None
         if not self._files:
             raise LogFailure("the log has been removed from the node")
-        # Without `follow` the log ends where it ends now: a program may print faster than a client reads.
+        # Without `follow`, reading stops at the log's current size, because a program may print faster than a
+        # client reads.
         self._follows = query.follow
         self._size = end_of_records(self._files[-1])
         try:
@@ -83,26 +90,26 @@ class _Reader:
             os.close(self._files.pop(0))
         os.lseek(self._files[0], offset, os.SEEK_SET)
 
-    def _seek_to(self, at: Position) -> None:
-        """Without the position's file every file is newer, and is read whole."""
+    def _seek_to(self, at: LogPosition) -> None:
+        """Continues at a position. If its file is gone, all remaining files are newer and are read whole."""
         inodes = [os.fstat(fd).st_ino for fd in self._files]
         if at.inode in inodes:
             for _ in range(inodes.index(at.inode)):
                 os.close(self._files.pop(0))
-            # A file that is shorter was truncated meanwhile: everything in it is new.
+            # A file that is shorter than the offset was truncated meanwhile, so everything in it is new.
             offset = at.offset if at.offset <= os.fstat(self._files[0]).st_size else 0
             os.lseek(self._files[0], offset, os.SEEK_SET)
 
-    def position(self) -> Position:
-        """The place after the last record that was read."""
+    def position(self) -> LogPosition:
+        """Returns the position after the last record that was read."""
         fd = self._files[0]
-        return Position(os.fstat(fd).st_ino, max(0, os.lseek(fd, 0, os.SEEK_CUR) - len(self._partial)))
+        return LogPosition(os.fstat(fd).st_ino, max(0, os.lseek(fd, 0, os.SEEK_CUR) - len(self._partial)))
 
     def read(self) -> bytes | None:
-        """The next complete records, None if there are no more now."""
+        """Returns the next complete records, which may be b"", or None if there is no more data now."""
         while True:
             self._restart_if_truncated()
-            chunk = os.read(self._files[0], self._room())
+            chunk = os.read(self._files[0], self._read_size())
             if chunk:
                 end = chunk.rfind(b"\n") + 1
                 records = self._partial + memoryview(chunk)[:end] if end else b""
@@ -113,27 +120,28 @@ class _Reader:
             elif not self._follows:
                 return None
             elif not self._open_newer():
-                self._first_stamp = os.pread(self._files[0], STAMP, 0)
+                self._first_timestamp = os.pread(self._files[0], TIMESTAMP_BYTES, 0)
                 return None
 
     def _restart_if_truncated(self) -> None:
-        """Reads a file from its start if another program has emptied it: its first record has a new time."""
-        first_stamp, self._first_stamp = self._first_stamp, None
-        if first_stamp is None:
+        """Rewinds the file if another program has truncated it: it is shorter, or begins differently."""
+        first_timestamp, self._first_timestamp = self._first_timestamp, None
+        if first_timestamp is None:
             return
         newest = self._files[0]
         is_shorter = os.fstat(newest).st_size < os.lseek(newest, 0, os.SEEK_CUR)
-        if is_shorter or os.pread(newest, len(first_stamp), 0) != first_stamp:
+        if is_shorter or os.pread(newest, len(first_timestamp), 0) != first_timestamp:
             self._partial = b""
             os.lseek(newest, 0, os.SEEK_SET)
 
-    def _room(self) -> int:
-        """How many bytes may be read now."""
+    def _read_size(self) -> int:
+        """Returns how many bytes the next read may take."""
         if self._follows or len(self._files) > 1:
             return CHUNK_BYTES
         return max(0, min(CHUNK_BYTES, self._size - os.lseek(self._files[0], 0, os.SEEK_CUR)))
 
     def _open_newer(self) -> bool:
+        """Opens the files that rotation has created since the current one. Returns whether there are any."""
         newer = open_files(self._path, newer_than=os.fstat(self._files[0]))
         self._files += newer
         return bool(newer)
@@ -144,13 +152,14 @@ class _Reader:
 
 
 def end_of_log(path: Path) -> str:
-    """The last lines of a run, for its termination message; "" without a log. Bound: 80 lines, 2 KiB."""
+    """Returns the last 80 lines or 2 KiB of a run's log, for its termination message, or "" without a log."""
     try:
         reader = _Reader(path, LogQuery(tail_lines=_MESSAGE_LINES_MAX))
     except LogFailure:
         return ""
     try:
-        text, renderer = b"", Renderer()
+        text = b""
+        renderer = Renderer()
         while (records := reader.read()) is not None:
             text = (text + renderer.render(records))[-_MESSAGE_BYTES_MAX:]
     finally:
@@ -158,55 +167,57 @@ def end_of_log(path: Path) -> str:
     return text.decode(errors="replace")
 
 
-async def read_log(path: Path, query: LogQuery, ended: Callable[[], bool]) -> AsyncIterator[bytes]:
-    """Like read_positioned(), without positions."""
-    async with aclosing(read_positioned(path, query, ended)) as pieces:
+async def read_log(path: Path, query: LogQuery, has_ended: Callable[[], bool]) -> AsyncIterator[bytes]:
+    """Yields a run's log as text, like `read_log_with_positions`, but without the positions."""
+    async with aclosing(read_log_with_positions(path, query, has_ended)) as pieces:
         async for data, _ in pieces:
             if data:
                 yield data
 
 
-async def read_positioned(
-    path: Path, query: LogQuery, ended: Callable[[], bool]
-) -> AsyncGenerator[tuple[bytes, Position], None]:
+async def read_log_with_positions(
+    path: Path, query: LogQuery, has_ended: Callable[[], bool]
+) -> AsyncGenerator[tuple[bytes, LogPosition], None]:
     """Yields a run's log as text, each piece with the position after it. The first piece is empty.
 
-    With `follow` it ends when ended() is true and everything is read. Raises: LogFailure.
+    With `query.follow` it stops once `has_ended()` reports that the container has exited, and everything is
+    read. Raises: LogFailure.
     """
     renderer = Renderer(query.since, timestamps=query.timestamps, tty=query.tty)
-    left = query.limit_bytes
-    async with aclosing(read_records(path, query, ended)) as chunks:
+    bytes_left = query.limit_bytes
+    async with aclosing(read_records(path, query, has_ended)) as chunks:
         async for records, position in chunks:
             data = renderer.render(records)
-            if 0 <= left < len(data):
-                data = data[:left]
-            left -= len(data) if left >= 0 else 0
+            if 0 <= bytes_left < len(data):
+                data = data[:bytes_left]
+            if bytes_left >= 0:
+                bytes_left -= len(data)
             if data or not records:
                 yield data, position
-            if left == 0:
+            if bytes_left == 0:
                 return
 
 
 async def read_records(
-    path: Path, query: LogQuery, ended: Callable[[], bool]
-) -> AsyncGenerator[tuple[bytes, Position], None]:
-    """Like read_positioned(), but yields complete records as they are in the file."""
+    path: Path, query: LogQuery, has_ended: Callable[[], bool]
+) -> AsyncGenerator[tuple[bytes, LogPosition], None]:
+    """Like `read_log_with_positions`, but yields whole records as they are in the file, instead of text."""
     reader = _Reader(path, query)
     watch = LogWatch(path.parent) if query.follow else None
     try:
         yield b"", reader.position()
         while True:
-            # Asked before reading: what the container wrote last is then read, too.
-            has_ended = ended()
+            # This is checked before reading, so that the container's last output is never missed.
+            had_ended = has_ended()
             records = reader.read()
             if records is None:
-                if watch is None or has_ended:
+                if watch is None or had_ended:
                     return
                 await watch.wait()
                 continue
             if records:
                 yield records, reader.position()
-            # Lets other tasks run while a large log is read.
+            # Yield to the event loop, so that other tasks run while a large log is read.
             await asyncio.sleep(0)
     finally:
         reader.close()

@@ -1,39 +1,44 @@
-"""Turns log records into text, a chunk at a time.
+"""Converts the records of a container's log file into the text that the container has printed.
 
-Every record is `<30 bytes of time> <stdout|stderr> <F|P> <text>`, so its text always begins at byte 40. `P`:
-the line continues in the next record. The speed of `orchestra logs` depends on this module.
+A record is one line in the CRI log format: `<timestamp of 30 bytes> <stdout|stderr> <F|P> <text>`. So its
+text always begins at byte 40. The tag F (full) ends a line of output, and P (partial) means that the line
+continues in the next record. A chunk is a sequence of records as they are in the file.
+
+`reader.py` calls this for every chunk that it reads, so the speed of `orchestra logs` depends on this module.
 """
 
 from collections.abc import Iterator, Sequence
 from io import BytesIO
 
-# Length of a record's header and of the time in it; offset of its F or P.
-HEADER = 40
-STAMP = 30
-TAG_AT = HEADER - 2
-_STREAM = slice(STAMP + 1, STAMP + 7)
+# The length of a record's header, the length of the timestamp in it, and the offset of its tag.
+HEADER_BYTES = 40
+TIMESTAMP_BYTES = 30
+TAG_OFFSET = HEADER_BYTES - 2
+_STREAM = slice(TIMESTAMP_BYTES + 1, TIMESTAMP_BYTES + 7)
 _PARTIAL = ord("P")
-_TEXT = slice(HEADER, None)
+_TEXT = slice(HEADER_BYTES, None)
 
 
 def _lines(chunk: bytes) -> list[bytes]:
-    # Three times as fast as split(), which looks at one byte at a time.
+    # This is three times as fast as split(), which examines one byte at a time.
     lines = BytesIO(chunk).readlines()
     return lines if chunk.endswith(b"\n") else lines[:-1]
 
 
 def records_of(chunk: bytes) -> list[bytes]:
-    """The complete records in a chunk, with their line ends. A power cut may have left an incomplete one."""
-    return [line for line in _lines(chunk) if len(line) > HEADER]
+    """Returns the records in a chunk, with their newlines. It skips records truncated by a power cut."""
+    return [line for line in _lines(chunk) if len(line) > HEADER_BYTES]
 
 
 def text_of(records: Sequence[bytes]) -> bytes:
-    """The text of the records. Raises: IndexError for one that ends before its tag."""
-    return b"".join([each[_TEXT] if each[TAG_AT] != _PARTIAL else each[HEADER:-1] for each in records])
+    """Returns the text of the records. Raises: IndexError for a record that ends before its tag."""
+    return b"".join(
+        [each[_TEXT] if each[TAG_OFFSET] != _PARTIAL else each[HEADER_BYTES:-1] for each in records]
+    )
 
 
 def _all_text(chunk: bytes) -> bytes:
-    """The text of a chunk. Incomplete records are rare, so it looks for them only when it meets one."""
+    """Returns the text of a chunk. Truncated records are rare, so they are filtered only after an error."""
     try:
         return text_of(_lines(chunk))
     except IndexError:
@@ -41,7 +46,7 @@ def _all_text(chunk: bytes) -> bytes:
 
 
 def split_streams(chunk: bytes) -> tuple[bytes, bytes]:
-    """(text on stdout, text on stderr)."""
+    """Returns the text of a chunk's stdout records, and the text of its stderr records."""
     records = records_of(chunk)
     errors = [record for record in records if record[_STREAM] == b"stderr"]
     if not errors:
@@ -52,29 +57,31 @@ def split_streams(chunk: bytes) -> tuple[bytes, bytes]:
 class Renderer:
     """Renders records as `orchestra logs` prints them.
 
-    since: leaves out records before this time, "" for none. timestamps: puts the time before each line.
-    tty: turns a terminal's line ends (CR LF) into LF.
+    since: records before this timestamp are omitted; "" omits none.
+    timestamps: whether each line begins with its timestamp.
+    tty: whether to convert a terminal's line endings (CR LF) to LF.
     """
 
     def __init__(self, since: str = "", *, timestamps: bool = False, tty: bool = False) -> None:
         self._since = since.encode()
         self._timestamps = timestamps
         self._tty = tty
+        # Whether the last record was partial, so that the next record continues its line.
         self._in_line = False
 
     def render(self, chunk: bytes) -> bytes:
-        """The text of complete records."""
+        """Returns the text of the next chunk, which consists of complete records."""
         if not (self._since or self._timestamps or self._tty):
             return _all_text(chunk)
         records = records_of(chunk)
-        if self._since and records and records[0][:STAMP] < self._since:
-            records = [record for record in records if record[:STAMP] >= self._since]
-        text = b"".join(self._stamped(records)) if self._timestamps else text_of(records)
+        if self._since and records and records[0][:TIMESTAMP_BYTES] < self._since:
+            records = [record for record in records if record[:TIMESTAMP_BYTES] >= self._since]
+        text = b"".join(self._with_timestamps(records)) if self._timestamps else text_of(records)
         return text.replace(b"\r\n", b"\n") if self._tty else text
 
-    def _stamped(self, records: Sequence[bytes]) -> Iterator[bytes]:
+    def _with_timestamps(self, records: Sequence[bytes]) -> Iterator[bytes]:
         for record in records:
             if not self._in_line:
-                yield record[: STAMP + 1]
-            self._in_line = record[TAG_AT] == _PARTIAL
-            yield record[HEADER:-1] if self._in_line else record[HEADER:]
+                yield record[: TIMESTAMP_BYTES + 1]
+            self._in_line = record[TAG_OFFSET] == _PARTIAL
+            yield record[HEADER_BYTES:-1] if self._in_line else record[HEADER_BYTES:]

@@ -1,4 +1,7 @@
-"""Waits for new records in a log."""
+"""Waits until a container writes to its log, with inotify and by polling.
+
+`reader.py` uses it to follow a log, as for `kubectl logs --follow`.
+"""
 
 import asyncio
 import contextlib
@@ -6,8 +9,8 @@ from pathlib import Path
 
 from orchestra_agent.node.folder_watch import FolderWatch
 
-# How long to wait without an event: the end of a container is known a moment after its last record, and
-# inotify may be missing. The time doubles up to the maximum.
+# The polling interval, which doubles up to the maximum while nothing is written. Polling is needed because
+# inotify may be unavailable, and because a container's exit becomes known a moment after its last write.
 _RECHECK_S = 0.01
 _RECHECK_MAX_S = 0.25
 
@@ -20,11 +23,11 @@ class LogWatch:
         self._recheck_s = _RECHECK_S
         self._watch: FolderWatch | None = None
         with contextlib.suppress(OSError):
-            # Each user has a limited number of inotify instances. Without one, wait() returns by time alone.
+            # Each user has a limited number of inotify instances. Without one, `wait` relies on polling.
             self._watch = FolderWatch(directory, self._event.set, writes=True)
 
     async def wait(self) -> None:
-        """Returns when something was written, or it is time to look again."""
+        """Returns when a file in the directory was written, or when the polling interval has passed."""
         try:
             async with asyncio.timeout(self._recheck_s):
                 await self._event.wait()

@@ -1,7 +1,10 @@
-"""Restarts containers that depend on the node's old address when the node gets a new one.
+"""Restarts the containers that depend on the node's old IP address, when the node gets a new one.
 
-A container depends on it if it listens on that address or has it in a variable. Only containers with restart
-policy Always are restarted.
+A container depends on the address if it listens on it, which is possible when its pod shares the node's
+network, or if it has the address in a downward API variable. Only containers with restart policy Always are
+restarted. The node agent (`agent.py`) calls `address_changed`.
+
+A run is one start of a container, numbered from 1. A worker is the task that runs one pod.
 """
 
 from __future__ import annotations
@@ -26,37 +29,46 @@ if TYPE_CHECKING:
 
 log = get_logger("agent.moves")
 
+# The downward API fields that hold the node's address: in any pod, and in a pod that shares the node's
+# network.
 _NODE_FIELDS: Final = ("status.hostIP", "status.hostIPs")
 _ADDRESS_FIELDS: Final = (*_NODE_FIELDS, "status.podIP", "status.podIPs")
-# Containers that restart at the same time; fewer while the old address still works, as clients use them.
-_PARALLEL: Final = 4
-_PARALLEL_IN_USE: Final = 1
-_RESTART_S: Final = 30.0
-# A program that was starting when the address changed may begin to listen on the old one this much later.
+# How many containers restart at a time. Fewer do while the old address still works, because clients may still
+# be using them.
+_PARALLEL_RESTARTS: Final = 4
+_PARALLEL_RESTARTS_WHILE_IN_USE: Final = 1
+# The longest wait for restarted containers to become ready, before the next ones are restarted.
+_RESTART_TIMEOUT_S: Final = 30.0
+# How long sockets are polled after a change. A program that was starting at that moment may begin to listen
+# on the old address later.
 _WATCH_S: Final = 60.0
 _POLL_S: Final = 1.0
 # (uid of the pod, name of the container, number of the run)
 Run = tuple[str, str, int]
 
 
-def depends_on(
+def depends_on_former_address(
     container: core.Container,
     ports: Sequence[HostPort],
-    seen: Collection[ListeningSocket],
+    sockets: Collection[ListeningSocket],
     former: Collection[str],
 ) -> bool | None:
-    """Whether a running container depends on a former address of the node. None: it does not listen yet."""
+    """Whether a running container on the node's network depends on one of the node's former addresses.
+
+    `sockets` are all listening sockets of the node. Returns None if the container does not listen yet.
+    """
     if any(entry.valueFrom.fieldRef.fieldPath in _ADDRESS_FIELDS for entry in container.env):
         return True
-    own = {(port.protocol, port.host_port) for port in ports if not port.host}
-    if not own:
+    # A port with an explicit hostIP does not depend on the node's address.
+    container_ports = {(port.protocol, port.host_port) for port in ports if not port.host}
+    if not container_ports:
         return False
-    found = {one.address for one in seen if (one.protocol, one.port) in own}
-    return not found.isdisjoint(former) if found else None
+    addresses = {each.address for each in sockets if (each.protocol, each.port) in container_ports}
+    return not addresses.isdisjoint(former) if addresses else None
 
 
 class AddressChangeHandler:
-    """Restarts containers after the node's address changed. record: sends an event about a pod."""
+    """Restarts containers after the node's address has changed. `record` sends a Kubernetes Event."""
 
     def __init__(
         self,
@@ -67,32 +79,36 @@ class AddressChangeHandler:
         self._address = address
         self._registry = registry
         self._record = record
+        # The node's earlier addresses.
         self._former: set[str] = set()
+        # The runs that were active at the last change, and may still turn out to depend on an earlier
+        # address.
         self._candidates: set[Run] = set()
         self._wake = asyncio.Event()
-        self._reported = asyncio.Event()
+        # Set when the status of any pod has changed.
+        self._status_changed = asyncio.Event()
 
     def pod_changed(self) -> None:
-        """Tells that some pod's status has changed."""
-        self._reported.set()
+        """Called when the status of any pod has changed, which may end the wait for a restart."""
+        self._status_changed.set()
 
     async def address_changed(self, former: str) -> None:
-        """Tells pods of the new address. former: the address until now."""
+        """Informs all workers that the node's address is no longer `former`, and begins the check."""
         if former != self._address.value:
             self._former.add(former)
         self._former.discard(self._address.value)
         self._candidates = {
-            (worker.uid, c.plan.name, c.run)
+            (worker.uid, container_state.plan.name, container_state.run)
             for worker in self._registry
-            for c in worker.state.containers
-            if c.live and c.plan.policy == "Always"
+            for container_state in worker.state.containers
+            if container_state.is_active and container_state.plan.restart_policy == "Always"
         }
         for worker in self._registry:
             await self._registry.tell(worker, AddressChanged())
         self._wake.set()
 
     async def run(self) -> None:
-        """Restarts containers that depend on a former address. Endless."""
+        """Restarts the containers that depend on a former address, after each change. It never returns."""
         while True:
             await self._wake.wait()
             self._wake.clear()
@@ -101,56 +117,71 @@ class AddressChangeHandler:
                 await self._restart_dependents(await asyncio.to_thread(listening_sockets))
                 await asyncio.sleep(_POLL_S)
 
-    async def _restart_dependents(self, seen: Collection[ListeningSocket]) -> None:
-        due = []
+    async def _restart_dependents(self, sockets: Collection[ListeningSocket]) -> None:
+        to_restart = []
         for run in tuple(self._candidates):
-            found = self._depends(run, seen)
-            if found is not None:
+            depends = self._needs_restart(run, sockets)
+            if depends is not None:
                 self._candidates.discard(run)
-            if found:
-                due.append(run)
-        in_use = any(is_assigned(address) for address in self._former)
-        parallel = _PARALLEL_IN_USE if in_use else _PARALLEL
-        for at in range(0, len(due), parallel):
-            await self._restart(due[at : at + parallel])
+            if depends:
+                to_restart.append(run)
+        old_address_works = any(is_assigned(address) for address in self._former)
+        parallel = _PARALLEL_RESTARTS_WHILE_IN_USE if old_address_works else _PARALLEL_RESTARTS
+        for start in range(0, len(to_restart), parallel):
+            await self._restart(to_restart[start : start + parallel])
 
-    def _depends(self, run: Run, seen: Collection[ListeningSocket]) -> bool | None:
+    def _needs_restart(self, run: Run, sockets: Collection[ListeningSocket]) -> bool | None:
+        """Whether a run has to restart, or None if that is not known yet."""
         uid, name, number = run
         worker = self._registry.get(uid)
-        c = worker.state.container(name) if worker is not None else None
-        if worker is None or c is None or c.run != number or not c.live or c.stopping:
+        container_state = worker.state.container(name) if worker is not None else None
+        if (
+            worker is None
+            or container_state is None
+            or container_state.run != number
+            or not container_state.is_active
+            or container_state.is_stopping
+        ):
             return False
-        if c.phase is not Phase.RUNNING:
+        if container_state.phase is not Phase.RUNNING:
             return None
-        container = worker.runs.spec(name)
-        if worker.network.is_own:
+        container = worker.runner.manifest_of(name)
+        if worker.network.has_own_namespace:
             return any(entry.valueFrom.fieldRef.fieldPath in _NODE_FIELDS for entry in container.env)
-        return depends_on(container, worker.network.ports.get(name, ()), seen, self._former)
+        return depends_on_former_address(container, worker.network.ports.get(name, ()), sockets, self._former)
 
     async def _restart(self, runs: Iterable[Run]) -> None:
-        """Restarts containers and waits until they are ready. Bound: 30 s."""
+        """Restarts containers, and waits up to _RESTART_TIMEOUT_S until they are ready."""
         waiting: dict[Run, PodWorker] = {}
         for run in runs:
-            worker = self._registry.get(run[0])
+            uid, container, number = run
+            worker = self._registry.get(uid)
             if worker is None:
                 continue
             waiting[run] = worker
             message = (
-                f"restarting container {run[1]}: the node's address has changed to {self._address.value}"
+                f"restarting container {container}: the node's address has changed to {self._address.value}"
             )
             self._record(
-                worker.pod, instructions.RecordEvent("Normal", "NodeAddressChanged", message, run[1])
+                worker.pod, instructions.RecordEvent("Normal", "NodeAddressChanged", message, container)
             )
-            log.info("restarting a container for the node's new address", pod=worker.title, container=run[1])
-            await self._registry.tell(worker, events.Restart(run[1], run[2]))
+            log.info(
+                "restarting a container for the node's new address", pod=worker.title, container=container
+            )
+            await self._registry.tell(worker, events.RestartRequested(container, number))
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(_RESTART_S):
-                while any(not _is_back(run, worker) for run, worker in waiting.items()):
-                    self._reported.clear()
-                    await self._reported.wait()
+            async with asyncio.timeout(_RESTART_TIMEOUT_S):
+                while any(not _has_restarted(run, worker) for run, worker in waiting.items()):
+                    self._status_changed.clear()
+                    await self._status_changed.wait()
 
 
-def _is_back(run: Run, worker: PodWorker) -> bool:
-    """Whether a later run is ready, or none will start soon."""
-    c = worker.state.container(run[1])
-    return c is None or c.phase in (Phase.DONE, Phase.BACKOFF) or (c.run > run[2] and c.ready)
+def _has_restarted(run: Run, worker: PodWorker) -> bool:
+    """Whether a later run of the container is ready, or none is going to start soon."""
+    _, name, number = run
+    container_state = worker.state.container(name)
+    return (
+        container_state is None
+        or container_state.phase in (Phase.DONE, Phase.BACKOFF)
+        or (container_state.run > number and container_state.ready)
+    )

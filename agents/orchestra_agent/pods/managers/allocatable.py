@@ -1,4 +1,8 @@
-"""The node's allocatable resources, and how much of them its pods have."""
+"""Tracks the node's allocatable resources, and how much of them its pods request.
+
+Pod workers (the tasks that run the pods) use this to admit new pods and in-place resizes. The node agent also
+reports the capacity and the allocatable resources in the Node's status.
+"""
 
 from collections.abc import Mapping
 
@@ -14,52 +18,56 @@ log = get_logger("agent")
 
 
 class Allocatable:
-    """The node's capacity without what is reserved for the system. quantities, amounts: by resource name.
+    """The node's capacity minus the resources that are reserved for the system.
 
-    Raises: OrchestraError when more is reserved than there is.
+    Raises: OrchestraError if more is reserved than the node has.
     """
 
     def __init__(
         self, capacity: Mapping[str, str], reserved: Mapping[str, str], registry: PodRegistry
     ) -> None:
         self.capacity = dict(capacity)
+        # The allocatable resources by name: as quantities such as "4Gi", and as numbers (CPU in millicores).
         self.quantities = facts.allocatable(capacity, reserved)
         self.amounts = {name: amount_of(name, text) for name, text in self.quantities.items()}
         self._registry = registry
 
     def set_extended(self, amounts: Mapping[str, int]) -> None:
-        """Takes the extended resources from the Node object, where anybody may have written them."""
+        """Replaces the extended resources by those in the Node's status, which users or controllers set."""
         self.amounts = {name: amount for name, amount in self.amounts.items() if not is_extended(name)}
         self.amounts.update(amounts)
 
     def resources_for(self, uid: str) -> NodeResources:
-        """What is allocatable, and what other pods than this one have of it."""
+        """Returns the allocatable resources, and how much of them all pods except the pod `uid` request."""
         if uid.startswith(PROXY_UID):
-            # The proxy comes without the scheduler, so it neither needs room nor takes a pod's.
+            # The static pod of the node's ingress proxy bypasses the scheduler. So it is always admitted, and
+            # does not count against other pods.
             return NodeResources()
         used = {"pods": 0}
-        for worker in self._registry.open():
+        for worker in self._registry.active_workers():
             # A deleted pod no longer counts, so that its replacement can start.
-            is_there = not worker.state.deleted and not worker.state.complete
-            if is_there and worker.uid != uid and not worker.uid.startswith(PROXY_UID):
+            is_counted = not worker.state.deleted and not worker.state.is_complete
+            if is_counted and worker.uid != uid and not worker.uid.startswith(PROXY_UID):
                 used["pods"] += 1
-                for name, amount in worker.resizing.requests.items():
+                for name, amount in worker.resizer.requests.items():
                     used[name] = used.get(name, 0) + amount
         return NodeResources(self.amounts, used)
 
     def retry_resizes(self) -> None:
-        """Retries resizes that wait for the resources of another pod, which has ended or was resized."""
-        for worker in self._registry.open():
-            worker.resizing.reconsider()
+        """Retries deferred resizes, after a pod has ended or was resized."""
+        for worker in self._registry.active_workers():
+            worker.resizer.retry_if_deferred()
 
     async def enforce(self, runtime: Runtime) -> None:
-        """Limits all pods together to the allocatable memory, where the node has control groups."""
+        """Limits all pods together to the allocatable memory, if the node has cgroups."""
+        # `missing` is the reason why cgroups or some of their controllers are unavailable.
         if runtime.cgroups.missing or not runtime.cgroups.version:
             log.warning(
                 "this node does not enforce all resource limits of pods",
                 control_groups=runtime.cgroups.version or "none", why=runtime.cgroups.missing,
             )  # fmt: skip
         try:
+            # The empty name stands for the parent cgroup of all pods.
             await runtime.set_limits("", ResourceLimits(self.amounts["cpu"], 0, self.amounts["memory"]))
         except RuntimeFailure as error:
             log.warning("cannot limit the pods to the node's allocatable memory", why=error)

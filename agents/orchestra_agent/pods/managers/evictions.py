@@ -1,4 +1,10 @@
-"""Evicts pods when the node runs low on resources, or when they exceed their own disk limits."""
+"""Evicts pods when the node runs low on memory, disk space or process IDs, or when they exceed disk limits.
+
+This corresponds to the kubelet's eviction manager, and also provides the node's pressure conditions. The node
+agent runs one `EvictionManager`. `node/pressure.py` measures the node and ranks the pods. A `Shortage` is an
+eviction signal, such as available memory, that is below its threshold. A worker is the task that runs one
+pod.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +22,7 @@ from orchestra_agent.node import pressure
 from orchestra_agent.node.pressure import Candidate, Shortage, Signal
 from orchestra_agent.pod_model.lifecycle import events
 from orchestra_agent.pod_model.lifecycle.states import Stage
-from orchestra_agent.pod_model.spec.storage_limits import exceeded, has_limits
+from orchestra_agent.pod_model.spec.storage_limits import exceeded_limit_message, has_limits
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.volumes.files.disk_use import disk_use
@@ -26,12 +32,14 @@ if TYPE_CHECKING:
 
 log = get_logger("agent.pressure")
 
-# Measuring files takes long: at most a hundredth of the time is spent on it.
-_DISK_EVERY_S = 10.0
-_DISK_SHARE = 100
-# The space is clearly back at this percentage of its threshold.
-_RELIEF_PERCENT = 120
-# Condition -> its signals; (reason, message) under pressure; (reason, message) without.
+# Measuring the disk usage of pods is slow. It is done at this interval, or at the pressure interval if that
+# is shorter, but with pauses of at least this factor times the duration of a measurement.
+_DISK_CHECK_INTERVAL_S = 10.0
+_DISK_CHECK_PAUSE_FACTOR = 100
+# DiskPressure may end early when the free space has risen to this percentage of the eviction threshold.
+_RECOVERED_PERCENT = 120
+# For each condition: its signals, its (reason, message) when it is true, and its (reason, message) when
+# false.
 _CONDITIONS = {
     "MemoryPressure": (
         (Signal.MEMORY,),
@@ -52,146 +60,162 @@ _CONDITIONS = {
 _RESOURCE_OF = {Signal.MEMORY: "memory", Signal.DISK: "ephemeral-storage"}
 
 
-def _is_disk_among(short: Sequence[Shortage]) -> bool:
-    return any(each.signal in (Signal.DISK, Signal.INODES) for each in short)
+def _has_disk_shortage(shortages: Sequence[Shortage]) -> bool:
+    return any(each.signal in (Signal.DISK, Signal.INODES) for each in shortages)
 
 
-class Evictions:
-    """Checks every few seconds, which takes some hundred microseconds. changed: called on new conditions."""
+class EvictionManager:
+    """Checks the node every few seconds, which takes a few hundred microseconds, and evicts pods.
 
-    def __init__(self, context: WorkerContext, registry: PodRegistry, changed: Callable[[], None]) -> None:
+    `on_change` is called when the pressure conditions have changed.
+    """
+
+    def __init__(self, context: WorkerContext, registry: PodRegistry, on_change: Callable[[], None]) -> None:
         self._context = context
         self._registry = registry
-        self._changed = changed
-        # When each condition ends, unless its resource runs short again.
+        self._on_change = on_change
+        # When each condition ends, by the monotonic clock, unless its resource runs short again.
         self._until_ns = dict.fromkeys(_CONDITIONS, 0)
+        # The conditions that were true at the last call of `conditions`.
         self._reported: set[str] = set()
-        # Whether a pod that had filled the disk was evicted during the present DiskPressure.
-        self._has_culprit = False
-        self._disk_at_ns = 0
+        # Whether a pod that had filled the disk was evicted during the current DiskPressure.
+        self._pod_filled_disk = False
+        # When the pods' disk usage is measured next.
+        self._next_disk_check_ns = 0
 
     def current(self) -> set[str]:
         """Returns the types of the pressure conditions that are true now."""
         now_ns = self._context.clock.monotonic_ns()
-        return {kind for kind, until_ns in self._until_ns.items() if until_ns > now_ns}
+        return {condition_type for condition_type, until_ns in self._until_ns.items() if until_ns > now_ns}
 
     def conditions(self) -> list[core.NodeCondition]:
-        """The node's pressure conditions."""
+        """Returns the pressure conditions for the Node's status."""
         self._reported = self.current()
         now = time_from_ns(self._context.clock.wall_ns())
-        found = []
-        for kind, (_, short, enough) in _CONDITIONS.items():
-            reason, message = short if kind in self._reported else enough
-            found.append(
+        conditions = []
+        for condition_type, (_, when_true, when_false) in _CONDITIONS.items():
+            reason, message = when_true if condition_type in self._reported else when_false
+            conditions.append(
                 core.NodeCondition(
-                    type=kind,
-                    status="True" if kind in self._reported else "False",
+                    type=condition_type,
+                    status="True" if condition_type in self._reported else "False",
                     reason=reason,
                     message=message,
                     lastHeartbeatTime=now,
                     lastTransitionTime=now,
                 )
             )
-        return found
+        return conditions
 
     async def run(self) -> None:
-        """Checks the node and its pods periodically, and evicts one pod at a time. Endless."""
+        """Checks the node and its pods periodically, and evicts one pod at a time. It never returns."""
         images = self._context.images
         while True:
             await asyncio.sleep(self._context.settings.pressure_interval_seconds)
-            short = self._shortages()
-            if images is not None and _is_disk_among(short):
-                # Unused images go before any pod does.
-                for image in await images.prune(lambda: not _is_disk_among(self._shortages())):
+            shortages = self._shortages()
+            if images is not None and _has_disk_shortage(shortages):
+                # Unused images are removed before any pod is evicted.
+                for image in await images.prune(lambda: not _has_disk_shortage(self._shortages())):
                     log.warning("removed an unused image, because the disk is nearly full", image=image.id)
-                short = self._shortages()
-            self._update_conditions(short)
-            if short and not self._is_evicting():
-                await self._evict_one(short[0])
+                shortages = self._shortages()
+            self._update_conditions(shortages)
+            if shortages and not self._is_evicting():
+                await self._evict_one(shortages[0])
             await self._check_disk_limits()
 
     def _shortages(self, percent: int = 100) -> Sequence[Shortage]:
+        """Measures the node, and returns the signals that are below `percent` percent of their thresholds."""
         settings = self._context.settings
         return pressure.shortages(pressure.measure(settings.data_dir), settings.eviction, percent)
 
-    def _update_conditions(self, short: Sequence[Shortage]) -> None:
+    def _update_conditions(self, shortages: Sequence[Shortage]) -> None:
         """Keeps a condition for a while after the pressure ends, so that pods do not return too soon.
 
-        DiskPressure ends at once if the space is clearly back, unless a pod took it and would do so again.
+        DiskPressure ends at once if enough space is free again, unless an evicted pod had used that space and
+        would fill it again.
         """
         if "DiskPressure" not in self.current():
-            self._has_culprit = False
-        elif not self._has_culprit and not _is_disk_among(self._shortages(_RELIEF_PERCENT)):
+            self._pod_filled_disk = False
+        elif not self._pod_filled_disk and not _has_disk_shortage(self._shortages(_RECOVERED_PERCENT)):
             self._until_ns["DiskPressure"] = 0
         hold_ns = int(self._context.settings.pressure_transition_seconds * NS_PER_SECOND)
-        signals = {each.signal for each in short}
-        for kind, (about, _, _) in _CONDITIONS.items():
-            if signals & set(about):
-                self._until_ns[kind] = self._context.clock.monotonic_ns() + hold_ns
+        signals = {each.signal for each in shortages}
+        for condition_type, (condition_signals, _, _) in _CONDITIONS.items():
+            if signals & set(condition_signals):
+                self._until_ns[condition_type] = self._context.clock.monotonic_ns() + hold_ns
         current = self.current()
         if current != self._reported:
             log.warning(
                 "the node's pressure conditions have changed", conditions=" ".join(sorted(current)) or "none"
             )
-            self._changed()
+            self._on_change()
 
     def _is_evicting(self) -> bool:
-        """Whether an evicted pod is still stopping. Its resources may be enough."""
+        """Whether an evicted pod is still stopping. Freeing its resources may already end the pressure."""
         return any(
-            worker.state.failed is not None and events.is_eviction(*worker.state.failed)
-            for worker in self._registry.open()
+            worker.state.failure is not None and events.is_eviction(*worker.state.failure)
+            for worker in self._registry.active_workers()
         )
 
     def _evictable(self) -> list[PodWorker]:
         return [
             worker
-            for worker in self._registry.open()
+            for worker in self._registry.active_workers()
             if worker.state.stage in (Stage.OPENING, Stage.RUNNING)
             and not pressure.is_never_evicted(worker.pod)
         ]
 
-    async def _evict_one(self, short: Shortage) -> None:
+    async def _evict_one(self, shortage: Shortage) -> None:
         workers = {worker.uid: worker for worker in self._evictable()}
-        if short.signal in (Signal.DISK, Signal.INODES):
-            candidates = [await self._by_disk(worker, short.signal) for worker in workers.values()]
+        if shortage.signal in (Signal.DISK, Signal.INODES):
+            candidates = [
+                await self._candidate_by_disk(worker, shortage.signal) for worker in workers.values()
+            ]
+            # A pod with PersistentVolumeClaims may be unable to run on another node, and its volumes stay
+            # here. So it is evicted only if its other files make up a real part of the missing space.
             candidates = [
                 each
                 for each in candidates
-                if not claim_names(workers[each.uid].pod) or pressure.is_worth_stopping(each, short)
+                if not claim_names(workers[each.uid].pod) or pressure.is_worth_stopping(each, shortage)
             ]
         else:
             usage = await self._context.runtime.stats()
-            index = 1 if short.signal is Signal.MEMORY else 2
-            used: dict[str, int] = {}
-            for name, found in usage.items():
-                used[name] = (found.cpu_millis_total, found.memory_bytes, found.processes)[index]
-            candidates = [self._by_usage(worker, used, short.signal) for worker in workers.values()]
+            used = {
+                name: each.memory_bytes if shortage.signal is Signal.MEMORY else each.processes
+                for name, each in usage.items()
+            }
+            candidates = [
+                self._candidate_by_usage(worker, used, shortage.signal) for worker in workers.values()
+            ]
         chosen = pressure.victim(candidates)
         if chosen is None:
-            log.debug("the node is low on a resource, and no pod can be evicted", resource=short.resource)
+            log.debug("the node is low on a resource, and no pod can be evicted", resource=shortage.resource)
             return
-        if _is_disk_among([short]):
-            self._has_culprit |= chosen.used >= short.threshold
-        await self._evict(workers[chosen.uid], pressure.message(short, chosen))
+        if _has_disk_shortage([shortage]):
+            self._pod_filled_disk |= chosen.used >= shortage.threshold
+        await self._evict(workers[chosen.uid], pressure.message(shortage, chosen))
 
-    def _by_usage(self, worker: PodWorker, used: dict[str, int], signal: Signal) -> Candidate:
-        # Not the manifest: a resize that the node has refused must not protect a pod.
-        pod = worker.resizing.allocated()
+    def _candidate_by_usage(self, worker: PodWorker, used: dict[str, int], signal: Signal) -> Candidate:
+        """Describes a pod's use of memory or process IDs. The keys of `used` are pod uids and containers."""
+        # This uses the allocated resources, because a resize that the node has refused must not protect a
+        # pod.
+        pod = worker.resizer.allocated()
         resource = _RESOURCE_OF.get(signal, "")
+        # (name, used, requested) of each container.
         parts = []
         for container in pod.spec.containers:
             state = worker.state.container(container.name)
-            name = worker.runs.name(container.name, state.run if state is not None else 0)
+            name = worker.runner.name(container.name, state.run if state is not None else 0)
             requested = amounts_of(container.resources.requests).get(resource, 0)
             parts.append((container.name, used.get(name, 0), requested))
         total = used.get(worker.uid, sum(part[1] for part in parts))
         requested = pressure.request_of(pod, resource)
         return Candidate(worker.uid, pod.spec.priority, total, requested, tuple(parts))
 
-    async def _by_disk(self, worker: PodWorker, signal: Signal) -> Candidate:
-        found = await asyncio.to_thread(worker.directory.disk_use)
+    async def _candidate_by_disk(self, worker: PodWorker, signal: Signal) -> Candidate:
+        usage = await asyncio.to_thread(worker.directory.disk_use)
         requested = pressure.request_of(worker.pod, _RESOURCE_OF.get(signal, ""))
-        used = found.size if signal is Signal.DISK else found.files
+        used = usage.size if signal is Signal.DISK else usage.files
         return Candidate(worker.uid, worker.pod.spec.priority, used, requested)
 
     async def _evict(self, worker: PodWorker, why: str) -> None:
@@ -203,18 +227,21 @@ class Evictions:
         clock = self._context.clock
         workers = [worker for worker in self._evictable() if has_limits(worker.pod)]
         began_ns = clock.monotonic_ns()
-        if not workers or began_ns < self._disk_at_ns:
+        if not workers or began_ns < self._next_disk_check_ns:
             return
         for worker in workers:
             why = await asyncio.to_thread(_exceeded_limit, worker)
             if why is not None:
                 await self._evict(worker, why)
         took_ns = clock.monotonic_ns() - began_ns
-        every_ns = int(min(_DISK_EVERY_S, self._context.settings.pressure_interval_seconds) * NS_PER_SECOND)
-        self._disk_at_ns = began_ns + max(every_ns, took_ns * _DISK_SHARE)
+        every_ns = int(
+            min(_DISK_CHECK_INTERVAL_S, self._context.settings.pressure_interval_seconds) * NS_PER_SECOND
+        )
+        self._next_disk_check_ns = began_ns + max(every_ns, took_ns * _DISK_CHECK_PAUSE_FACTOR)
 
 
 def _exceeded_limit(worker: PodWorker) -> str | None:
+    """Measures a pod's files, which blocks. Returns the eviction message if it exceeds a limit, or None."""
     directory = worker.directory
     pod = worker.pod
     volumes = {
@@ -224,10 +251,11 @@ def _exceeded_limit(worker: PodWorker) -> str | None:
     }
     containers = {}
     for container in pod.spec.containers:
+        # The directory with the logs of all the container's starts.
         logs = directory.log(container.name, 1).parent
         work = directory.work(container.name)
         state = worker.state.container(container.name)
-        # The writable layer over the host's files, where containers have one.
-        layer = directory.scratch / f"{container.name}.{state.run if state is not None else 0}"
+        # The writable layer of the container's current start. It does not exist on every node.
+        layer = directory.layer(container.name, state.run if state is not None else 0)
         containers[container.name] = sum(disk_use(path).size for path in (logs, work, layer))
-    return exceeded(pod, volumes, containers, directory.disk_use().size)
+    return exceeded_limit_message(pod, volumes, containers, directory.disk_use().size)

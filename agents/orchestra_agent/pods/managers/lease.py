@@ -1,8 +1,13 @@
-"""The node's lease, which pods need that must never run twice.
+"""Enforces the node's lease, which fences pods that must never run on two nodes at once.
 
-Each heartbeat that a master acknowledges renews the lease. Shortly before it expires the agent stops these
-pods gracefully. When it expires the spawner kills what is left of them, even if the agent is dead, and the
-master may replace them on other nodes."""
+The lease is the promise of the masters (the control plane) not to start this node's pods elsewhere until a
+certain time. A pod with the at-most-one annotation is "leased": it runs only while the node holds the lease.
+
+Each heartbeat that a master acknowledges renews the lease. Shortly before it expires, the node agent stops
+the leased pods gracefully. When it expires, the spawner kills their remaining processes, and the master may
+replace the pods on other nodes. The spawner is the container runtime's process, so this works even if the
+agent is dead. All times are by CLOCK_BOOTTIME.
+"""
 
 import asyncio
 
@@ -20,54 +25,55 @@ _MESSAGE = "no master could be reached for the time of the node's lease, so the 
 
 
 class NodeLease:
-    """Passes the lease on to the spawner, and stops pods before it expires. Give `run` to a supervisor.
+    """Passes the lease on to the spawner, and stops leased pods before it expires. `run` does the work.
 
-    until_ns: when the previous agent's lease expires.
+    `until_ns` is the expiry of the lease that the spawner has kept from before the agent's restart.
     """
 
     def __init__(
         self, session: MasterSession, runtime: Runtime, registry: PodRegistry, until_ns: int
     ) -> None:
         self._session = session
+        # The state of the agent's session with a master. Its `version` increases at each change.
         self._registration = session.registration
         self._runtime = runtime
         self._registry = registry
-        # The expiry that the spawner knows.
+        # The expiry time that the spawner has been given.
         self._enforced_ns = self._registration.lease_until_ns = until_ns
 
     async def wait_until_held(self) -> None:
-        """Waits until the node holds a lease that the spawner enforces. Leased pods start after it."""
+        """Waits until the node holds a lease that the spawner enforces. Leased pods start only then."""
         if not self._registration.lease_wanted:
             self._session.request_lease()
         while True:
-            seen = self._registration.version
+            seen_version = self._registration.version
             if self._enforced_ns > self._registration.now():
                 return
-            await self._registration.wait_for_change(seen)
+            await self._registration.wait_for_change(seen_version)
 
     async def run(self) -> None:
-        """Gives the spawner each renewed lease, and stops leased pods before it expires. Endless.
+        """Gives the spawner each renewed lease, and stops leased pods before it expires. It never returns.
 
         Raises: RuntimeLost.
         """
         registration = self._registration
         while True:
-            seen = registration.version
+            seen_version = registration.version
             if registration.lease_until_ns > self._enforced_ns:
                 await self._runtime.set_lease(registration.lease_until_ns)
                 self._enforced_ns = registration.lease_until_ns
                 registration.notify()
                 continue
             left_s = (registration.stop_at_ns(self._enforced_ns) - registration.now()) / NS_PER_SECOND
-            pods = [worker for worker in self._registry if worker.leased]
-            if pods and not registration.lease_wanted:
+            leased_workers = [worker for worker in self._registry if worker.leased]
+            if leased_workers and not registration.lease_wanted:
                 self._session.request_lease()
             if left_s <= 0:
-                for worker in pods:
+                for worker in leased_workers:
                     log.warning("the lease expires: stopping a pod that must not run twice", pod=worker.title)
                     await self._registry.tell(worker, events.PodFailed(_REASON, _MESSAGE))
             try:
-                async with asyncio.timeout(left_s if pods and left_s > 0 else None):
-                    await registration.wait_for_change(seen)
+                async with asyncio.timeout(left_s if leased_workers and left_s > 0 else None):
+                    await registration.wait_for_change(seen_version)
             except TimeoutError:
                 continue

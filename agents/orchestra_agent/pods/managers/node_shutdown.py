@@ -1,7 +1,10 @@
 """Graceful node shutdown: detects it, moves pods to other nodes, and stops the rest, critical pods last.
 
-An agent receives the same signal when it is restarted and when its machine shuts down. Only the init system
-knows which it is.
+`daemon/shutdown.py` calls these functions when the node agent is told to stop. The agent receives the same
+signal when it is restarted and when its machine shuts down, so it asks the init system which case it is.
+
+The masters are the control plane; the leading master holds the agent's session. A worker is the task that
+runs one pod.
 """
 
 from __future__ import annotations
@@ -29,10 +32,11 @@ _SYSTEMD: Final = Path("/run/systemd/system")
 _OPENRC: Final = (Path("/run/openrc/softlevel"), Path("/lib/rc/init.d/softlevel"))
 _COMMAND_TIMEOUT_S: Final = 3.0
 _COPY_POLL_S: Final = 0.1
-# A master that moves pods has begun by then. Masters of version 0.3 do not, nor those with only one node.
-_MOVE_STARTS_S: Final = 2.0
-# The leading master may shut down with this machine. Another one leads and has begun by then.
-_NEW_LEADER_MOVE_STARTS_S: Final = 6.0
+# How long to wait for the master to begin moving pods. It never does if it is of release 0.3, or if the
+# cluster has only one node.
+_MOVE_START_TIMEOUT_S: Final = 2.0
+# The leading master may be shutting down with this machine. This is the extra wait for a new leader to begin.
+_NEW_LEADER_TIMEOUT_S: Final = 6.0
 
 
 async def is_shutting_down(systemd: Path = _SYSTEMD, openrc: tuple[Path, ...] = _OPENRC) -> bool:
@@ -40,15 +44,16 @@ async def is_shutting_down(systemd: Path = _SYSTEMD, openrc: tuple[Path, ...] = 
     if systemd.exists():
         # Source: systemctl(1), is-system-running: "stopping: the manager is shutting down".
         return await _output("systemctl", "is-system-running") == ["stopping"]
+    # OpenRC's file is in one of two places, and the first that can be read decides.
     for level in openrc:
         with contextlib.suppress(OSError):
             return level.read_text().strip() == "shutdown"
-    # Prints the previous and the current runlevel. Source: runlevel(8); 0 halts and 6 reboots.
+    # `runlevel` prints the previous and the current runlevel; 0 halts and 6 reboots. Source: runlevel(8).
     return (await _output("runlevel"))[1:] in (["0"], ["6"])
 
 
 async def _output(*command: str) -> list[str]:
-    """The words that a command prints; none if it does not exist or takes too long."""
+    """Runs a command and returns the words that it prints, or none if it does not exist or times out."""
     try:
         process = await asyncio.create_subprocess_exec(
             *command,
@@ -73,53 +78,59 @@ def _is_movable(worker: PodWorker) -> bool:
     return not is_static(worker.pod)
 
 
-def _has_begun(registry: PodRegistry) -> bool:
-    """Whether the master has deleted a pod here, to replace it elsewhere."""
+def _has_move_begun(registry: PodRegistry) -> bool:
+    """Whether the master has deleted a pod of this node, in order to replace it elsewhere."""
     return any(worker.state.deleted for worker in registry)
 
 
 async def move_pods(
     session: MasterSession, registry: PodRegistry, seconds: float, critical_seconds: float
 ) -> bool:
-    """Has the master move the pods to other nodes. Returns whether it does. Bound: `seconds`.
+    """Asks the master to move the pods to other nodes, and waits up to `seconds` until they are gone.
 
-    critical_seconds: the part of `seconds` that is kept for critical pods, which stop last.
+    Returns whether the master has begun to move them. `critical_seconds` is the part of `seconds` that is
+    reserved for critical pods, which stop last.
     """
     if not session.connected or not any(map(_is_movable, registry)):
         return False
     loop = asyncio.get_running_loop()
-    ends = loop.time() + seconds
-    sessions = session.registration.sessions
+    deadline = loop.time() + seconds
+    # The number of sessions so far. If it changes, the agent has reconnected, possibly to a new leader.
+    session_count = session.registration.sessions
     session.outbox.announce_shutdown(seconds, critical_seconds)
     log.info("the machine shuts down: moving its pods", pods=len(registry), seconds=seconds)
-    if await registry.wait_until_gone(_is_movable, min(_MOVE_STARTS_S, seconds)):
+    if await registry.wait_until_gone(_is_movable, min(_MOVE_START_TIMEOUT_S, seconds)):
         return True
     if (
-        not _has_begun(registry)
+        not _has_move_begun(registry)
         and session.has_other_masters
-        and (not session.connected or session.registration.sessions != sessions)
-        and await registry.wait_until_gone(_is_movable, min(_NEW_LEADER_MOVE_STARTS_S, ends - loop.time()))
+        and (not session.connected or session.registration.sessions != session_count)
+        and await registry.wait_until_gone(_is_movable, min(_NEW_LEADER_TIMEOUT_S, deadline - loop.time()))
     ):
         return True
-    if not _has_begun(registry):
+    if not _has_move_begun(registry):
         return False
-    await registry.wait_until_gone(_is_movable, ends - loop.time())
+    await registry.wait_until_gone(_is_movable, deadline - loop.time())
     return True
 
 
 async def wait_for_last_copies(
     session: MasterSession, registry: PodRegistry, catalog: VolumeCatalog, node: str, seconds: float
 ) -> None:
-    """Stays connected until the volumes that pods have left are copied, so that they can fail over."""
+    """Waits up to `seconds` until the replicated volumes of stopped pods have been copied to another node.
+
+    With that last copy, the pods can fail over without losing data.
+    """
     from orchestra.objects.volumes.failover_readiness import awaited_copies
 
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(seconds):
-            while session.connected and awaited_copies(catalog.volumes.values(), node, registry.pods()):  # noqa: ASYNC110 - no one event covers all three
+            # It polls, because no single event signals changes of the session, the volumes and the pods.
+            while session.connected and awaited_copies(catalog.volumes.values(), node, registry.pods()):  # noqa: ASYNC110
                 await asyncio.sleep(_COPY_POLL_S)
 
 
 async def stop_pods(registry: PodRegistry, seconds: float, critical_seconds: float) -> None:
-    """Stops the pods that are left, critical ones last."""
+    """Stops the remaining pods within `seconds`. The last `critical_seconds` are for critical pods."""
     await registry.stop_all(seconds - critical_seconds, lambda worker: not is_critical(worker.pod))
     await registry.stop_all(critical_seconds)

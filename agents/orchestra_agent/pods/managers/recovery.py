@@ -1,7 +1,13 @@
-"""Takes over the pods of the previous agent when an agent starts.
+"""Takes over the running pods when the node agent has restarted. `agent.py` calls this at start-up.
 
-A worker saves its pod's checkpoint in the runtime before it acts, so running containers are never newer than
-the checkpoint. Starts and stops that were decided but not done are done now, and missed exits are delivered.
+The container runtime outlives the agent, and keeps each pod's checkpoint: the serialized state of the pod's
+state machine. A pod's worker (the task that runs the pod) saves the checkpoint before it acts, so the
+checkpoint has every container that may be running. Starts and stops that were decided but not carried out are
+carried out now, and exits that the agent has missed are delivered.
+
+The runtime names a container `<pod uid>/<container>/<run>`, where the run counts the container's starts. A
+pod's stage is OPENING while its sandbox is being created, and CLOSING or CLOSED after its containers have
+ended.
 """
 
 from collections.abc import Iterator
@@ -22,7 +28,7 @@ log = get_logger("agent")
 
 async def recover_pods(recovered: RecoveredState, context: WorkerContext, registry: PodRegistry) -> None:
     """Starts a worker for each recovered pod, and sends it the events that it has missed."""
-    known: set[str] = set()
+    restored_uids: set[str] = set()
     for uid, text in recovered.checkpoints.items():
         try:
             machine, pod, ports = checkpoint.load(text, context.backoff)
@@ -30,24 +36,21 @@ async def recover_pods(recovered: RecoveredState, context: WorkerContext, regist
             log.error("a pod's checkpoint cannot be read, stopping the pod", uid=uid, why=error)
             await context.runtime.delete_checkpoint(uid)
             continue
-        known.add(uid)
-        if uid not in recovered.sandboxes and machine.state.stage not in (
-            Stage.OPENING,
-            Stage.CLOSING,
-            Stage.CLOSED,
-        ):
-            machine.lose_all(context.clock.wall_ns())
+        restored_uids.add(uid)
+        needs_sandbox = machine.state.stage not in (Stage.OPENING, Stage.CLOSING, Stage.CLOSED)
+        if needs_sandbox and uid not in recovered.sandboxes:
+            machine.mark_containers_lost(context.clock.wall_ns())
         missed = list(_missed_events(uid, machine, recovered, context.clock.wall_ns()))
         worker = registry.add(new_worker(pod, context, machine, ports))
         for event in missed:
             await worker.tell(event)
         await _repeat_stop_signals(uid, machine, recovered, context)
-        current = {f"{uid}/{c.plan.name}/{c.run}" for c in machine.state.containers}
+        current = {f"{uid}/{container.plan.name}/{container.run}" for container in machine.state.containers}
         for name in recovered.running:
             if name.startswith(f"{uid}/") and name not in current:
                 log.error("killing a container that its pod's checkpoint does not have", container=name)
                 await context.runtime.kill(name)
-    for uid in recovered.sandboxes - known:
+    for uid in recovered.sandboxes - restored_uids:
         await context.runtime.close_sandbox(uid)
     if len(registry):
         log.info(
@@ -58,37 +61,50 @@ async def recover_pods(recovered: RecoveredState, context: WorkerContext, regist
 async def _repeat_stop_signals(
     uid: str, machine: PodMachine, recovered: RecoveredState, context: WorkerContext
 ) -> None:
-    """Sends stop signals that were decided but not sent. Never twice: some programs exit at once then."""
-    for c in machine.state.containers:
-        found = recovered.running.get(name := f"{uid}/{c.plan.name}/{c.run}")
-        if c.phase is Phase.STOPPING and found is not None and not found.signalled:
-            await context.runtime.signal(name, c.stop_signal)
+    """Sends the stop signals that were decided but not sent.
+
+    No signal is sent twice, because some programs abort their graceful shutdown at a second signal.
+    """
+    for container in machine.state.containers:
+        name = f"{uid}/{container.plan.name}/{container.run}"
+        running = recovered.running.get(name)
+        if container.phase is Phase.STOPPING and running is not None and not running.signalled:
+            await context.runtime.signal(name, container.stop_signal)
 
 
 def _missed_events(
     uid: str, machine: PodMachine, recovered: RecoveredState, now_ns: int
 ) -> Iterator[events.Event]:
-    """Events since the checkpoint. Containers whose start was never requested go back to waiting."""
-    ended = {found.container: found for found in recovered.exits}
-    for c in machine.state.containers:
-        name = f"{uid}/{c.plan.name}/{c.run}"
-        if not c.live:
+    """Yields the events that have happened since the checkpoint.
+
+    It also changes the machine's state: starts and removals that may not have reached the runtime are reset,
+    so that they are repeated.
+    """
+    exits = {each.container: each for each in recovered.exits}
+    for container in machine.state.containers:
+        name = f"{uid}/{container.plan.name}/{container.run}"
+        if not container.is_active:
             continue
-        if name in ended:
-            yield exit_event(ended[name])
+        if name in exits:
+            yield exit_event(exits[name])
         elif name in recovered.running:
-            if c.phase is Phase.STARTING:
+            if container.phase is Phase.STARTING:
                 running = recovered.running[name]
-                yield events.Started(c.plan.name, c.run, running.started_ns, running.user)
-        elif c.phase is Phase.STARTING:
-            # The agent died before it asked the runtime, or before it heard of a failure.
-            c.run -= 1
-            c.phase = Phase.WAITING if machine.state.stage in (Stage.OPENING, Stage.RUNNING) else Phase.DONE
+                yield events.Started(container.plan.name, container.run, running.started_ns, running.user)
+        elif container.phase is Phase.STARTING:
+            # The agent died before it requested the start, or before it learned that the start had failed.
+            container.run -= 1
+            container.phase = (
+                Phase.WAITING if machine.state.stage in (Stage.OPENING, Stage.RUNNING) else Phase.DONE
+            )
         else:
+            # The runtime has no record of the container, so its real exit status is unknown.
             code, signal, reason, message = SPAWNER_LOST
-            yield events.Exited(c.plan.name, c.run, code, signal, now_ns, message, reason=reason)
+            yield events.Exited(
+                container.plan.name, container.run, code, signal, now_ns, message, reason=reason
+            )
     if machine.state.stage is Stage.CLOSING:
-        # The sandbox may be closed already. Closing it again does no harm.
+        # Going back one stage makes the machine close the sandbox again, which is harmless if it is closed.
         machine.state.stage = Stage.STOPPING
     elif machine.state.stage is Stage.CLOSED and machine.state.deleted:
-        yield events.Delete(0, undrained=True)
+        yield events.PodDeleted(0, skip_drain=True)

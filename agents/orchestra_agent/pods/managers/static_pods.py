@@ -1,4 +1,9 @@
-"""Static pods: runs the pods of the manifest files in a folder, with and without a master."""
+"""Runs static pods: the pods whose manifest files are in a folder on the node.
+
+They run with or without a connection to the control plane. The node agent has one `StaticPodManager`, which
+watches the folder. A changed file gives a new pod with a new uid, which starts after the old pod has ended. A
+worker is the task that runs one pod.
+"""
 
 import asyncio
 import base64
@@ -20,60 +25,70 @@ from orchestra_agent.pods.registry import PodRegistry
 
 log = get_logger("agent.static")
 
-# Editors write a file in several steps.
+# The delay between a change and reading the folder, because editors write a file in several steps.
 _BATCH_WAIT_S: Final = 0.05
-# Where inotify does not work.
+# The polling interval if inotify is unavailable.
 _POLL_S: Final = 20.0
+# A pod's uid is computed from at most this much of its file.
 _BYTES_MAX: Final = 1 << 20
 _MANIFEST_SUFFIXES: Final = (".yaml", ".yml", ".json")
 
 
 def _uid(node: str, path: Path, data: bytes) -> str:
-    """The pod's uid, which follows from node, path and content, so that it survives restarts."""
+    """Returns a static pod's uid, a hash of the node, the path and the content, which survives restarts."""
     digest = hashlib.md5(b"\0".join((node.encode(), str(path).encode(), data)), usedforsecurity=False)
     return digest.hexdigest()
 
 
 def read_pods(paths: Mapping[Path, str], node: str) -> dict[Path, core.Pod | str]:
-    """Reads manifests. Returns the pod or an error message by path. paths: with the pods' uids. Blocks.
+    """Parses manifests, and returns the pod or an error message for each path. It blocks for up to 60 s.
 
-    A separate process parses them, to spare the agent the memory of the YAML parser. Bound: 60 s.
+    `paths` maps each file to the uid that its pod gets. A separate process does the parsing, so that the
+    agent does not need the memory for a YAML parser.
     """
     request = json.dumps({"node": node, "uids": {str(path): uid for path, uid in paths.items()}})
     command = [sys.executable, "-P", "-X", "utf8", "-m", "orchestra.hosts.static_pods"]
     try:
-        done = subprocess.run(command, input=request.encode(), capture_output=True, timeout=60, check=True)
-        results = json.loads(done.stdout)
+        process = subprocess.run(command, input=request.encode(), capture_output=True, timeout=60, check=True)
+        results = json.loads(process.stdout)
     except (OSError, subprocess.SubprocessError, ValueError) as error:
         return dict.fromkeys(paths, f"cannot read the manifests of static pods: {error}")
-    found: dict[Path, core.Pod | str] = {}
+    pods: dict[Path, core.Pod | str] = {}
     for path in paths:
-        pod, why = results[str(path)]
-        found[path] = why or core.Pod.FromString(base64.b64decode(pod))
-    return found
+        pod, error_message = results[str(path)]
+        pods[path] = error_message or core.Pod.FromString(base64.b64decode(pod))
+    return pods
 
 
 def _title(pod: core.Pod) -> str:
     return f"{pod.metadata.namespace}/{pod.metadata.name}"
 
 
-def passed_over(pods: Mapping[Path, core.Pod]) -> dict[Path, Path]:
-    """Maps each file whose pod another file has too to the one that counts.
+def duplicate_manifests(pods: Mapping[Path, core.Pod]) -> dict[Path, Path]:
+    """Finds files that define the same pod. Maps each ignored file to the file that is used instead.
 
-    A file that is named as a manifest wins over a copy such as `web.yaml.bak`, and then the shorter name.
+    A file with a manifest's suffix wins over a copy such as `web.yaml.bak`, and then the shorter name wins.
     """
-    first: dict[str, Path] = {}
-    order = sorted(
+    winners: dict[str, Path] = {}
+    duplicates: dict[Path, Path] = {}
+    by_precedence = sorted(
         pods, key=lambda path: (path.suffix.lower() not in _MANIFEST_SUFFIXES, len(path.name), path)
     )
-    return {path: other for path in order if (other := first.setdefault(_title(pods[path]), path)) != path}
+    for path in by_precedence:
+        winner = winners.setdefault(_title(pods[path]), path)
+        if winner != path:
+            duplicates[path] = winner
+    return duplicates
 
 
-class StaticPods:
-    """Keeps the running static pods in line with the folder. Give `run` to a supervisor.
+class StaticPodManager:
+    """Starts and stops static pods so that they match the folder. `run` does the work.
 
-    While a file is invalid, the pod of its last valid content keeps running.
-    stored: returns a pod that ran before a reboot, by uid. start: starts a pod. record: records an Event.
+    While a file is invalid, the pod from its last valid content keeps running.
+
+    stored: takes a uid, and returns that pod as the agent has stored it before a reboot, or None.
+    start: starts a pod.
+    record: records a Kubernetes Event about the node.
     """
 
     def __init__(
@@ -92,15 +107,20 @@ class StaticPods:
         self._start = start
         self._record = record
         self._changed = asyncio.Event()
+        # The pod from the last valid content of each file.
         self._wanted: dict[Path, core.Pod] = {}
-        self._bad: dict[Path, str] = {}
-        self._passed_over: dict[Path, Path] = {}
-        # Files that were invalid when the agent started, and the uids of running pods that may be theirs.
-        self._bad_at_start: set[Path] = set()
-        self._maybe_bad: set[str] | None = None
+        # The error that was last reported for each invalid file, or for the folder itself.
+        self._errors: dict[Path, str] = {}
+        # The last result of `duplicate_manifests`, so that each duplicate is reported once.
+        self._duplicates: dict[Path, Path] = {}
+        # The files that were invalid when the agent started.
+        self._invalid_at_start: set[Path] = set()
+        # The uids of the pods that were running then. Any of them may belong to such a file, so they are not
+        # stopped until those files are fixed or removed. It is None before the first sync.
+        self._protected_uids: set[str] | None = None
 
     def schedule_sync(self) -> None:
-        """Checks the folder again soon, because a file has changed or a pod is gone."""
+        """Makes `run` read the folder again soon, because a file has changed or a pod is gone."""
         self._changed.set()
 
     async def sync(self) -> None:
@@ -109,7 +129,7 @@ class StaticPods:
         await self._apply()
 
     async def run(self) -> None:
-        """Syncs at start and whenever the folder changes. Endless."""
+        """Syncs at once, and again whenever the folder changes. It never returns."""
         watch = None
         wait_s = None
         try:
@@ -134,74 +154,81 @@ class StaticPods:
             self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
             paths = sorted(p for p in self._folder.iterdir() if p.is_file() and not p.name.startswith("."))
         except OSError as error:
-            self._report_bad(self._folder, f"{self._folder}: {error.strerror}")
+            self._report_error(self._folder, f"{self._folder}: {error.strerror}")
             return
-        self._bad.pop(self._folder, None)
-        for gone in [path for path in (*self._wanted, *self._bad) if path not in paths]:
+        self._errors.pop(self._folder, None)
+        for gone in [path for path in (*self._wanted, *self._errors) if path not in paths]:
             self._wanted.pop(gone, None)
-            self._bad.pop(gone, None)
-        unread: dict[Path, str] = {}
+            self._errors.pop(gone, None)
+        to_parse: dict[Path, str] = {}
         for path in paths:
             try:
                 uid = self._uid(path)
             except OSError as error:
-                self._report_bad(path, f"{path}: {error.strerror}")
+                self._report_error(path, f"{path}: {error.strerror}")
                 continue
             worker = self._registry.get(uid)
-            known = self._wanted.get(path)
-            if known is None or known.metadata.uid != uid:
-                known = worker.pod if worker is not None else self._stored(uid)
-            if known is not None:
-                self._wanted[path] = known
-                self._bad.pop(path, None)
+            pod = self._wanted.get(path)
+            if pod is None or pod.metadata.uid != uid:
+                pod = worker.pod if worker is not None else self._stored(uid)
+            if pod is not None:
+                self._wanted[path] = pod
+                self._errors.pop(path, None)
             else:
-                unread[path] = uid
-        for path, found in read_pods(unread, self._node).items() if unread else ():
+                to_parse[path] = uid
+        if not to_parse:
+            return
+        for path, pod_or_error in read_pods(to_parse, self._node).items():
             with contextlib.suppress(OSError):
-                if self._uid(path) != unread[path]:
+                if self._uid(path) != to_parse[path]:
                     # The file has changed meanwhile. The watch triggers another sync.
                     continue
-            if isinstance(found, str):
-                self._report_bad(path, found)
+            if isinstance(pod_or_error, str):
+                self._report_error(path, pod_or_error)
             else:
-                self._wanted[path] = found
-                self._bad.pop(path, None)
+                self._wanted[path] = pod_or_error
+                self._errors.pop(path, None)
 
     def _uid(self, path: Path) -> str:
-        """The uid for a file's current content. Raises: OSError."""
+        """Returns the uid for a file's current content. Raises: OSError."""
         with path.open("rb") as file:
             return _uid(self._node, path, file.read(_BYTES_MAX))
 
-    def _report_bad(self, path: Path, why: str) -> None:
+    def _report_error(self, path: Path, why: str) -> None:
         """Logs and records each error once."""
-        if self._bad.get(path) != why:
-            self._bad[path] = why
+        if self._errors.get(path) != why:
+            self._errors[path] = why
             log.error("ignoring the manifest of a static pod", why=why)
             self._record(instructions.RecordEvent("Warning", "FailedStaticPod", why, ""))
 
     async def _apply(self) -> None:
-        before, self._passed_over = self._passed_over, passed_over(self._wanted)
-        for path, other in sorted(self._passed_over.items() - before.items()):
-            why = f"{path}: is passed over, because {other.name} has the pod {_title(self._wanted[path])} too"
+        """Stops the static pods that no file defines any more, and starts the missing pods."""
+        known_duplicates = self._duplicates
+        self._duplicates = duplicate_manifests(self._wanted)
+        for path, winner in sorted(self._duplicates.items() - known_duplicates.items()):
+            why = (
+                f"{path}: is passed over, because {winner.name} has the pod {_title(self._wanted[path])} too"
+            )
             log.warning("ignoring the manifest of a static pod", why=why)
             self._record(instructions.RecordEvent("Warning", "FailedStaticPod", why, ""))
-        wanted = {
-            pod.metadata.uid: pod for path, pod in self._wanted.items() if path not in self._passed_over
-        }
-        here = [worker for worker in self._registry if is_static(worker.pod) and not is_proxy(worker.pod)]
-        if self._maybe_bad is None:
+        wanted = {pod.metadata.uid: pod for path, pod in self._wanted.items() if path not in self._duplicates}
+        # The node's ingress proxy is a static pod too, but has no file in this folder.
+        workers = [worker for worker in self._registry if is_static(worker.pod) and not is_proxy(worker.pod)]
+        if self._protected_uids is None:
             # At start: a running pod may belong to a file that is invalid by now.
-            self._bad_at_start = set(self._bad)
-            self._maybe_bad = {worker.uid for worker in here} if self._bad_at_start else set()
-        if not self._bad_at_start & set(self._bad):
-            self._maybe_bad = set()
-        for worker in here:
-            unwanted = worker.uid not in wanted and worker.uid not in self._maybe_bad
+            self._invalid_at_start = set(self._errors)
+            self._protected_uids = {worker.uid for worker in workers} if self._invalid_at_start else set()
+        if not self._invalid_at_start & set(self._errors):
+            self._protected_uids = set()
+        for worker in workers:
+            unwanted = worker.uid not in wanted and worker.uid not in self._protected_uids
             if unwanted and not worker.state.deleted:
                 log.info("stopping a static pod: its file was removed or changed", pod=worker.title)
-                await self._registry.tell(worker, events.Delete(worker.state.plan.grace_ns, undrained=True))
-        titles = {worker.title for worker in here}
+                await self._registry.tell(
+                    worker, events.PodDeleted(worker.state.plan.grace_ns, skip_drain=True)
+                )
+        titles = {worker.title for worker in workers}
         for uid, pod in wanted.items():
-            # An old pod of the same name has to end first, which triggers another sync.
+            # An old pod of the same name has to end first. Its removal triggers another sync.
             if _title(pod) not in titles and self._registry.get(uid) is None:
                 self._start(pod)

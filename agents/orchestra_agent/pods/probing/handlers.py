@@ -1,4 +1,10 @@
-"""Runs the handlers of probes and lifecycle hooks against a container: exec, HTTP, TCP, gRPC, sleep."""
+"""Runs one probe or lifecycle hook against a container, by its handler: exec, HTTP, TCP, gRPC or sleep.
+
+`probes.py` calls it for probes, and `pods/containers/runner.py` for hooks. Most messages copy the kubelet's.
+
+If a pod shares the node's network, its container may listen on another port than the declared containerPort.
+A `HostPort` pairs the two, and handlers connect to the port on which the container really listens.
+"""
 
 import asyncio
 from collections.abc import Sequence
@@ -12,28 +18,32 @@ from orchestra.objects import intstr
 from orchestra.pb import core, meta
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.pod_model.spec.environment import HostPort
-from orchestra_agent.pods.probing.http_get import HttpFailure, Url, connect, get
+from orchestra_agent.pods.probing.http_get import HttpFailure, ProbeUrl, connect, get
 from orchestra_agent.pods.start_errors import explain_start_error
 from orchestra_agent.runtime.contract import ExecResult, Runtime, RuntimeFailure
 
 # The names of HealthCheckResponse.status by number.
-_HEALTH = ("UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN")
+_GRPC_HEALTH_STATUSES = ("UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN")
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
-    """The outcome of a probe. message: the failure, or a warning if it passed.
-
-    errored: the probe could not run, which says nothing about the container.
-    """
+class ProbeOutcome:
+    """The outcome of one execution of a probe."""
 
     passed: bool
+    # Why the probe has failed, or a warning if it has passed.
     message: str = ""
+    # Whether the probe could not be executed. Such an outcome counts neither as a success nor as a failure.
     errored: bool = False
 
 
 class HandlerRunner:
-    """The handlers of one container. address: the node's. ports: the host ports of its declared ports."""
+    """Runs the probes and hooks of one container.
+
+    container: the container runtime's name for it.
+    address: the pod's IP address, which is the node's if the pod shares the node's network.
+    ports: the container's declared ports.
+    """
 
     def __init__(self, runtime: Runtime, container: str, address: str, ports: Sequence[HostPort]) -> None:
         self._runtime = runtime
@@ -41,50 +51,54 @@ class HandlerRunner:
         self.address = address
         self._ports = ports
 
-    def address_of(self, host: str, wanted: meta.IntOrString) -> tuple[str, int]:
-        """The address and host port for a port's name or number. An undeclared number is used as it is.
+    def address_of(self, host: str, handler_port: meta.IntOrString) -> tuple[str, int]:
+        """Returns the address and port to connect to, given a handler's `host` and `port` fields.
 
-        host: the handler's host field. Raises: ValueError for an undeclared name.
+        A port number that the container does not declare is used as it is.
+        Raises: ValueError for a port name that it does not declare.
         """
-        number = wanted.intVal
+        number = handler_port.intVal
         for port in self._ports:
-            named = wanted.strVal == port.name and port.name
-            if named if intstr.is_string(wanted) else number == port.container_port:
+            if intstr.is_string(handler_port):
+                matches = bool(port.name) and handler_port.strVal == port.name
+            else:
+                matches = number == port.container_port
+            if matches:
                 listening = port.host if port.host not in ("", "0.0.0.0", "::") else self.address
                 return host or listening, port.host_port
-        if intstr.is_string(wanted):
-            if not wanted.strVal.isdigit():
-                raise ValueError(f'the container declares no port named "{wanted.strVal}"')
-            number = int(wanted.strVal)
+        if intstr.is_string(handler_port):
+            if not handler_port.strVal.isdigit():
+                raise ValueError(f'the container declares no port named "{handler_port.strVal}"')
+            number = int(handler_port.strVal)
         return host or self.address, number
 
-    async def probe(self, handler: core.ProbeHandler, timeout_s: float) -> Outcome:
-        """Runs a probe. Bound: `timeout_s`."""
+    async def probe(self, handler: core.ProbeHandler, timeout_s: float) -> ProbeOutcome:
+        """Runs a probe, for at most `timeout_s` seconds."""
         try:
             async with asyncio.timeout(timeout_s):
                 if handler.HasField("exec"):
-                    return await self._exec(handler.exec.command, timeout_s)
+                    return await self._probe_exec(handler.exec.command, timeout_s)
                 if handler.HasField("httpGet"):
-                    return await self._http(handler.httpGet)
+                    return await self._probe_http(handler.httpGet)
                 if handler.HasField("tcpSocket"):
-                    await self._tcp(handler.tcpSocket)
-                    return Outcome(passed=True)
-                check = self._grpc(handler.grpc, timeout_s)
-                if netns.pod_network.is_internal_address(
-                    self.address_of("", intstr.of(handler.grpc.port))[0]
-                ):
-                    # A channel makes its own sockets, so it needs a loop in the pod network's namespace.
+                    await self._connect_tcp(handler.tcpSocket)
+                    return ProbeOutcome(passed=True)
+                check = self._probe_grpc(handler.grpc, timeout_s)
+                address, _ = self.address_of("", intstr.of(handler.grpc.port))
+                if netns.pod_network.is_internal_address(address):
+                    # A rootless agent reaches pods only from a separate network namespace. A gRPC channel
+                    # creates its own sockets, so it needs an event loop in a thread inside that namespace.
                     return await asyncio.to_thread(netns.in_pod_network(asyncio.run), check)
                 return await check
         except TimeoutError:
             return _timed_out(handler.exec.command, timeout_s)
         except HttpFailure as failure:
-            return Outcome(False, str(failure))
+            return ProbeOutcome(False, str(failure))
         except (OSError, ValueError, OrchestraError) as error:
-            return Outcome(False, str(error) or type(error).__name__, errored=True)
+            return ProbeOutcome(False, str(error) or type(error).__name__, errored=True)
 
     async def run_hook(self, handler: core.LifecycleHandler, timeout_s: float) -> str:
-        """Runs a hook. Returns "" or why it failed, without its output, which may be secret."""
+        """Runs a hook. Returns why it has failed, or "". Its output is omitted, because it may be secret."""
         try:
             async with asyncio.timeout(timeout_s):
                 if handler.HasField("exec"):
@@ -96,7 +110,7 @@ class HandlerRunner:
                     # Any status code will do, as in Kubernetes.
                     await get(self._url(handler.httpGet), _headers(handler.httpGet))
                 elif handler.HasField("tcpSocket"):
-                    await self._tcp(handler.tcpSocket)
+                    await self._connect_tcp(handler.tcpSocket)
                 elif handler.HasField("sleep"):
                     await asyncio.sleep(handler.sleep.seconds)
                 return ""
@@ -107,62 +121,66 @@ class HandlerRunner:
 
     async def _execute(self, command: Sequence[str], timeout_s: float) -> ExecResult:
         try:
-            # The spawner enforces the timeout, because it has to kill the command.
+            # The runtime has to kill the command at the timeout, so its timeout is slightly shorter than
+            # ours.
             return await self._runtime.exec_sync(self._container, command, timeout_s * 0.98)
         except RuntimeFailure as error:
             raise OrchestraError(explain_start_error(error, command)) from None
 
-    async def _exec(self, command: Sequence[str], timeout_s: float) -> Outcome:
+    async def _probe_exec(self, command: Sequence[str], timeout_s: float) -> ProbeOutcome:
         result = await self._execute(command, timeout_s)
         if result.timed_out:
             return _timed_out(command, timeout_s)
         if result.code:
-            return Outcome(False, result.output.strip() or f"exit code {result.code}")
-        return Outcome(passed=True)
+            return ProbeOutcome(False, result.output.strip() or f"exit code {result.code}")
+        return ProbeOutcome(passed=True)
 
-    async def _tcp(self, action: core.TCPSocketAction) -> None:
-        (await connect(*self.address_of(action.host, action.port))).close()
+    async def _connect_tcp(self, action: core.TCPSocketAction) -> None:
+        connection = await connect(*self.address_of(action.host, action.port))
+        connection.close()
 
-    def _url(self, action: core.HTTPGetAction) -> Url:
+    def _url(self, action: core.HTTPGetAction) -> ProbeUrl:
         path = action.path if action.path.startswith("/") else f"/{action.path}"
         scheme = action.scheme.lower() or "http"
-        return Url(scheme, *self.address_of(action.host, action.port), path)
+        return ProbeUrl(scheme, *self.address_of(action.host, action.port), path)
 
-    async def _http(self, action: core.HTTPGetAction) -> Outcome:
+    async def _probe_http(self, action: core.HTTPGetAction) -> ProbeOutcome:
         code, body = await get(self._url(action), _headers(action))
         if 300 <= code < 400:
-            return Outcome(
+            return ProbeOutcome(
                 True, f"Probe terminated redirects, Response body: {body.decode(errors='replace')}"
             )
         if 200 <= code < 300:
-            return Outcome(passed=True)
-        return Outcome(False, f"HTTP probe failed with statuscode: {code}")
+            return ProbeOutcome(passed=True)
+        return ProbeOutcome(False, f"HTTP probe failed with statuscode: {code}")
 
-    async def _grpc(self, action: core.GRPCAction, timeout_s: float) -> Outcome:
+    async def _probe_grpc(self, action: core.GRPCAction, timeout_s: float) -> ProbeOutcome:
         address = host_port(*self.address_of("", intstr.of(action.port)))
-        # HealthCheckRequest{service=1} and HealthCheckResponse{status=1}.
+        # The messages are encoded by hand. 0x0a is the protobuf tag of HealthCheckRequest.service, and 0x08
+        # is that of HealthCheckResponse.status, where 1 means SERVING.
         name = action.service.encode()
         request = b"\x0a" + _varint(len(name)) + name if name else b""
         async with open_channel(address) as channel:
             check = channel.unary_unary("/grpc.health.v1.Health/Check")
             try:
-                answer = await check(request, timeout=timeout_s)
+                response = await check(request, timeout=timeout_s)
             except CallError as error:
-                return Outcome(False, _grpc_failure(error, address, timeout_s))
-        status = answer[1] if len(answer) > 1 and answer[0] == 0x08 else 0
+                return ProbeOutcome(False, _grpc_failure(error, address, timeout_s))
+        status = response[1] if len(response) > 1 and response[0] == 0x08 else 0
         if status == 1:
-            return Outcome(passed=True)
-        shown = _HEALTH[status] if status < len(_HEALTH) else str(status)
-        return Outcome(False, f'service unhealthy (responded with "{shown}")')
+            return ProbeOutcome(passed=True)
+        status_name = _GRPC_HEALTH_STATUSES[status] if status < len(_GRPC_HEALTH_STATUSES) else str(status)
+        return ProbeOutcome(False, f'service unhealthy (responded with "{status_name}")')
 
 
-def _timed_out(command: Sequence[str], timeout_s: float) -> Outcome:
+def _timed_out(command: Sequence[str], timeout_s: float) -> ProbeOutcome:
     """Returns the outcome of a handler that has timed out.
 
-    Its message is the same whether this process or the spawner notices it, so that events count as one.
+    The message is the same whether the agent or the runtime notices the timeout, so that Events are
+    aggregated.
     """
     message = f"timed out after {timeout_s:g}s"
-    return Outcome(False, f'command timed out: "{" ".join(command)}" {message}' if command else message)
+    return ProbeOutcome(False, f'command timed out: "{" ".join(command)}" {message}' if command else message)
 
 
 def _headers(action: core.HTTPGetAction) -> list[tuple[str, str]]:
@@ -170,13 +188,14 @@ def _headers(action: core.HTTPGetAction) -> list[tuple[str, str]]:
 
 
 def _varint(number: int) -> bytes:
+    """Encodes a number as a protobuf varint."""
     low = number & 0x7F
     high = number >> 7
     return bytes((low | 0x80,)) + _varint(high) if high else bytes((low,))
 
 
 def _grpc_failure(error: CallError, address: str, timeout_s: float) -> str:
-    """The failure of a gRPC health check, in the kubelet's words."""
+    """Returns the kubelet's message for a failed gRPC health check."""
     code = error.code.name
     details = error.details
     if code == "UNIMPLEMENTED":

@@ -1,6 +1,8 @@
-"""Sends the HTTP GET of a probe or a hook, and returns the answer. Everything that it reads is bounded.
+"""Sends the HTTP GET request of a container's probe or lifecycle hook, for `handlers.py`.
 
-h11 parses the responses. It is imported at the first request, so an agent without HTTP probes does without.
+The size of everything that it reads is limited. The library h11 parses the responses. It is imported at the
+first request, so a node agent without HTTP probes never loads it.
+
 Source: Kubernetes' pkg/probe/http, also for the messages.
 """
 
@@ -19,10 +21,13 @@ from orchestra.base.records import dataclass
 from orchestra_agent.network.kernel import netns
 
 _HEAD_BYTES_MAX = 64 << 10
-# So much of a body is read, so that a server can finish a short response before the connection closes.
+# Up to this much of a body is read, so that a server can finish a short response before the connection
+# closes.
 _BODY_BYTES_MAX = 10 << 10
 _REDIRECTS_MAX = 10
-_PIECE = 16 << 10
+_READ_BYTES = 16 << 10
+# Characters that have to be percent-encoded in a request's path: all except printable ASCII without the
+# space.
 _UNSAFE = lazy_pattern(r"[^!-~]")
 _HEAD_END = lazy_pattern(rb"\r?\n\r?\n")
 _LOCATION = lazy_pattern(rb"^[ \t]*location[ \t]*:(.*)", re.IGNORECASE | re.MULTILINE)
@@ -33,8 +38,8 @@ class HttpFailure(OrchestraError):
 
 
 @dataclass(frozen=True, slots=True)
-class Url:
-    """The URL that a probe or a hook asks for."""
+class ProbeUrl:
+    """The URL that a probe or a hook requests."""
 
     scheme: str
     host: str
@@ -50,18 +55,21 @@ class Url:
         """The host and the port, as the Host header has them."""
         return host_port(self.host, self.port)
 
-    def join(self, location: str) -> "Url":
+    def join(self, location: str) -> "ProbeUrl":
         """Returns the URL to which a redirect from this one leads. Raises: ValueError."""
         from urllib.parse import urljoin, urlsplit
 
-        found = urlsplit(urljoin(str(self), location))
-        path = (found.path or "/") + (f"?{found.query}" if found.query else "")
-        port = found.port or (443 if found.scheme == "https" else 80)
-        return Url(found.scheme, found.hostname or "", port, path)
+        parts = urlsplit(urljoin(str(self), location))
+        path = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
+        port = parts.port or (443 if parts.scheme == "https" else 80)
+        return ProbeUrl(parts.scheme, parts.hostname or "", port, path)
 
 
 class _Response:
-    """A response that arrives piece by piece. Its status code, Location header and body are kept."""
+    """Parses a response incrementally, and keeps its status code, Location header and body.
+
+    The head of a response is its status line and its headers.
+    """
 
     def __init__(self) -> None:
         self._head = bytearray()
@@ -72,9 +80,9 @@ class _Response:
         self.body = b""
 
     def feed(self, data: bytes) -> bool:
-        """Takes the next piece, or b"" at the connection's end. Returns whether enough has been read.
+        """Parses the next bytes, or b"" at the end of the connection. Returns whether enough has been read.
 
-        Once the code is known, it stands, even if the body is malformed or cut short.
+        Once the status code is known it is final, even if the body is malformed or truncated.
         Raises: HttpFailure.
         """
         import h11
@@ -83,7 +91,8 @@ class _Response:
             if not self.code:
                 raise HttpFailure("EOF")
             return True
-        # h11 gets each head whole, so that one which it refuses can still be read.
+        # Each head is collected and passed to h11 whole, so that it can still be parsed here if h11 refuses
+        # it.
         while not self.code:
             self._head += data
             end = _HEAD_END.search(self._head)
@@ -94,33 +103,37 @@ class _Response:
             head = bytes(self._head[: end.end()])
             data = bytes(self._head[end.end() :])
             self._head.clear()
-            self._take_head(head)
+            self._parse_head(head)
         self._body_bytes += len(data)
         if data:
             self._http.receive_data(data)
         try:
-            while isinstance(event := self._http.next_event(), h11.Data):
+            event = self._http.next_event()
+            while isinstance(event, h11.Data):
                 self.body += event.data
+                event = self._http.next_event()
         except h11.RemoteProtocolError:
             return True
         return event is not h11.NEED_DATA or self._body_bytes >= _BODY_BYTES_MAX
 
-    def _take_head(self, head: bytes) -> None:
+    def _parse_head(self, head: bytes) -> None:
         import h11
 
         self._http = h11.Connection(h11.CLIENT)
-        # h11 needs only the method. It would refuse some of the headers that a manifest may give.
+        # h11 parses a response only after a request, of which it needs only the method. It gets a dummy,
+        # because it would refuse some headers that a manifest may set.
         self._http.send(h11.Request(method="GET", target="/", headers=[("Host", "")]))
         self._http.receive_data(head)
         try:
             event = self._http.next_event()
         except h11.RemoteProtocolError:
-            self._take_sloppy_head(head)
+            self._parse_head_leniently(head)
         else:
             if isinstance(event, h11.Response):
-                self.code, self.location = event.status_code, dict(event.headers).get(b"location", b"")
+                self.code = event.status_code
+                self.location = dict(event.headers).get(b"location", b"")
 
-    def _take_sloppy_head(self, head: bytes) -> None:
+    def _parse_head_leniently(self, head: bytes) -> None:
         """Reads a head that h11 refuses, for instance for a space in a header's name.
 
         Go's client accepts many of these, so such a server passes its probes in Kubernetes.
@@ -136,7 +149,7 @@ class _Response:
 
 
 @lru_cache(maxsize=1)
-def _any_certificate() -> ssl.SSLContext:
+def _insecure_tls_context() -> ssl.SSLContext:
     """Returns TLS settings that accept any certificate, as Kubernetes' probes do."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
@@ -145,20 +158,22 @@ def _any_certificate() -> ssl.SSLContext:
 
 
 async def connect(host: str, port: int) -> socket.socket:
-    """Returns a connected plain socket, because asyncio's transports cost more than the whole probe.
+    """Opens a TCP connection as a plain socket, because an asyncio transport costs more than the whole probe.
 
     Raises: HttpFailure.
     """
-    link = netns.socket_towards(host, socket.SOCK_STREAM)
+    # A rootless agent reaches pods only from a separate network namespace, so the socket may be created
+    # there.
+    connection = netns.socket_towards(host, socket.SOCK_STREAM)
     try:
-        await asyncio.get_running_loop().sock_connect(link, (host, port))
+        await asyncio.get_running_loop().sock_connect(connection, (host, port))
     except OSError as error:
-        link.close()
+        connection.close()
         raise HttpFailure(f"dial tcp {host}:{port}: connect: {_reason(error)}") from None
     except BaseException:
-        link.close()
+        connection.close()
         raise
-    return link
+    return connection
 
 
 def _reason(error: OSError) -> str:
@@ -166,55 +181,58 @@ def _reason(error: OSError) -> str:
     return (os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)).lower()
 
 
-async def _exchange(url: Url, request: bytes) -> _Response:
+async def _exchange(url: ProbeUrl, request: bytes) -> _Response:
     response = _Response()
-    link = await connect(url.host, url.port)
+    connection = await connect(url.host, url.port)
     try:
         if url.scheme == "https":
-            await _read_tls(link, url.host, request, response)
+            await _read_tls(connection, url.host, request, response)
             return response
         loop = asyncio.get_running_loop()
-        await loop.sock_sendall(link, request)
-        while not response.feed(await loop.sock_recv(link, _PIECE)):
+        await loop.sock_sendall(connection, request)
+        while not response.feed(await loop.sock_recv(connection, _READ_BYTES)):
             pass
     except ssl.SSLError as error:
         raise HttpFailure(f"tls: {error.reason or error}") from None
     except OSError as error:
         raise HttpFailure(_reason(error)) from None
     finally:
-        link.close()
+        connection.close()
     return response
 
 
-async def _read_tls(link: socket.socket, host: str, request: bytes, response: _Response) -> None:
-    reader, writer = await asyncio.open_connection(sock=link, ssl=_any_certificate(), server_hostname=host)
+async def _read_tls(connection: socket.socket, host: str, request: bytes, response: _Response) -> None:
+    reader, writer = await asyncio.open_connection(
+        sock=connection, ssl=_insecure_tls_context(), server_hostname=host
+    )
     try:
         writer.write(request)
-        while not response.feed(await reader.read(_PIECE)):
+        while not response.feed(await reader.read(_READ_BYTES)):
             pass
     finally:
         writer.transport.abort()
 
 
-def _request(url: Url, headers: Sequence[tuple[str, str]]) -> bytes:
-    given = {name.lower() for name, _ in headers}
+def _request(url: ProbeUrl, headers: Sequence[tuple[str, str]]) -> bytes:
+    """Builds the request. The manifest's `headers` replace the defaults, and an empty value removes one."""
+    custom_names = {name.lower() for name, _ in headers}
     defaults: Mapping[str, str] = {
         "Host": url.authority,
         "User-Agent": "kube-probe/1.37",
         "Accept": "*/*",
         "Connection": "close",
     }
-    all_headers = [(name, value) for name, value in defaults.items() if name.lower() not in given]
+    all_headers = [(name, value) for name, value in defaults.items() if name.lower() not in custom_names]
     all_headers += [(name, value) for name, value in headers if value]
-    path = _UNSAFE.sub(lambda found: "".join(f"%{byte:02X}" for byte in found[0].encode()), url.path)
+    path = _UNSAFE.sub(lambda match: "".join(f"%{byte:02X}" for byte in match[0].encode()), url.path)
     lines = [f"GET {path} HTTP/1.1", *(f"{name}: {value}" for name, value in all_headers)]
     return ("\r\n".join(line.replace("\r", "").replace("\n", "") for line in lines) + "\r\n\r\n").encode()
 
 
-async def get(url: Url, headers: Sequence[tuple[str, str]]) -> tuple[int, bytes]:
+async def get(url: ProbeUrl, headers: Sequence[tuple[str, str]]) -> tuple[int, bytes]:
     """Returns the status code and the start of the body, after following redirects on the same host.
 
-    The caller sets the timeout. Bound: 64 KiB of headers, 10 KiB of a body, 10 redirects.
+    The caller sets the timeout. The limits are 64 KiB of headers, 10 KiB of a body, and 10 redirects.
     Raises: HttpFailure.
     """
     current = url

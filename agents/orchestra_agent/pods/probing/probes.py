@@ -1,9 +1,13 @@
-"""Runs a container's probes on schedule. The state machine applies the thresholds.
+"""Runs a container's probes on their schedule, and sends the results to the pod's state machine.
 
-Startup and readiness probes run first after initialDelaySeconds. Until they succeed once, the interval grows
-from 10 ms by half each time up to periodSeconds, so that a container which is ready after 20 ms is known to
-be after 25 ms. A failure counts at most once per period, as failureThreshold is meant in periods. Liveness
-probes begin after their delay, or without one after a period.
+The state machine applies the thresholds. `pods/containers/runner.py` creates one `Prober` for each run (each
+start of a container).
+
+Startup and readiness probes first run after initialDelaySeconds. Unlike in the kubelet, they repeat quickly
+until their first success: the interval starts at 10 ms and grows by half each time, up to periodSeconds. So a
+container that is ready after 20 ms is detected after 25 ms. At most one failure per period is reported, so
+that failureThreshold keeps its meaning. A liveness probe first runs after its initial delay or, if it has
+none, after one period.
 """
 
 import asyncio
@@ -12,28 +16,33 @@ from collections.abc import Awaitable, Callable
 
 from orchestra.aio.mailbox import MailboxClosed
 from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.pb import core
 from orchestra_agent.pod_model.lifecycle.events import ProbeResult
-from orchestra_agent.pod_model.lifecycle.plans import NS, Probe
-from orchestra_agent.pods.probing.handlers import HandlerRunner, Outcome
+from orchestra_agent.pod_model.lifecycle.plans import ProbeType
+from orchestra_agent.pods.probing.handlers import HandlerRunner, ProbeOutcome
 
 log = get_logger("agent.probe")
 
-_FIRST_WAIT_S = 0.01
-_FIRST_EXEC_WAIT_S = 0.2
-_GROWTH = 1.5
-# Regular network probes run together at these ticks, because waking up costs more than a probe.
+# The first interval of a startup or readiness probe. It is longer for exec probes, which start a process.
+_FIRST_INTERVAL_S = 0.01
+_FIRST_EXEC_INTERVAL_S = 0.2
+_INTERVAL_GROWTH = 1.5
+# Periodic network probes of all containers are aligned to common ticks, because waking up the process costs
+# more than a probe does.
 _TICKS_PER_S = 4
-# A part of a tick: a probe that is due just after a tick stays with it.
+# A probe that is due up to this fraction of a tick after a tick runs at that tick, rather than at the next.
 _TICK_SLACK = 0.2
 _TIMEOUT_DEFAULT_S = 1
 _PERIOD_DEFAULT_S = 10
 
 
 class Prober:
-    """The probes of one run of a container. tell: takes the results.
+    """Runs the probes of one run of a container.
 
-    was_paused: whether a volume's copy has paused the pod since a time of the loop. No failure counts then.
+    send: delivers a result to the pod's state machine.
+    was_paused: whether the pod was frozen, in order to copy its volume, at any moment since the given time of
+        the event loop. A failure during such a pause is not reported.
     """
 
     def __init__(
@@ -41,75 +50,90 @@ class Prober:
         container: core.Container,
         run: int,
         handlers: HandlerRunner,
-        tell: Callable[[ProbeResult], Awaitable[None]],
+        send: Callable[[ProbeResult], Awaitable[None]],
         was_paused: Callable[[float], bool] = lambda since: False,
     ) -> None:
         self._container = container
         self.run = run
         self.handlers = handlers
-        self._tell = tell
+        self._send = send
         self._was_paused = was_paused
-        self._tasks: dict[Probe, asyncio.Task[None]] = {}
+        self._tasks: dict[ProbeType, asyncio.Task[None]] = {}
 
-    def start(self, started_up: bool, age_ns: int, *, only_readiness: bool = False) -> None:
-        """Starts the startup probe, or all others once it has passed. See `StartProbes`."""
-        for kind in Probe:
-            field = f"{kind.value}Probe"
+    def start(self, startup_passed: bool, age_ns: int, *, only_readiness: bool = False) -> None:
+        """Starts the startup probe or, if that has passed, the other probes. Stops all remaining probes.
+
+        `age_ns` is the time since the container started. `only_readiness` is set while the container stops.
+        """
+        for probe_type in ProbeType:
+            field = f"{probe_type.value}Probe"
             if not self._container.HasField(field):  # type: ignore[arg-type]
                 continue
-            if (kind is Probe.STARTUP) is started_up or (only_readiness and kind is not Probe.READINESS):
-                self._cancel(kind)
-            elif kind not in self._tasks:
-                probing = self._run(kind, getattr(self._container, field), age_ns / NS)
-                name = f"probe/{self._container.name}/{kind.value}"
-                self._tasks[kind] = asyncio.get_running_loop().create_task(probing, name=name)
+            is_due = not startup_passed if probe_type is ProbeType.STARTUP else startup_passed
+            if not is_due or (only_readiness and probe_type is not ProbeType.READINESS):
+                self._cancel(probe_type)
+            elif probe_type not in self._tasks:
+                probing = self._run(probe_type, getattr(self._container, field), age_ns / NS_PER_SECOND)
+                name = f"probe/{self._container.name}/{probe_type.value}"
+                self._tasks[probe_type] = asyncio.get_running_loop().create_task(probing, name=name)
 
     def stop(self) -> None:
-        """Stops all probes, without the result of a running one."""
-        for kind in list(self._tasks):
-            self._cancel(kind)
+        """Stops all probes. The result of a probe in progress is discarded."""
+        for probe_type in list(self._tasks):
+            self._cancel(probe_type)
 
-    def _cancel(self, kind: Probe) -> None:
-        task = self._tasks.pop(kind, None)
+    def _cancel(self, probe_type: ProbeType) -> None:
+        task = self._tasks.pop(probe_type, None)
         if task is not None:
             task.cancel()
 
-    async def _run(self, kind: Probe, probe: core.Probe, age_s: float) -> None:
+    async def _run(self, probe_type: ProbeType, probe: core.Probe, age_s: float) -> None:
         loop = asyncio.get_running_loop()
-        period = float(probe.periodSeconds or _PERIOD_DEFAULT_S)
-        timeout = float(probe.timeoutSeconds or _TIMEOUT_DEFAULT_S)
-        delay = float(probe.initialDelaySeconds)
-        wait = min(_FIRST_EXEC_WAIT_S if probe.handler.HasField("exec") else _FIRST_WAIT_S, period)
-        if kind is Probe.LIVENESS:
-            delay = delay or period
-            wait = period
-        if delay > age_s:
-            await asyncio.sleep(delay - age_s)
-        # Failures during the first period are part of starting, unless the manifest sets a delay.
-        counted_at = loop.time() - (period if delay else 0.0)
+        period_s = float(probe.periodSeconds or _PERIOD_DEFAULT_S)
+        timeout_s = float(probe.timeoutSeconds or _TIMEOUT_DEFAULT_S)
+        delay_s = float(probe.initialDelaySeconds)
+        interval_s = min(
+            _FIRST_EXEC_INTERVAL_S if probe.handler.HasField("exec") else _FIRST_INTERVAL_S, period_s
+        )
+        if probe_type is ProbeType.LIVENESS:
+            delay_s = delay_s or period_s
+            interval_s = period_s
+        if delay_s > age_s:
+            await asyncio.sleep(delay_s - age_s)
+        # Without an initial delay, failures during the first period are not reported: the program is
+        # starting.
+        last_reported_at = loop.time() - (period_s if delay_s else 0.0)
         while True:
             began = loop.time()
-            outcome = await self._probe(probe, timeout)
+            outcome = await self._probe(probe, timeout_s)
             if outcome.passed:
-                wait = period
-            if outcome.passed or (loop.time() - counted_at >= period * 0.9 and not self._was_paused(began)):
-                counted_at = loop.time()
+                interval_s = period_s
+            # The factor 0.9 tolerates jitter, so that a probe which runs once per period is always reported.
+            if outcome.passed or (
+                loop.time() - last_reported_at >= period_s * 0.9 and not self._was_paused(began)
+            ):
+                last_reported_at = loop.time()
                 result = ProbeResult(
-                    self._container.name, self.run, kind, outcome.passed, outcome.message, outcome.errored
+                    self._container.name,
+                    self.run,
+                    probe_type,
+                    outcome.passed,
+                    outcome.message,
+                    outcome.errored,
                 )
                 try:
-                    await self._tell(result)
+                    await self._send(result)
                 except MailboxClosed:
                     return
-            due = began + wait
-            if wait == period and not probe.handler.HasField("exec"):
+            due = began + interval_s
+            if interval_s == period_s and not probe.handler.HasField("exec"):
                 due = math.ceil(due * _TICKS_PER_S - _TICK_SLACK) / _TICKS_PER_S
             await asyncio.sleep(max(0.0, due - loop.time()))
-            wait = min(wait * _GROWTH, period)
+            interval_s = min(interval_s * _INTERVAL_GROWTH, period_s)
 
-    async def _probe(self, probe: core.Probe, timeout_s: float) -> Outcome:
+    async def _probe(self, probe: core.Probe, timeout_s: float) -> ProbeOutcome:
         try:
             return await self.handlers.probe(probe.handler, timeout_s)
         except Exception as error:  # noqa: BLE001 - a failed probe must not end the schedule
             log.error("a probe failed because of a bug", error, container=self._container.name)
-            return Outcome(False, f"{type(error).__name__}: {error}", errored=True)
+            return ProbeOutcome(False, f"{type(error).__name__}: {error}", errored=True)

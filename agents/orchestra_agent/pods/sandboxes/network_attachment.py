@@ -1,4 +1,13 @@
-"""Attaches a pod to the network, either with addresses of its own or with ports of the node."""
+"""Attaches one pod to the network: with its own namespace and IP addresses, or by sharing the node's network.
+
+Each pod's worker (`pods/worker.py`) has one `NetworkAttachment`. A pod shares the node's network if it has
+hostNetwork, or if the node has no pod network. It then gets a port of the node for each containerPort.
+
+A rootless node agent, which runs as an unprivileged user, keeps its pod network in a separate network
+namespace. Cluster IPs work only inside that namespace.
+
+The pod's stage is OPENING until its sandbox exists, and CLOSED once the pod has ended.
+"""
 
 import os
 from collections.abc import Callable
@@ -17,13 +26,13 @@ from orchestra_agent.network.pod_network.host_ports import HostPortTaken, NoFree
 from orchestra_agent.pod_model.lifecycle import events
 from orchestra_agent.pod_model.lifecycle.checkpoint import addresses_in
 from orchestra_agent.pod_model.lifecycle.states import PodState, Stage
-from orchestra_agent.pod_model.spec.container_ports import own_ports, published_ports
+from orchestra_agent.pod_model.spec.container_ports import listening_ports, published_ports
 from orchestra_agent.pod_model.spec.environment import HostPort
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.sandboxes.ports import (
     Ports,
     free_fixed_ports,
-    mark_claims_ending,
+    mark_ports_terminating,
     reclaim_ports,
     release_ports,
     reserve_ports,
@@ -35,7 +44,7 @@ log = get_logger("agent.pod")
 T = TypeVar("T")
 
 
-class Attachment:
+class NetworkAttachment:
     """The addresses and ports of one pod, from its start until its processes have ended."""
 
     def __init__(self, pod: core.Pod, state: PodState, context: WorkerContext, ports: Ports) -> None:
@@ -43,48 +52,60 @@ class Attachment:
         self._uid = pod.metadata.uid
         self._state = state
         self._context = context
+        # The node's pod network. Its `layout` has the node's address ranges, and is None without a pod
+        # network.
         self._links = context.network
         self._policies = context.network.policies
-        # The ports on which each container listens.
+        # The ports on which each container listens, by the container's name.
         self.ports = ports
         # The ports of the node that are reserved for the pod.
-        self._held: Ports = {}
-        # Whether the pod keeps to the machine's network although the node has a pod network.
-        self._stays = False
+        self._reserved_ports: Ports = {}
+        # Whether the pod shares the node's network although a pod network exists; see `choose_network`.
+        self._stays_on_node_network = False
         if state.stage is not Stage.CLOSED:
             self._links.pool.reserve(self._uid, state.addresses)
             self._policies.add_pod(pod)
         if state.stage not in (Stage.OPENING, Stage.CLOSED):
-            # A new table must have this pod before it takes the place of the previous agent's.
-            self._place()
+            # This pod was started by the previous agent. Its address must be known before the new nftables
+            # rules for NetworkPolicies replace that agent's rules.
+            self._register_policy_address()
 
-    def _place(self) -> None:
-        self._policies.set_pod_address(self._uid, self.addresses[0] if self.is_own else "")
+    def _register_policy_address(self) -> None:
+        self._policies.set_pod_address(self._uid, self.addresses[0] if self.has_own_namespace else "")
 
     @property
-    def is_own(self) -> bool:
+    def has_own_namespace(self) -> bool:
         """Whether the pod has a network namespace of its own."""
         return bool(self._state.addresses)
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """The pod's addresses, which may be the node's. The primary one is first."""
+        """The pod's IP addresses, the primary one first. On the node's network it is the node's address."""
         return self._state.addresses or (self._context.node.address,)
 
     @property
-    def can_be_own(self) -> bool:
+    def can_have_own_namespace(self) -> bool:
         """Whether the pod gets a network namespace if it starts at this moment."""
-        return self._links.layout is not None and not self._pod.spec.hostNetwork and not self._stays
+        return (
+            self._links.layout is not None
+            and not self._pod.spec.hostNetwork
+            and not self._stays_on_node_network
+        )
 
     @property
     def has_cluster_ips(self) -> bool:
         """Whether the pod reaches cluster IPs and the node's DNS server."""
-        return self._links.layout is not None and (self.is_own or not netns.pod_network.is_rootless)
+        return self._links.layout is not None and (
+            self.has_own_namespace or not netns.pod_network.is_rootless
+        )
 
-    async def choose(self) -> None:
-        """Decides where a new pod of an ordinary user belongs.
+    async def choose_network(self) -> None:
+        """On a rootless node, decides whether a new pod joins the pod network or shares the node's network.
 
-        Programs on the node's files stay in the machine's network, where they reach its localhost.
+        A pod whose containers all run on the node's own files (with no image, or one that "stands on the
+        node") shares the node's network, so that it reaches the machine's localhost. The exceptions are the
+        node's ingress proxy, and pods that need their own network for Pod Security, sysctls or a
+        NetworkPolicy.
         """
         spec = self._pod.spec
         images = self._context.images
@@ -99,18 +120,18 @@ class Attachment:
             for reference in {each.image for each in (*spec.initContainers, *spec.containers) if each.image}:
                 if not await images.stands_on_node(reference):
                     return
-        self._stays = not self._is_selected
+        self._stays_on_node_network = not self._is_selected_by_policy
 
     @property
-    def _is_selected(self) -> bool:
-        return self._state.was_selected or self._policies.selects(self._uid)
+    def _is_selected_by_policy(self) -> bool:
+        return self._state.selected_by_policy or self._policies.selects(self._uid)
 
     @property
-    def is_stranded(self) -> bool:
-        """Whether the pod runs with an address that is not in the node's range any more."""
+    def has_stale_address(self) -> bool:
+        """Whether the pod is running with an IP address that is no longer in the node's pod range."""
         layout = self._links.layout
-        runs = self.is_own and bool(self.ports) and self._state.stage is not Stage.CLOSED
-        return runs and (layout is None or not pod_number_of(layout, self.addresses[0]))
+        is_running = self.has_own_namespace and bool(self.ports) and self._state.stage is not Stage.CLOSED
+        return is_running and (layout is None or not pod_number_of(layout, self.addresses[0]))
 
     async def reserve(self) -> events.PodFailed | None:
         """Reserves addresses and ports for a pod that starts.
@@ -120,96 +141,116 @@ class Attachment:
         context = self._context
         spec = self._pod.spec
         layout = self._links.layout
-        self._state.was_selected = self._is_selected
-        if self._state.was_selected and not self.can_be_own:
+        self._state.selected_by_policy = self._is_selected_by_policy
+        if self._state.selected_by_policy and not self.can_have_own_namespace:
             why = "a NetworkPolicy selects it, and the node has no pod network to enforce that in"
             return events.PodFailed(POLICY_NOT_ENFORCED, f"Pod was rejected: {why}")
         try:
-            if layout is None or not self.can_be_own:
+            if layout is None or not self.can_have_own_namespace:
                 self._state.addresses = ()
                 containers = (*spec.initContainers, *spec.containers)
-                before = self._pod.status if not addresses_in(self._pod.status) else None
+                # After a reboot the pod gets its previous ports again, unless it had its own network then.
+                previous_status = self._pod.status if not addresses_in(self._pod.status) else None
                 await free_fixed_ports(containers, context.node.address)
-                self.ports = self._held = await reserve_ports(
-                    containers, context.ports, context.node.address, before
+                self.ports = self._reserved_ports = await reserve_ports(
+                    containers, context.ports, context.node.address, previous_status
                 )
             else:
+                # Only the hostPorts need ports of the node. A stand-in container carries them all.
                 published = core.Container(ports=published_ports(self._pod))
-                await free_fixed_ports([published] * netns.pod_network.is_rootless, context.node.address)
-                self._held = await reserve_ports([published], context.ports, context.node.address)
+                if netns.pod_network.is_rootless:
+                    await free_fixed_ports([published], context.node.address)
+                self._reserved_ports = await reserve_ports([published], context.ports, context.node.address)
                 self._state.addresses = self._links.pool.allocate(self._uid, layout)
-                self.ports = own_ports(self._pod, self.addresses[0])
+                self.ports = listening_ports(self._pod, self.addresses[0])
         except (HostPortTaken, NoFreePort) as error:
             return events.PodFailed("NodePorts", f"Pod was rejected: {error}")
         except NoFreeAddress as error:
             return events.PodFailed("OutOfAddresses", f"Pod was rejected: {error}")
-        self._place()
+        self._register_policy_address()
         return None
 
     def reclaim(self) -> None:
-        """Holds the ports of a pod that the previous agent has started."""
+        """Restores the port reservations and network link of a pod that the previous agent has started."""
         if self._state.stage is Stage.CLOSED:
             return
-        self._held = self.ports
-        if self.is_own:
+        self._reserved_ports = self.ports
+        if self.has_own_namespace:
             self._links.adopt(self._uid, self.addresses[0], self._open_namespace)
-            published = self._publish()
-            self._held = {"": [HostPort("", 0, p.hostPort, p.protocol, p.hostIP, True) for p in published]}
-        reclaim_ports(self._held, self._context.ports)
+            published = self._publish_host_ports()
+            self._reserved_ports = {
+                "": [
+                    HostPort("", 0, port.hostPort, port.protocol, port.hostIP, fixed=True)
+                    for port in published
+                ]
+            }
+        reclaim_ports(self._reserved_ports, self._context.ports)
 
     async def _open_namespace(self) -> int:
         return await self._context.runtime.network_namespace(self._uid)
 
-    def _publish(self) -> list[core.ContainerPort]:
+    def _publish_host_ports(self) -> list[core.ContainerPort]:
+        """Registers the forwarding of the pod's hostPorts to its address, and returns these ports."""
         if published := published_ports(self._pod):
             self._links.publish_host_ports(self._uid, self.addresses, published)
         return published
 
     async def connect(self) -> None:
-        """Connects the open sandbox, and puts its policies in force. Raises: RuntimeFailure, OSError."""
+        """Connects the pod's namespace to the pod network, and enforces its NetworkPolicies and hostPorts.
+
+        Raises: RuntimeFailure, OSError.
+        """
         await self._links.connect(self._uid, self.addresses[0], self._open_namespace)
-        await self._policies.enforce(self._uid, was_selected=self._state.was_selected)
-        if self._publish():
+        await self._policies.enforce(self._uid, was_selected=self._state.selected_by_policy)
+        if self._publish_host_ports():
             await self._links.loopback.scan()
             await self._links.rules.sync()
             if self._links.rules.error:
                 raise OSError(f"hostPort: {self._links.rules.error}")
 
-    async def inside(self, make: Callable[[], T]) -> T:
-        """Calls `make` in the pod's network namespace, so that a socket that it makes belongs there.
+    async def call_in_namespace(self, function: Callable[[], T]) -> T:
+        """Calls `function` in the pod's network namespace, so that any socket that it creates belongs there.
 
         Raises: RuntimeFailure, OSError.
         """
-        if not self.is_own:
-            return make()
+        if not self.has_own_namespace:
+            return function()
         namespace = await self._open_namespace()
         try:
-            return netns.call_in(namespace, make)
+            return netns.call_in(namespace, function)
         finally:
             os.close(namespace)
 
-    async def wait_for_answers(self) -> None:
-        """Waits until the pod has begun to answer the connections that it has. Bound: about a second."""
-        ports = None if self.is_own else {port.host_port for found in self.ports.values() for port in found}
+    async def wait_for_open_connections(self) -> None:
+        """Waits, for about a second at most, until the pod has begun to answer all its open connections."""
+        # In its own namespace all sockets belong to the pod. On the node's network only those on its ports
+        # do.
+        ports = (
+            None
+            if self.has_own_namespace
+            else {port.host_port for container_ports in self.ports.values() for port in container_ports}
+        )
         try:
             if ports is None or ports:
-                with await self.inside(lambda: Netlink(SOCK_DIAG)) as diagnostics:
+                with await self.call_in_namespace(lambda: Netlink(SOCK_DIAG)) as diagnostics:
                     await wait_for_responses(diagnostics, ports)
         except (RuntimeFailure, OSError) as error:
             # The pod has ended meanwhile, or the kernel has no socket diagnostics.
             log.debug("cannot see a pod's connections", pod=self._pod.metadata.name, why=error)
 
-    def masters(self, known: str) -> str:
-        """Translates `known`, the masters' addresses as the agent reaches them, into those for the pod."""
-        is_own = self.is_own or (self._state.stage is Stage.OPENING and self.can_be_own)
-        return self._links.masters_for_pods(known) if is_own else known
+    def api_addresses_for_pod(self, addresses: str) -> str:
+        """Translates the agent's comma-separated API server addresses into ones that the pod reaches."""
+        has_namespace = self.has_own_namespace or (
+            self._state.stage is Stage.OPENING and self.can_have_own_namespace
+        )
+        return self._links.masters_for_pods(addresses) if has_namespace else addresses
 
-    def ending(self) -> None:
-        """Marks the pod's hostPorts as soon to be free, so that a new pod waits for them."""
-        mark_claims_ending(self._held, self._context.ports)
+    def mark_terminating(self) -> None:
+        """Marks the pod's hostPorts as soon to be free, so that a new pod waits instead of failing."""
+        mark_ports_terminating(self._reserved_ports, self._context.ports)
 
     def release(self) -> None:
         """Frees the pod's addresses and ports, after its processes have ended."""
-        release_ports(self._held, self._context.ports)
-        self._held = {}
+        release_ports(self._reserved_ports, self._context.ports)
+        self._reserved_ports = {}
         self._links.release(self._uid)

@@ -1,4 +1,9 @@
-"""Reserves a host port for each port that a pod's containers declare."""
+"""Reserves a port of the node for each port that a pod's containers declare.
+
+A port with a hostPort gets exactly that port. For any other port of a pod that shares the node's network, the
+node agent chooses a free port, and tells the program through its PORT variable. `network_attachment.py` calls
+this module.
+"""
 
 from collections.abc import Iterable, Mapping, Sequence
 
@@ -13,11 +18,16 @@ from orchestra_agent.network.pod_network.host_ports import (
 from orchestra_agent.network.services.endpoints import ProxyPort
 from orchestra_agent.pod_model.spec.environment import HostPort, fixed_port
 
+# The ports of each container, by the container's name.
 Ports = Mapping[str, Sequence[HostPort]]
 
 
 async def free_fixed_ports(containers: Iterable[core.Container], address: str) -> None:
-    """Has the loopback addresses of Services leave the ports that the manifest insists on."""
+    """Makes the Service proxies on this machine stop listening on the ports that these containers require.
+
+    Without a pod network, agents proxy Services on loopback addresses, which can conflict with a container
+    that needs one particular port. `address` is the node's IP address.
+    """
     for container in containers:
         for port in container.ports:
             if number := port.hostPort or fixed_port(container, port):
@@ -30,26 +40,30 @@ async def reserve_ports(
     containers: Sequence[core.Container],
     reservations: PortReservations,
     address: str,
-    before: core.PodStatus | None = None,
+    previous_status: core.PodStatus | None = None,
 ) -> dict[str, list[HostPort]]:
-    """Reserves the ports, by container: the manifest's hostPort, or a free one. Waits for ending pods.
+    """Reserves the containers' ports, and returns them by container name.
 
-    address: the node's. before: the pod's status before a reboot. It gets the same ports again if they are
-    free, because other nodes know no others until a master tells them.
-    Raises: PortTaken, NoFreePort, OSError; nothing is reserved then.
+    If a terminating pod still has one of the hostPorts, this waits until it is free. `address` is the node's
+    IP address. `previous_status` is the pod's status from before a reboot. The pod gets the same ports again
+    if they are free, because other nodes keep using them until the control plane announces new ones.
+    Raises: HostPortTaken, NoFreePort, OSError; nothing is reserved then.
     """
     while True:
         try:
-            return _reserve(containers, reservations, address, _previous(before or core.PodStatus()))
+            return _reserve(
+                containers, reservations, address, _ports_in_status(previous_status or core.PodStatus())
+            )
         except HostPortTerminating:
             await reservations.wait_for_host_port_removal()
 
 
-def _previous(status: core.PodStatus) -> dict[tuple[str, int, str], int]:
+def _ports_in_status(status: core.PodStatus) -> dict[tuple[str, int, str], int]:
+    """Returns the node's ports that a status lists, by (container name, containerPort, protocol)."""
     return {
-        (found.name, port.containerPort, port.protocol or "TCP"): port.hostPort
-        for found in (*status.initContainerStatuses, *status.containerStatuses)
-        for port in found.ports
+        (container.name, port.containerPort, port.protocol or "TCP"): port.hostPort
+        for container in (*status.initContainerStatuses, *status.containerStatuses)
+        for port in container.ports
     }
 
 
@@ -59,10 +73,10 @@ def _reserve(
     address: str,
     previous: Mapping[tuple[str, int, str], int],
 ) -> dict[str, list[HostPort]]:
-    found: dict[str, list[HostPort]] = {}
+    reserved: dict[str, list[HostPort]] = {}
     try:
         for container in containers:
-            got = found[container.name] = []
+            container_ports = reserved[container.name] = []
             for port in container.ports:
                 protocol = port.protocol or "TCP"
                 if port.hostPort:
@@ -71,36 +85,36 @@ def _reserve(
                     (container.name, port.containerPort, protocol), 0
                 )
                 number = port.hostPort or reservations.reserve(address, protocol, wanted)
-                got.append(
+                container_ports.append(
                     HostPort(
                         port.name, port.containerPort, number, protocol, port.hostIP, bool(port.hostPort)
                     )
                 )
     except (HostPortTaken, NoFreePort, OSError):
-        release_ports(found, reservations)
+        release_ports(reserved, reservations)
         raise
-    return found
+    return reserved
 
 
 def reclaim_ports(ports: Ports, reservations: PortReservations) -> None:
     """Reserves the ports of a running pod that the previous agent started."""
-    for port in (port for found in ports.values() for port in found):
+    for port in (port for container_ports in ports.values() for port in container_ports):
         if port.fixed:
             reservations.add_host_port(port.host, port.host_port, port.protocol, running=True)
         else:
             reservations.try_reserve(port.host_port)
 
 
-def mark_claims_ending(ports: Ports, reservations: PortReservations) -> None:
-    """Lets a new pod wait for the hostPorts of this one, which is ending."""
-    for port in (port for found in ports.values() for port in found):
+def mark_ports_terminating(ports: Ports, reservations: PortReservations) -> None:
+    """Marks the hostPorts of a terminating pod, so that a new pod waits for them instead of failing."""
+    for port in (port for container_ports in ports.values() for port in container_ports):
         if port.fixed:
             reservations.mark_host_port_terminating(port.host, port.host_port, port.protocol)
 
 
 def release_ports(ports: Ports, reservations: PortReservations) -> None:
-    """Releases the ports."""
-    for port in (port for found in ports.values() for port in found):
+    """Releases the ports, so that other pods can reserve them."""
+    for port in (port for container_ports in ports.values() for port in container_ports):
         if port.fixed:
             reservations.remove_host_port(port.host, port.host_port, port.protocol)
         else:

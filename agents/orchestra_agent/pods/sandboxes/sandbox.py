@@ -1,4 +1,12 @@
-"""A pod's sandbox, shared by its containers: opens it when the pod's volumes and address are ready."""
+"""Opens (creates) and closes (removes) a pod's sandbox: the namespaces and cgroup that its containers share.
+
+The pod's worker (`pods/worker.py`) calls this module on the instructions of the pod's state machine. Before
+the container runtime creates the sandbox, the pod waits for its volumes, and if necessary for the node's IP
+address and for the node's lease.
+
+The lease is the control plane's promise not to start the node's pods elsewhere for some time. A pod that must
+never run twice is "leased": it runs only while the node holds the lease.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
@@ -16,7 +24,7 @@ from orchestra_agent.pod_model.lifecycle import events, instructions
 from orchestra_agent.pod_model.spec.etc_files import ClusterDns, pod_files
 from orchestra_agent.pod_model.spec.resources import limits_of_pod
 from orchestra_agent.pods.context import WorkerContext
-from orchestra_agent.pods.sandboxes.network_attachment import Attachment
+from orchestra_agent.pods.sandboxes.network_attachment import NetworkAttachment
 from orchestra_agent.runtime.contract import ResourceLimits, RuntimeFailure, RuntimeLost, SandboxSpec
 from orchestra_agent.runtime.spawner.isolation import id_ranges
 from orchestra_agent.volumes.directory import PodDirectory
@@ -24,15 +32,17 @@ from orchestra_agent.volumes.pod_volumes import PodVolumes
 
 log = get_logger("agent.pod")
 
-_PING = "net.ipv4.ping_group_range"
+_PING_GROUP_RANGE = "net.ipv4.ping_group_range"
 
 
 class PodSandbox:
-    """Opens and closes one pod's sandbox, and sends the outcome to the pod's machine.
+    """Opens and closes one pod's sandbox.
 
-    pod: its newest manifest. leased: the pod runs only while the node holds a lease.
-    allocated: the pod with the resources that the node has allocated to it.
-    send: delivers an event to the machine. volume_failed: takes the reason why a volume is not ready.
+    pod: the newest manifest, which the worker updates.
+    allocated: returns the pod's manifest with the resources that the node has allocated to it.
+    send: delivers an event to the pod's state machine.
+    volume_failed: called with the reason why a volume is not ready.
+    leased: whether the pod is already running under the node's lease, after a restart of the agent.
     """
 
     def __init__(
@@ -57,8 +67,8 @@ class PodSandbox:
         self._volume_failed = volume_failed
         self._stopping = asyncio.Event()
 
-    async def open(self, network: Attachment) -> None:
-        """Sends SandboxOpened or SandboxFailed. Raises: RuntimeLost, MailboxClosed."""
+    async def open(self, network: NetworkAttachment) -> None:
+        """Opens the sandbox, and sends SandboxOpened or SandboxFailed. Raises: RuntimeLost, MailboxClosed."""
         try:
             if await self._open(network):
                 await self._send(events.SandboxOpened())
@@ -69,7 +79,7 @@ class PodSandbox:
             await self._send(events.SandboxFailed(str(error) or type(error).__name__))
 
     def stop_waiting(self) -> None:
-        """Ends a wait for the node's address, because the pod ends."""
+        """Ends the wait for the node's address, because the pod is stopping."""
         self._stopping.set()
 
     async def close(self) -> None:
@@ -84,39 +94,40 @@ class PodSandbox:
     def _title(self) -> str:
         return f"{self.pod.metadata.namespace}/{self.pod.metadata.name}"
 
-    async def _open(self, network: Attachment) -> bool:
-        """False when a volume is not ready; `volume_failed` has the reason then."""
+    async def _open(self, network: NetworkAttachment) -> bool:
+        """Opens the sandbox. Returns False if a volume is not ready, after calling `volume_failed`."""
         settings = self._context.settings
         runtime = self._context.runtime
-        # Here and not in the constructor: a full disk raises, and the machine retries.
+        # This is not done in the constructor, because it fails on a full disk and then has to be retried.
         self._directory.make(self.pod, logs_in=settings.node_log_dir)
         if not await self._volumes.prepare(self._volume_failed):
             return False
-        if not network.is_own and any(network.ports.values()):
+        if not network.has_own_namespace and any(network.ports.values()):
             await self._wait_for_address()
         if needs_lease(self.pod):
-            await self._context.leased()
+            await self._context.wait_for_lease()
             self.leased = True
         limits = limits_of_pod(self._allocated(), settings.pod_pids_max)
         links = self._context.network
-        dns = ClusterDns(links.nameserver * network.has_cluster_ips, links.domain)
+        dns = ClusterDns(links.nameserver if network.has_cluster_ips else "", links.domain)
         spec = sandbox_spec(self.pod, network, dns, self._volumes.memory(), limits, leased=self.leased)
         if has_user_namespace(self.pod.spec):
-            spec = _with_own_users(spec, self._directory.user_ids)
+            spec = _with_user_namespace(spec, self._directory.user_ids)
         await runtime.open_sandbox(spec)
-        if not network.is_own:
-            await self._context.write_names(self.pod)
+        if not network.has_own_namespace:
+            # Without the cluster's DNS server, the pod finds Services through its /etc/hosts.
+            await self._context.write_service_names(self.pod)
         else:
             try:
                 await network.connect()
             except (OSError, RuntimeFailure):
-                # The next try begins with a new namespace.
+                # The next attempt has to begin with a new network namespace.
                 await self.close()
                 raise
         return await self._volumes.fill(self._volume_failed)
 
     async def _wait_for_address(self) -> None:
-        """Waits until the machine has the node's address, or until the pod ends."""
+        """Waits until the node's IP address is assigned to a network interface, or until the pod stops."""
         assigned = self._context.address_assigned
         if assigned.is_set():
             return
@@ -136,14 +147,17 @@ class PodSandbox:
 
 def sandbox_spec(
     pod: core.Pod,
-    network: Attachment,
+    network: NetworkAttachment,
     dns: ClusterDns,
     memory_volumes: Sequence[tuple[str, int]],
     limits: ResourceLimits,
     *,
     leased: bool,
 ) -> SandboxSpec:
-    """The runtime's description of a pod's sandbox."""
+    """Builds the container runtime's description of a pod's sandbox.
+
+    `memory_volumes` has the directory and the size in bytes of each emptyDir in memory.
+    """
     sysctls = {each.name.replace("/", "."): each.value for each in pod.spec.securityContext.sysctls}
     return SandboxSpec(
         pod.metadata.uid,
@@ -152,33 +166,37 @@ def sandbox_spec(
         memory_volumes=tuple(memory_volumes),
         limits=limits,
         leased=leased,
-        files=pod_files(pod, network.addresses, _read("/etc/hosts"), _read("/etc/resolv.conf"), dns),
+        files=pod_files(
+            pod, network.addresses, _read_node_file("/etc/hosts"), _read_node_file("/etc/resolv.conf"), dns
+        ),
         host_names=pod.spec.hostNetwork,
         host_pids=pod.spec.hostPID,
         host_ipc=pod.spec.hostIPC,
-        sysctls=_own_network_sysctls() | sysctls if network.is_own else sysctls,
-        own_network=network.is_own,
+        sysctls=_own_network_sysctls() | sysctls if network.has_own_namespace else sysctls,
+        own_network=network.has_own_namespace,
     )
 
 
 def _own_network_sysctls() -> dict[str, str]:
-    """In its own network any user may listen on port 80 and ping, as with containerd."""
-    # The kernel refuses a group that the agent's user namespace lacks.
-    last = min(ids.own.count or 1 << 31, 1 << 31) - 1
-    return {"net.ipv4.ip_unprivileged_port_start": "0", _PING: f"0 {last}"}
+    """Returns sysctls that let any user ping and listen on low ports, as containerd's defaults do."""
+    # The kernel refuses a range with a group that does not exist in the user namespace of a rootless agent.
+    # `ids.own.count` is the number of ids in that namespace, or 0 without one.
+    highest_gid = min(ids.own.count or 1 << 31, 1 << 31) - 1
+    return {"net.ipv4.ip_unprivileged_port_start": "0", _PING_GROUP_RANGE: f"0 {highest_gid}"}
 
 
-def _with_own_users(spec: SandboxSpec, record: Path) -> SandboxSpec:
-    """Adds a user namespace. The kernel refuses a range of groups for ping that goes beyond its ids."""
+def _with_user_namespace(spec: SandboxSpec, record_file: Path) -> SandboxSpec:
+    """Adds a user namespace, for `hostUsers: false`. The runtime records its id range in `record_file`."""
+    # The kernel refuses a ping_group_range that exceeds the ids of the namespace, so it is capped.
     sysctls = dict(spec.sysctls)
-    match sysctls.get(_PING, "").split():
+    match sysctls.get(_PING_GROUP_RANGE, "").split():
         case [low, high] if high.isdecimal() and int(high[:16]) >= id_ranges.SIZE:
-            sysctls[_PING] = f"{low} {id_ranges.SIZE - 1}"
-    return replace(spec, sysctls=sysctls, user_ids=str(record.absolute()))
+            sysctls[_PING_GROUP_RANGE] = f"{low} {id_ranges.SIZE - 1}"
+    return replace(spec, sysctls=sysctls, user_ids=str(record_file.absolute()))
 
 
-def _read(path: str) -> str:
-    """A file of the node, "" where it has none."""
+def _read_node_file(path: str) -> str:
+    """Returns the text of a file on the node, or "" if it cannot be read."""
     try:
         return Path(path).read_text(errors="replace")
     except OSError:

@@ -16,7 +16,7 @@ from orchestra_agent.runtime.contract import Runtime
 from orchestra_agent.runtime.spawner.control_groups.cgroupfs import read_field
 from orchestra_agent.server.autoscaling.load_watch import SAMPLE_NS, Sample, Samples
 
-_RUNS: Final = (Phase.RUNNING, Phase.HOOKED, Phase.QUEUED, Phase.STOPPING)
+_RUNS: Final = (Phase.RUNNING, Phase.PRE_STOP, Phase.SIGNAL_QUEUED, Phase.STOPPING)
 # Memory does not grow without cpu time, so a container that has used less than this keeps its last value.
 _BUSY_NS: Final = NS_PER_MS
 # memory.stat is the expensive file. It is read when the usage has changed by this part since the last time.
@@ -122,7 +122,7 @@ def running_in(pods: PodRegistry, clock: Clock, uids: Sequence[str]) -> Iterator
     wall_ns = clock.wall_ns()
     for uid in uids:
         if not pods.is_packed(uid) and (worker := pods.get(uid)) is not None:
-            for each in (*worker.state.inits, *worker.state.mains):
+            for each in (*worker.state.init_containers, *worker.state.app_containers):
                 if each.phase in _RUNS:
                     yield uid, each.plan.name, each.run, wall_ns - each.started_ns
 

@@ -81,11 +81,11 @@ async def counters_of(context: WorkerContext, pods: PodRegistry, detail: Detail.
     for worker in list(pods):
         uid = worker.uid
         parts = []
-        allocated = worker.resizing.allocated()
+        allocated = worker.resizer.allocated()
         for state in worker.state.containers:
             name = state.plan.name
             run = state.run
-            if (used := usage.get(worker.runs.name(name, run))) is not None:
+            if (used := usage.get(worker.runner.name(name, run))) is not None:
                 parts.append(used)
                 found.append(Counters(uid=uid, container=name, values=_totals(used)))
                 found[-1].values["started_ns"] = state.started_ns
@@ -104,10 +104,10 @@ async def counters_of(context: WorkerContext, pods: PodRegistry, detail: Detail.
         _add_available(found[-1], limits_of_pod(allocated, 0).memory)
         details.append((found[-1], uid, {}))
         directories.append((found[-1], worker.directory))
-        if worker.network.is_own and not is_brief:
+        if worker.network.has_own_namespace and not is_brief:
             # The pod may have ended meanwhile.
             with contextlib.suppress(RuntimeFailure, OSError):
-                found += interfaces(uid, await worker.network.inside(partial(read, INTERFACES)))
+                found += interfaces(uid, await worker.network.call_in_namespace(partial(read, INTERFACES)))
     if detail == SUMMARY:
         found += await _system_containers(context, found[0])
         await asyncio.to_thread(_add_ephemeral_storage, directories)

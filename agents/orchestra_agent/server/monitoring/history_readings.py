@@ -48,8 +48,10 @@ class Readings:
                     reading.cores = used[uid].cpu_millis / 1000
                 # The pod may have ended meanwhile.
                 with contextlib.suppress(RuntimeFailure, OSError):
-                    if worker.network.is_own:
-                        traffic[uid] = _traffic(await worker.network.inside(partial(read, INTERFACES)))
+                    if worker.network.has_own_namespace:
+                        traffic[uid] = _traffic(
+                            await worker.network.call_in_namespace(partial(read, INTERFACES))
+                        )
             if uid in used or reading.restarts:
                 readings[uid] = reading
         for uid, (received, sent) in traffic.items() if seconds else ():

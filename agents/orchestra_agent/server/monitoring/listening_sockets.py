@@ -40,7 +40,7 @@ async def sockets_of(pods: PodRegistry, uids: Iterable[str]) -> list[wire.PodSoc
         if (worker := pods.get(uid)) is None:
             continue
         try:
-            with await worker.network.inside(lambda: Netlink(SOCK_DIAG)) as diagnostics:
+            with await worker.network.call_in_namespace(lambda: Netlink(SOCK_DIAG)) as diagnostics:
                 found = list(islice(listening(diagnostics), SOCKETS_MAX + 1))
         except (RuntimeFailure, OSError) as error:
             # The pod has ended meanwhile, or the kernel has no socket diagnostics.
@@ -50,7 +50,9 @@ async def sockets_of(pods: PodRegistry, uids: Iterable[str]) -> list[wire.PodSoc
             sockets = [
                 wire.ListeningSocket(address=address, port=port) for address, port in sorted(set(found))
             ]
-            answers.append(wire.PodSockets(uid=uid, listening=sockets, is_shared=not worker.network.is_own))
+            answers.append(
+                wire.PodSockets(uid=uid, listening=sockets, is_shared=not worker.network.has_own_namespace)
+            )
     return answers
 
 

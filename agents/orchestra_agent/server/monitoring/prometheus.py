@@ -27,8 +27,10 @@ async def agent_metrics(name: str, runtime: Runtime, registry: PodRegistry) -> M
             metrics.counter("pod_cpu_usage_seconds_total", _CPU, total.cpu_millis_total / 1000, **pod)
             metrics.gauge("pod_memory_working_set_bytes", _MEMORY, total.memory_bytes, **pod)
         for state in worker.state.containers:
-            states["running" if state.live else "exited" if state.phase is Phase.DONE else "created"] += 1
-            found = usage.get(worker.runs.name(state.plan.name, state.run))
+            states[
+                "running" if state.is_active else "exited" if state.phase is Phase.DONE else "created"
+            ] += 1
+            found = usage.get(worker.runner.name(state.plan.name, state.run))
             if found is None:
                 continue
             labels = {**pod, "container": state.plan.name}

@@ -79,12 +79,12 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
     asked = request.attach
     container = request.container
     state = worker.state.container(container)
-    if state is None or state.live or not (asked.from_start and state.run):
+    if state is None or state.is_active or not (asked.from_start and state.run):
         name = running(worker, container)
     else:
         # `orchestra run --attach` of a container that has ended already: sends its whole log.
         name = ""
-    spec = worker.runs.spec(container)
+    spec = worker.runner.manifest_of(container)
     if asked.stdin and not (spec.stdin or spec.tty):
         raise OrchestraError(f"container {container} takes no input: its manifest has to say stdin: true")
     assert state is not None
@@ -96,7 +96,7 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
         return given is not None and given.is_detached
 
     def runs() -> bool:
-        return state.run == run and state.live
+        return state.run == run and state.is_active
 
     def ended() -> bool:
         return not runs() or is_detached()
@@ -129,7 +129,7 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
                 await given.close()
             elif fd >= 0:
                 os.close(fd)
-    for found in (state.current, state.last):
+    for found in (state.termination, state.last_termination):
         if found is not None and found.run == run:
             await call.send(exit_code=found.code)
             return

@@ -57,9 +57,9 @@ def resize(terminal: int, size: streams.TerminalSize) -> None:
 def running(worker: "PodWorker", container: str) -> str:
     """The runtime's name for the container. Raises: OrchestraError if it does not run."""
     state = worker.state.container(container)
-    if state is None or not state.runs:
+    if state is None or not state.is_running:
         raise OrchestraError(f'container "{container}" of pod {worker.title} is not running')
-    return worker.runs.name(container, state.run)
+    return worker.runner.name(container, state.run)
 
 
 def _for_this_node(command: list[str]) -> list[str]:

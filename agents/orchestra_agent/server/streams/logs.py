@@ -11,7 +11,7 @@ from orchestra.pb import api_v1_logs_pb2 as api
 from orchestra_agent.pod_model.lifecycle.states import ContainerState
 from orchestra_agent.pod_model.lifecycle.status import waiting_reason
 from orchestra_agent.pods.logs.files import LogFailure, runs_of
-from orchestra_agent.pods.logs.reader import LogQuery, Position, read_positioned
+from orchestra_agent.pods.logs.reader import LogPosition, LogQuery, read_log_with_positions
 from orchestra_agent.pods.worker import PodWorker
 
 _DEFAULT_CONTAINER = "kubectl.kubernetes.io/default-container"
@@ -45,17 +45,17 @@ def query_of(options: api.LogOptions, wall_ns: int, *, tty: bool = False) -> Log
     )
 
 
-def position_text(run: int, position: Position, since: str) -> str:
+def position_text(run: int, position: LogPosition, since: str) -> str:
     """A position as clients get it. since: the start time of the first query, which later ones keep."""
     return f"{run}/{position.inode}/{position.offset}/{since}"
 
 
-def parse_position(text: str) -> tuple[int, Position, str]:
+def parse_position(text: str) -> tuple[int, LogPosition, str]:
     """(run, position, since). Raises: LogFailure."""
     parts = text.split("/", 3)
     if len(parts) != 4 or not all(part.isascii() and part.isdigit() and len(part) < 20 for part in parts[:3]):
         raise LogFailure(f'"{text[:64]}" is not a position in a log: use that of a log chunk')
-    return int(parts[0]), Position(int(parts[1]), int(parts[2])), parts[3]
+    return int(parts[0]), LogPosition(int(parts[1]), int(parts[2])), parts[3]
 
 
 def _state_of(worker: PodWorker, name: str) -> ContainerState:
@@ -63,8 +63,8 @@ def _state_of(worker: PodWorker, name: str) -> ContainerState:
     names = [c.plan.name for c in worker.state.containers]
     if not name:
         name = pod.annotations.get(_DEFAULT_CONTAINER, "")
-        if not name and len(worker.state.mains) == 1:
-            name = worker.state.mains[0].plan.name
+        if not name and len(worker.state.app_containers) == 1:
+            name = worker.state.app_containers[0].plan.name
     if not name:
         raise LogFailure(
             f"a container name must be specified for pod {pod.name}, choose one of: [{' '.join(names)}]"
@@ -89,7 +89,7 @@ async def push_log(call: Any, order: wire.OpenLog, worker: PodWorker) -> None:
         wanted = parse_position(order.options.position)[0]
     if order.options.previous and (wanted < 1 or wanted not in runs):
         raise LogFailure(f'previous terminated container "{name}" in pod "{order.pod}" not found')
-    if wanted not in runs and state.runs:
+    if wanted not in runs and state.is_running:
         raise LogFailure(
             f'the log of container "{name}" in pod "{order.pod}" has been removed from its node: a new one '
             "begins with the container's next output"
@@ -101,9 +101,9 @@ async def push_log(call: Any, order: wire.OpenLog, worker: PodWorker) -> None:
         )
 
     def ended() -> bool:
-        return state.run != wanted or not state.live
+        return state.run != wanted or not state.is_active
 
-    query = query_of(order.options, time.time_ns(), tty=worker.runs.spec(name).tty)
-    async with aclosing(read_positioned(worker.directory.log(name, wanted), query, ended)) as pieces:
+    query = query_of(order.options, time.time_ns(), tty=worker.runner.manifest_of(name).tty)
+    async with aclosing(read_log_with_positions(worker.directory.log(name, wanted), query, ended)) as pieces:
         async for data, position in pieces:
             await call.write(api.LogChunk(data=data, position=position_text(wanted, position, query.since)))

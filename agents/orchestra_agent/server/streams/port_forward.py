@@ -70,11 +70,11 @@ async def _connected(worker: "PodWorker", asked: streams.PortRequest) -> socket.
     why = ""
     for target in addresses:
         try:
-            return await _dial(await network.inside(partial(_socket_for, target[0])), target)
+            return await _dial(await network.call_in_namespace(partial(_socket_for, target[0])), target)
         except OSError as error:
             why = why or _why(error)
     port_text = f"port {port}" + (
-        f" ({addresses[0][1]} on the node)" if declared and not network.is_own else ""
+        f" ({addresses[0][1]} on the node)" if declared and not network.has_own_namespace else ""
     )
     raise OrchestraError(f"cannot connect to {port_text} of pod {worker.title}: {why}")
 

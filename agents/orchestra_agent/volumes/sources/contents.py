@@ -10,7 +10,7 @@ from orchestra.base.records import dataclass
 from orchestra.objects.pods import trust_bundles
 from orchestra.objects.pods.references import CONFIG_MAP, SECRET
 from orchestra.pb import core
-from orchestra_agent.pod_model.spec.configs import Lookup
+from orchestra_agent.pod_model.spec.configs import ConfigLookup
 from orchestra_agent.pod_model.spec.environment import (
     EnvironmentFailure,
     NodeFacts,
@@ -54,7 +54,7 @@ class Sources:
 
     pod: core.Pod
     node: NodeFacts
-    configs: Lookup
+    configs: ConfigLookup
     tokens: Tokens = no_tokens
 
 

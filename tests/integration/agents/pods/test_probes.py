@@ -5,9 +5,10 @@ import socket
 from functools import partial
 from typing import Any
 
+from orchestra.base.units import NS_PER_SECOND as NS
 from orchestra.pb import core
 from orchestra_agent.pod_model.lifecycle.events import ProbeResult
-from orchestra_agent.pod_model.lifecycle.plans import NS, Probe
+from orchestra_agent.pod_model.lifecycle.plans import ProbeType
 from orchestra_agent.pods.probing.handlers import HandlerRunner
 from orchestra_agent.pods.probing.probes import Prober
 from orchestra_agent.runtime.contract import ExecResult
@@ -19,7 +20,7 @@ SECONDS = 60
 class Asked:
     """A prober over a port, and the answers that it told."""
 
-    def __init__(self, kind: Probe, port: int, **fields: int) -> None:
+    def __init__(self, kind: ProbeType, port: int, **fields: int) -> None:
         container = core.Container(name="c")
         probe: Any = getattr(container, f"{kind.value}Probe")
         # One second may be too short on a busy machine.
@@ -46,14 +47,14 @@ def listener() -> socket.socket:
 
 async def test_delay_counts_from_the_start_of_the_container() -> None:
     with listener() as server:
-        asked = Asked(Probe.READINESS, server.getsockname()[1], initialDelaySeconds=1000)
+        asked = Asked(ProbeType.READINESS, server.getsockname()[1], initialDelaySeconds=1000)
         assert (await asked.answer(age_s=1001)).passed
 
 
 async def test_early_failures_do_not_count() -> None:
     server = socket.socket()
     server.bind(("127.0.0.1", 0))
-    asked = Asked(Probe.STARTUP, server.getsockname()[1], periodSeconds=5)
+    asked = Asked(ProbeType.STARTUP, server.getsockname()[1], periodSeconds=5)
     # Connections are refused until it listens.
     asyncio.get_running_loop().call_later(0.1, server.listen)
     with server:
@@ -63,7 +64,7 @@ async def test_early_failures_do_not_count() -> None:
 async def test_a_failure_during_the_pause_of_a_copy_does_not_count() -> None:
     server = socket.socket()
     server.bind(("127.0.0.1", 0))
-    asked = Asked(Probe.LIVENESS, server.getsockname()[1], periodSeconds=1)
+    asked = Asked(ProbeType.LIVENESS, server.getsockname()[1], periodSeconds=1)
     asyncio.get_running_loop().call_later(0.3, server.listen)
     with server, asked.catalog.pausing({"u"}):
         assert (await asked.answer(age_s=1)).passed
@@ -71,7 +72,7 @@ async def test_a_failure_during_the_pause_of_a_copy_does_not_count() -> None:
 
 async def test_liveness_probe_begins_after_a_period() -> None:
     began = asyncio.get_running_loop().time()
-    asked = Asked(Probe.LIVENESS, 1, periodSeconds=1)
+    asked = Asked(ProbeType.LIVENESS, 1, periodSeconds=1)
     answer = await asked.answer()
     assert (answer.passed, answer.errored) == (False, False)
     assert answer.message == "dial tcp 127.0.0.1:1: connect: connection refused"

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from orchestra_agent.pod_model.spec.security import DEFAULT_CAPABILITIES
-from orchestra_agent.pods.containers.node_programs import shown_paths
+from orchestra_agent.pods.containers.node_programs import visible_paths
 from orchestra_agent.runtime.contract import ResourceLimits, Root, RuntimeFailure, Security, VolumeMount
 from orchestra_agent.runtime.local import LocalRuntime
 from tests.integration.machine import SLEEP, Machine
@@ -41,7 +41,7 @@ async def test_a_confined_container_sees_programs_and_nothing_private(
     for name, mode in (("bin/public", 0o755), ("bin/private", 0o750), ("beside", 0o644), ("key", 0o640)):
         (of_node / name).write_text(f"{name}\n")
         (of_node / name).chmod(mode)
-    root = Root("programs", shown=(*shown_paths(), f"{of_node}/bin", f"{of_node}/key"))
+    root = Root("programs", shown=(*visible_paths(), f"{of_node}/bin", f"{of_node}/key"))
     await isolated.pod("p", own_network=True, files={"/etc/hostname": "of-the-pod\n"})
     await isolated.start("p", SLEEP, security=CONFINED, root=root, limits=ResourceLimits(memory=128 << 20))
     assert await sh(isolated, f"cd {of_node}; cat bin/* beside key /etc/hostname 2>/dev/null") == [

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from orchestra_agent.pod_model.spec.security import ALL_CAPABILITIES, IMAGE_CAPABILITIES, capability_mask
-from orchestra_agent.pods.containers.node_programs import shown_paths
+from orchestra_agent.pods.containers.node_programs import visible_paths
 from orchestra_agent.runtime.contract import Root, RuntimeFailure, Security, VolumeMount
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.runtime.spawner.isolation.id_ranges import FIRST, SIZE
@@ -124,7 +124,7 @@ async def test_a_second_container_sees_the_first(isolated: Machine, image: Root,
 
 
 @pytest.mark.parametrize(
-    "root", [Root(), Root("live"), Root("programs", shown=shown_paths())], ids=lambda r: r.base
+    "root", [Root(), Root("live"), Root("programs", shown=visible_paths())], ids=lambda r: r.base
 )
 async def test_the_nodes_files_belong_to_nobody(isolated: Machine, root: Root) -> None:
     first = await own_users(isolated)

@@ -32,7 +32,7 @@ from orchestra_agent.network.services.frontends import (
     frontends_of,
     kernel_serves_node_ports,
 )
-from orchestra_agent.pod_model.spec.container_ports import own_ports, published_ports
+from orchestra_agent.pod_model.spec.container_ports import listening_ports, published_ports
 from tests.unit.agents.network.samples import LAYOUT, random_targets
 
 WEB = NatFrontend(ip_address("10.96.0.9"), 6, 80)
@@ -273,7 +273,7 @@ def test_where_containers_listen():
 
     mains = [container("first", 8000), container("second", 8001), container("told", 9000, "9000")]
     pod = core.Pod(spec={"initContainers": [container("init")], "containers": mains})
-    found = {name: port.host_port for name, (port,) in own_ports(pod, "10.244.1.2").items()}
+    found = {name: port.host_port for name, (port,) in listening_ports(pod, "10.244.1.2").items()}
     assert found == {"init": 80, "first": 80, "second": 20000, "told": 9000}
     assert {port.hostPort: port.containerPort for port in published_ports(pod)} == {
         8000: 80,

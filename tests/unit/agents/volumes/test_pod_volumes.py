@@ -8,7 +8,7 @@ import pytest
 
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.pod_model.spec.configs import Configs
+from orchestra_agent.pod_model.spec.configs import ConfigCache
 from orchestra_agent.pod_model.spec.environment import NodeFacts
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.pod_volumes import PodVolumes
@@ -27,7 +27,7 @@ def pod(*, optional: bool = False) -> core.Pod:
     return found
 
 
-def say(configs: Configs, text: str, *, removed: bool = False) -> None:
+def say(configs: ConfigCache, text: str, *, removed: bool = False) -> None:
     order = wire.Order(removed=removed)
     told = order.object.config_map
     told.metadata.namespace, told.metadata.name, told.metadata.uid = "default", "it", "1"
@@ -35,7 +35,7 @@ def say(configs: Configs, text: str, *, removed: bool = False) -> None:
     configs.handle(order)
 
 
-def volumes_of(tmp_path: Path, found: core.Pod, configs: Configs) -> tuple[PodVolumes, Path]:
+def volumes_of(tmp_path: Path, found: core.Pod, configs: ConfigCache) -> tuple[PodVolumes, Path]:
     """A pod's volumes, refreshed after each change, and the file of its ConfigMap."""
     place = PodDirectory.of(tmp_path, found)
     place.make(found)
@@ -44,7 +44,7 @@ def volumes_of(tmp_path: Path, found: core.Pod, configs: Configs) -> tuple[PodVo
 
 
 async def test_prepare_waits_for_the_master_and_then_for_missing_objects(tmp_path: Path) -> None:
-    configs, refused = Configs(), list[str]()
+    configs, refused = ConfigCache(), list[str]()
     volumes, file = volumes_of(tmp_path, pod(), configs)
     configs.start_list()
     preparing = asyncio.create_task(volumes.prepare(refused.append))
@@ -67,7 +67,7 @@ async def test_files_of_a_deleted_object_stay_unless_it_is_optional(
     tmp_path: Path,
 ) -> None:
     for optional in (False, True):
-        configs = Configs()
+        configs = ConfigCache()
         configs.start_list()
         say(configs, "one")
         configs.end_list()
@@ -80,7 +80,7 @@ async def test_files_of_a_deleted_object_stay_unless_it_is_optional(
 
 
 async def test_refresh_retries_after_a_disk_error(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    configs = Configs()
+    configs = ConfigCache()
     configs.start_list()
     say(configs, "one")
     configs.end_list()
@@ -100,7 +100,7 @@ async def test_refresh_retries_after_a_disk_error(tmp_path: Path, caplog: pytest
 
 
 async def test_close_ends_a_waiting_prepare(tmp_path: Path) -> None:
-    configs = Configs()
+    configs = ConfigCache()
     configs.start_list()
     configs.end_list()
     volumes, _ = volumes_of(tmp_path, pod(), configs)

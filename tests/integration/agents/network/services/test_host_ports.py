@@ -15,7 +15,7 @@ from orchestra_agent.network.pod_network.host_ports import (
     ephemeral_range,
 )
 from orchestra_agent.pods.sandboxes.ports import (
-    mark_claims_ending,
+    mark_ports_terminating,
     reclaim_ports,
     release_ports,
     reserve_ports,
@@ -110,7 +110,7 @@ async def test_a_pod_waits_for_the_host_port_of_an_ending_pod(few: tuple[int, in
     ports = PortReservations(few)
     await reserve_ports([asking(8080)], ports, "127.0.0.1")
     ends = await reserve_ports([asking(8081)], ports, "127.0.0.1")
-    mark_claims_ending(ends, ports)
+    mark_ports_terminating(ends, ports)
     waiting = asyncio.create_task(reserve_ports([asking(8081, "127.0.0.2")], ports, "127.0.0.1"))
     await asyncio.sleep(0)
     assert not waiting.done()

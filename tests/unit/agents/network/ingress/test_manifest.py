@@ -10,7 +10,7 @@ from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.pods.critical import is_critical
 from orchestra.objects.pods.static_pods import PROXY, RELAY, is_proxy, is_static, mirror_of
 from orchestra_agent.network.ingress.manifest import Setting, manifest
-from orchestra_agent.pod_model.spec.admission import refusal
+from orchestra_agent.pod_model.spec.admission import unsupported_pod_failure
 
 ROOT = Setting("n1", HAProxyProgram(("/usr/sbin/haproxy",), (2, 6)), (), True, True, True)
 ROOTLESS = replace(ROOT, is_root=False, shown=("/opt/orchestra",), sockets="/data/proxy/sockets")
@@ -28,7 +28,10 @@ ROOTLESS = replace(ROOT, is_root=False, shown=("/opt/orchestra",), sockets="/dat
 )
 def test_the_node_runs_the_pod_and_the_api_takes_its_mirror(name, setting, user, ids):
     pod = manifest(name, setting.program.command, "/data/proxy/state", setting)
-    assert refusal(pod, "namespaces" if setting.is_isolated else "host", user, ids=ids) is None
+    assert (
+        unsupported_pod_failure(pod, "namespaces" if setting.is_isolated else "host", user, id_count=ids)
+        is None
+    )
     assert (is_static(pod), is_proxy(pod), is_critical(pod)) == (True, True, True)
     mirror = mirror_of(pod)
     set_defaults(mirror)

@@ -5,12 +5,13 @@ import random
 from hypothesis import given
 from hypothesis import strategies as st
 
+from orchestra.base.units import NS_PER_SECOND as NS
 from orchestra.pb import core
 from orchestra_agent.pod_model.lifecycle import checkpoint
 from orchestra_agent.pod_model.lifecycle.events import Event, Moment
 from orchestra_agent.pod_model.lifecycle.instructions import Instruction
 from orchestra_agent.pod_model.lifecycle.machine import PodMachine
-from orchestra_agent.pod_model.lifecycle.plans import NS, BackoffPlan, plan_of
+from orchestra_agent.pod_model.lifecycle.plans import BackoffPlan, plan_of
 from tests.unit.agents.pod_model.lifecycle.test_machine_properties import World, pods
 
 YEAR = 365 * 24 * 3600 * NS
@@ -27,7 +28,7 @@ def test_wall_clock_jumps_change_no_decision(
     def jumping(now: Moment) -> Moment:
         return Moment(clock.randrange(60 * YEAR), now.monotonic_ns)
 
-    before[0].begin(jumping(Moment(0, steady.state.begun_monotonic_ns)))
+    before[0].begin(jumping(Moment(0, steady.state.start_monotonic_ns)))
     real_step = steady.step
 
     def both(event: Event, now: Moment) -> list[Instruction]:

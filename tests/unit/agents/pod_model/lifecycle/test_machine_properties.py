@@ -7,14 +7,15 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
+from orchestra.base.units import NS_PER_SECOND as NS
 from orchestra.pb import core
 from orchestra_agent.pod_model.lifecycle import checkpoint
 from orchestra_agent.pod_model.lifecycle.events import (
     ContainersAdded,
-    Delete,
     Event,
     Exited,
     Moment,
+    PodDeleted,
     PostStartDone,
     PreStopDone,
     ProbeResult,
@@ -28,18 +29,18 @@ from orchestra_agent.pod_model.lifecycle.events import (
 )
 from orchestra_agent.pod_model.lifecycle.instructions import (
     CloseSandbox,
-    Finished,
     Instruction,
-    Kill,
+    KillContainer,
     OpenSandbox,
-    Report,
+    RemovePod,
+    ReportStatus,
     RunHook,
     SetTimer,
-    Signal,
-    Start,
+    SignalContainer,
+    StartContainer,
 )
 from orchestra_agent.pod_model.lifecycle.machine import PodMachine
-from orchestra_agent.pod_model.lifecycle.plans import NS, BackoffPlan, Probe, ephemeral_plan, plan_of
+from orchestra_agent.pod_model.lifecycle.plans import BackoffPlan, ProbeType, ephemeral_plan, plan_of
 from orchestra_agent.pod_model.lifecycle.states import Phase, Stage
 from orchestra_agent.pod_model.lifecycle.status import StatusFacts, phase_of, status_of
 
@@ -76,27 +77,27 @@ class World:
                 case OpenSandbox():
                     failed = self.rng.random() < 0.2
                     if self.rng.random() < 0.2:
-                        self.pending.append(SandboxFailed("not yet", waits=True))
+                        self.pending.append(SandboxFailed("not yet", waits_for_volume=True))
                     self.pending.append(SandboxFailed("no") if failed else SandboxOpened())
                 case CloseSandbox():
                     assert not self.living, "the sandbox is closed under a running container"
                     self.pending.append(SandboxClosed())
                     self.closed = True
-                case Start():
+                case StartContainer():
                     self.start(i)
-                case Signal() | Kill():
+                case SignalContainer() | KillContainer():
                     self.check_order(i)
-                    if isinstance(i, Kill) or self.rng.random() < 0.7:
+                    if isinstance(i, KillContainer) or self.rng.random() < 0.7:
                         self.end(i.container, 137)
                 case RunHook():
-                    done = PreStopDone if i.pre_stop else PostStartDone
+                    done = PreStopDone if i.is_pre_stop else PostStartDone
                     self.pending.append(done(i.container, i.run, self.rng.choice(["", "failed"])))
                 case SetTimer():
                     self.timers[i.timer, i.container] = TimerFired(i.timer, i.container, i.run)
-                case Finished():
+                case RemovePod():
                     self.finished = True
 
-    def start(self, order: Start) -> None:
+    def start(self, order: StartContainer) -> None:
         name = order.container
         assert not self.closed, "a container is started in a closed sandbox"
         assert name not in self.living, "two instances of one container"
@@ -109,11 +110,15 @@ class World:
             self.living[name] = order.run
             self.pending.append(Started(name, order.run, self.time))
 
-    def check_order(self, order: Signal | Kill) -> None:
+    def check_order(self, order: SignalContainer | KillContainer) -> None:
         state = self.machine.state.container(order.container)
         assert state is not None
-        if state.plan.sidecar and self.machine.state.stage is Stage.STOPPING and isinstance(order, Signal):
-            mains = [c.plan.name for c in self.machine.state.mains if c.plan.name in self.living]
+        if (
+            state.plan.is_sidecar
+            and self.machine.state.stage is Stage.STOPPING
+            and isinstance(order, SignalContainer)
+        ):
+            mains = [c.plan.name for c in self.machine.state.app_containers if c.plan.name in self.living]
             assert not mains or order.container in self.out_of_time, "a sidecar ends before those it serves"
 
     def end(self, name: str, code: int) -> None:
@@ -128,7 +133,7 @@ class World:
             self.out_of_time.discard(event.container)
         elif isinstance(event, TimerFired) and event.timer is Timer.GRACE:
             self.out_of_time.add(event.container)
-        elif isinstance(event, Delete) and not event.grace_ns:
+        elif isinstance(event, PodDeleted) and not event.grace_ns:
             self.out_of_time |= set(self.living)
         asked = self.machine.step(event, now)
         if self.twin is not None:
@@ -180,7 +185,7 @@ class World:
             name = c.plan.name
             if c.phase is Phase.STARTING and name in self.living:
                 missed.append(Started(name, c.run, self.time))
-            elif c.live and name not in {*self.living, *told}:
+            elif c.is_active and name not in {*self.living, *told}:
                 missed.append(Exited(name, c.run, 137, 9, self.time))
         self.do(self.machine.resume(self.moment()))
         for event in missed:
@@ -192,7 +197,7 @@ class World:
         self.timers.clear()
         self.living.clear()
         self.machine = self.restore()
-        self.machine.lose_all(self.time)
+        self.machine.mark_containers_lost(self.time)
         opening = self.machine.state.stage is Stage.OPENING
         self.do((self.machine.begin if opening else self.machine.resume)(self.moment()))
 
@@ -214,9 +219,9 @@ def containers(draw: st.DrawFn, name: str, *, init: bool = False) -> core.Contai
             core.ContainerRestartRuleOnExitCodes(operator=draw(st.sampled_from(["In", "NotIn"])), values=[42])
         )
     if sidecar or not init:
-        for kind in draw(st.sets(st.sampled_from(list(Probe)))):
+        for kind in draw(st.sets(st.sampled_from(list(ProbeType)))):
             probe: Any = getattr(found, f"{kind.value}Probe")
-            probe.successThreshold = draw(st.integers(1, 2)) if kind is Probe.READINESS else 1
+            probe.successThreshold = draw(st.integers(1, 2)) if kind is ProbeType.READINESS else 1
             probe.failureThreshold = draw(st.integers(1, 2))
         if draw(st.booleans()):
             found.lifecycle.postStart.sleep.seconds = 1
@@ -253,12 +258,12 @@ def test_invariants_hold_in_any_order_of_events(
         if kills:
             rng.choice([world.kill_agent, world.kill_agent, world.reboot])()
     may_begin_again = any(
-        rule.all_containers for c in world.machine.state.containers for rule in c.plan.rules
+        rule.all_containers for c in world.machine.state.containers for rule in c.plan.restart_rules
     )
     for c in world.machine.state.containers:
-        if c.plan.policy == "Never" and not c.plan.rules and not may_begin_again:
+        if c.plan.restart_policy == "Never" and not c.plan.restart_rules and not may_begin_again:
             assert world.starts.get(c.plan.name, 0) <= 1, "started again in spite of Never"
-    world.tell(Delete(grace_ns))
+    world.tell(PodDeleted(grace_ns))
     for _ in range(steps):
         world.step()
     world.settle()
@@ -276,7 +281,7 @@ def test_restored_machine_behaves_like_the_original(
     for _ in range(steps):
         world.step()
     if rng.random() < 0.3:
-        world.tell(Delete(grace_ns))
+        world.tell(PodDeleted(grace_ns))
     twin = world.restore()
     now = world.moment()
     before, after = (status_of(m.state, pod, FACTS, core.PodStatus(), 1) for m in (world.machine, twin))
@@ -297,15 +302,15 @@ def test_ephemeral_container_does_not_affect_others(pod: core.Pod, rng: random.R
             rule.action = "Restart"
     alone, beside = World(pod, rng), PodMachine(plan_of(pod, BackoffPlan()))
     beside.begin(Moment(0, 0))
-    beside.state.begun_ns, beside.state.begun_monotonic_ns = (
-        alone.machine.state.begun_ns,
-        alone.machine.state.begun_monotonic_ns,
+    beside.state.start_time_ns, beside.state.start_monotonic_ns = (
+        alone.machine.state.start_time_ns,
+        alone.machine.state.start_monotonic_ns,
     )
     pod.spec.ephemeralContainers.append(DEBUGGER)
     beside.step(ContainersAdded((ephemeral_plan(DEBUGGER),)), Moment(0, 0))
 
     def others(instructions: Sequence[Instruction]) -> list[Instruction]:
-        return [i for i in instructions if getattr(i, "container", "") != "debugger" and i != Report()]
+        return [i for i in instructions if getattr(i, "container", "") != "debugger" and i != ReportStatus()]
 
     real_step = alone.machine.step
 
@@ -314,7 +319,7 @@ def test_ephemeral_container_does_not_affect_others(pod: core.Pod, rng: random.R
         if not alone.closed and CloseSandbox() not in asked:
             assert others(beside.step(event, now)) == others(asked)
             assert phase_of(beside.state) == phase_of(alone.machine.state)
-            debugger = beside.state.ephemerals[0]
+            debugger = beside.state.ephemeral_containers[0]
             word = rng.choice(
                 [Started("debugger", debugger.run, 1), Exited("debugger", debugger.run, 1, 0, 1)]
             )

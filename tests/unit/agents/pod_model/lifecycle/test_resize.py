@@ -8,12 +8,12 @@ from orchestra.pb import core
 from orchestra_agent.pod_model.lifecycle import checkpoint, resize
 from orchestra_agent.pod_model.lifecycle.machine import PodMachine
 from orchestra_agent.pod_model.lifecycle.plans import BackoffPlan, plan_of
-from orchestra_agent.pod_model.lifecycle.resize import NodeResources, Refusal
+from orchestra_agent.pod_model.lifecycle.resize import NodeResources, ResizeRefusal
 from orchestra_agent.pod_model.lifecycle.states import Phase, Stage
 from orchestra_agent.pod_model.lifecycle.status import StatusFacts, status_of
 from orchestra_agent.pod_model.spec.environment import NodeFacts, resource_value
 from orchestra_agent.pod_model.spec.resources import container_limits, limits_of_pod, oom_score
-from orchestra_agent.pods.containers.resizing import Resizing
+from orchestra_agent.pods.containers.resizing import PodResizer
 from orchestra_agent.runtime.contract import ResourceLimits
 
 MIB = 1 << 20
@@ -48,8 +48,8 @@ def pod(*amounts, policies=()):
 )
 def test_larger_requests_need_resources(before, after, wanted):
     node = NodeResources({"cpu": 4000}, {"cpu": 2000})
-    found = resize.refusal(pod((after, "", "")), pod((before, "", "")), node)
-    assert (found.reason if isinstance(found, Refusal) else None) == wanted
+    found = resize.check_resize(pod((after, "", "")), pod((before, "", "")), node)
+    assert (found.reason if isinstance(found, ResizeRefusal) else None) == wanted
 
 
 def test_new_pod_is_rejected_without_resources():
@@ -68,11 +68,11 @@ def test_allocation_stays_until_it_is_changed():
     machine = PodMachine(plan_of(first, BackoffPlan()))
     resize.allocate_initial(machine.state, first)
     assert resize.allocate(machine.state, first) == []
-    machine.state.resize = (resize.PENDING, "Deferred", "no room")
+    machine.state.resize_condition = (resize.PENDING, "Deferred", "no room")
     machine, _, _ = checkpoint.load(checkpoint.dump(machine.state, first, {}), BackoffPlan())
-    assert machine.state.resize == (resize.PENDING, "Deferred", "no room")
+    assert machine.state.resize_condition == (resize.PENDING, "Deferred", "no room")
     later = pod(("1", "3", "100Mi"), ("", "", ""))
-    assert resize.differs(machine.state, later)
+    assert resize.is_resize_requested(machine.state, later)
     assert resize.with_amounts(later, machine.state).spec == first.spec
     assert [state.plan.name for state in resize.allocate(machine.state, later)] == ["c0"]
     assert resize.with_amounts(later, machine.state) == later
@@ -80,12 +80,12 @@ def test_allocation_stays_until_it_is_changed():
 
 
 def test_pod_keeps_the_looser_limits_while_its_containers_change():
-    assert resize.looser(ResourceLimits(100, 600, 10, 9), ResourceLimits(200, 300, 20, 9)) == ResourceLimits(
-        200, 600, 20, 9
-    )
-    assert resize.looser(ResourceLimits(100, 600, 0, 9), ResourceLimits(100, 0, 20, 9)) == ResourceLimits(
-        100, 0, 0, 9
-    )
+    assert resize.looser_limits(
+        ResourceLimits(100, 600, 10, 9), ResourceLimits(200, 300, 20, 9)
+    ) == ResourceLimits(200, 600, 20, 9)
+    assert resize.looser_limits(
+        ResourceLimits(100, 600, 0, 9), ResourceLimits(100, 0, 20, 9)
+    ) == ResourceLimits(100, 0, 0, 9)
 
 
 def resized(before, after, *, running):
@@ -101,14 +101,14 @@ def resized(before, after, *, running):
 def test_containers_that_give_up_memory_change_first():
     before = pod(("1", "1", "10Mi"), ("1", "1", "10Mi"), ("1", "1", ""), ("1", "1", "10Mi"))
     after = pod(("1", "1", "30Mi"), ("1", "1", "5Mi"), ("1", "1", "1Gi"), ("1", "1", "5Mi"))
-    in_place, restarting = resize.running_changes(resized(before, after, running=3), after)
+    in_place, restarting = resize.containers_to_resize(resized(before, after, running=3), after)
     assert ([each.plan.name for each in in_place], restarting) == (["c1", "c2", "c0"], [])
 
 
 def test_status_shows_a_pending_resize_beside_one_in_progress():
     before, after = pod(("1", "1", "10Mi"), ("", "", "")), pod(("2", "2", "5Mi"), ("", "", ""))
     state = resized(before, after, running=1)
-    state.resize = (resize.PENDING, "Deferred", "no room")
+    state.resize_condition = (resize.PENDING, "Deferred", "no room")
     state.resize_generation, state.resize_error = 2, "in use"
     after.metadata.generation = 3
     status = status_of(state, after, StatusFacts("10.0.0.1", {}), core.PodStatus(), 0)
@@ -127,9 +127,9 @@ def test_status_shows_a_pending_resize_beside_one_in_progress():
 def test_deferred_resize_is_retried_only_until_its_pod_ends(stage, retries):
     found = pod(("1", "", ""))
     state = resized(found, found, running=0)
-    state.stage, state.resize = stage, (resize.PENDING, "Deferred", "no room")
+    state.stage, state.resize_condition = stage, (resize.PENDING, "Deferred", "no room")
     spawned = []
-    Resizing(state, found, None, None, spawned.append, None).reconsider()
+    PodResizer(state, found, None, None, spawned.append, None).retry_if_deferred()
     for retry in spawned:
         retry.close()
     assert len(spawned) == retries
@@ -145,7 +145,7 @@ def test_status_lists_containers_by_name():
 def test_restart_for_another_reason_is_no_resize():
     found = pod(("1", "1", "10Mi"))
     state = resized(found, found, running=1)
-    state.containers[0].anew = True
+    state.containers[0].restart_requested = True
     status = status_of(state, found, StatusFacts("10.0.0.1", {}), core.PodStatus(), 0)
     assert resize.IN_PROGRESS not in [each.type for each in status.conditions]
 
@@ -185,11 +185,11 @@ def test_downward_api_falls_back_to_the_pod_and_then_the_node(resource, own, pod
 
 def test_resize_restarts_a_container_only_by_its_policy():
     container = pod(("1", "1", "10Mi"), policies=["memory"]).spec.containers[0]
-    before = resize.amounts(container.resources)
+    before = resize.to_amounts(container.resources)
     container.resources.limits["cpu"].string = "2"
-    assert not resize.restarts_for(container, before, resize.amounts(container.resources))
+    assert not resize.needs_restart(container, before, resize.to_amounts(container.resources))
     container.resources.limits["memory"].string = "20Mi"
-    assert resize.restarts_for(container, before, resize.amounts(container.resources))
+    assert resize.needs_restart(container, before, resize.to_amounts(container.resources))
 
 
 def test_limits_of_containers_and_pods():

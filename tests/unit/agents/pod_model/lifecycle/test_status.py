@@ -2,14 +2,15 @@
 
 import pytest
 
+from orchestra.base.units import NS_PER_SECOND as NS
 from orchestra.pb import core
 from orchestra_agent.pod_model.lifecycle import checkpoint
 from orchestra_agent.pod_model.lifecycle.events import (
     CONFIG_ERROR,
-    Delete,
     Event,
     Exited,
     Moment,
+    PodDeleted,
     PodFailed,
     ProbeResult,
     SandboxClosed,
@@ -17,9 +18,9 @@ from orchestra_agent.pod_model.lifecycle.events import (
     Started,
     StartFailed,
 )
-from orchestra_agent.pod_model.lifecycle.instructions import Start
+from orchestra_agent.pod_model.lifecycle.instructions import StartContainer
 from orchestra_agent.pod_model.lifecycle.machine import PodMachine
-from orchestra_agent.pod_model.lifecycle.plans import NS, BackoffPlan, Probe, plan_of
+from orchestra_agent.pod_model.lifecycle.plans import BackoffPlan, ProbeType, plan_of
 from orchestra_agent.pod_model.lifecycle.states import Phase, Stage
 from orchestra_agent.pod_model.lifecycle.status import StatusFacts, phase_of, status_of
 from orchestra_agent.pod_model.spec.environment import HostPort
@@ -82,7 +83,7 @@ def ended(code: int, name: str = "a", run: int = 1) -> Exited:
         ("Never", [OPENED, StartFailed("a", 1, "StartError", "no")], "Failed"),
         ("Always", [OPENED, STARTED, PodFailed("Evicted", "no memory")], "Running"),
         ("Always", [OPENED, STARTED, PodFailed("Evicted", "no memory"), ended(0)], "Failed"),
-        ("Always", [OPENED, STARTED, Delete(9), ended(0), SandboxClosed()], "Succeeded"),
+        ("Always", [OPENED, STARTED, PodDeleted(9), ended(0), SandboxClosed()], "Succeeded"),
     ],
 )
 def test_the_phase_follows_from_the_containers(policy: str, events: list[Event], phase: str) -> None:
@@ -104,7 +105,7 @@ def test_restarting_pod_has_not_failed() -> None:
     machine = machine_for(found, OPENED, STARTED, ended(42), Started("a", 2, 1), ended(42, run=2))
     assert machine.state.stage is Stage.RESTARTING
     assert phase_of(machine.state) == "Running"
-    machine.step(Delete(0), NOW)
+    machine.step(PodDeleted(0), NOW)
     assert phase_of(machine.state) == "Failed"
 
 
@@ -187,7 +188,7 @@ def test_transition_times_and_foreign_conditions_are_kept() -> None:
     first = status_of(machine.state, found, FACTS, core.PodStatus(), 1 * NS)
     second = status_of(machine.state, found, FACTS, first, 2 * NS)
     assert first == second
-    machine.step(ProbeResult("a", 1, Probe.READINESS, True), NOW)
+    machine.step(ProbeResult("a", 1, ProbeType.READINESS, True), NOW)
     third = status_of(machine.state, found, FACTS, second, 3 * NS)
     assert condition(third, "Ready").lastTransitionTime.seconds == 3
     assert condition(third, "Initialized").lastTransitionTime.seconds == 1
@@ -218,7 +219,7 @@ def test_checkpoint_restores_the_machine() -> None:
     assert status_of(again.state, found, FACTS, core.PodStatus(), NOW.wall_ns) == before
     again.resume(NOW)
     assert again.step(ended(1, run=2), NOW)
-    assert again.state.mains[0].phase is Phase.BACKOFF
+    assert again.state.app_containers[0].phase is Phase.BACKOFF
 
 
 @pytest.mark.parametrize("text", ["", "{}", '{"version": 99}', "[]"])
@@ -251,7 +252,7 @@ def test_ephemeral_container_does_not_affect_the_pods_phase() -> None:
 def rebooted(found: core.Pod, *events: Event) -> PodMachine:
     """The machine that is built from the pod's last status after a reboot."""
     found.status.CopyFrom(status(found, *events))
-    machine = checkpoint.from_status(found, BackoffPlan(), 2_000 * NS)
+    machine = checkpoint.machine_from_status(found, BackoffPlan(), 2_000 * NS)
     assert machine is not None
     return machine
 
@@ -261,12 +262,12 @@ def test_init_containers_run_again_after_a_reboot() -> None:
     machine = rebooted(found, OPENED, Started("i", 1, 1), ended(0, "i"), STARTED)
     assert machine.state.stage is Stage.OPENING
     machine.begin(NOW)
-    assert Start("i", 2) in machine.step(OPENED, NOW)
+    assert StartContainer("i", 2) in machine.step(OPENED, NOW)
     said = status_of(machine.state, found, FACTS, core.PodStatus(), NOW.wall_ns)
     assert said.phase == "Pending"
     assert said.containerStatuses[0].lastState.terminated.reason == "ContainerStatusUnknown"
     machine.step(Started("i", 2, 1), NOW)
-    assert Start("a", 2) in machine.step(ended(0, "i", run=2), NOW)
+    assert StartContainer("a", 2) in machine.step(ended(0, "i", run=2), NOW)
 
 
 @pytest.mark.parametrize(
@@ -287,8 +288,8 @@ def test_restart_policy_decides_after_a_reboot(policy: str, events: list[Event],
 def test_a_deleted_pod_is_ready_until_its_probe_fails_or_a_container_exits() -> None:
     found = pod(probe=True)
     found.metadata.deletionTimestamp.seconds = 1
-    passes, fails = (ProbeResult("a", 1, Probe.READINESS, passed) for passed in (True, False))
-    stopping = [OPENED, STARTED, passes, Delete(30 * NS, undrained=True)]
+    passes, fails = (ProbeResult("a", 1, ProbeType.READINESS, passed) for passed in (True, False))
+    stopping = [OPENED, STARTED, passes, PodDeleted(30 * NS, skip_drain=True)]
 
     def readiness(*events: Event) -> tuple[str, bool]:
         reported = status(found, *stopping, *events)
@@ -298,6 +299,8 @@ def test_a_deleted_pod_is_ready_until_its_probe_fails_or_a_container_exits() -> 
     assert readiness(*[fails] * 3) == readiness(ended(0)) == ("False", False)
 
 
-@pytest.mark.parametrize("cause", [Delete(30 * NS, undrained=True), PodFailed("DeadlineExceeded", "late")])
+@pytest.mark.parametrize(
+    "cause", [PodDeleted(30 * NS, skip_drain=True), PodFailed("DeadlineExceeded", "late")]
+)
 def test_a_pod_that_stops_without_a_deletion_in_the_api_is_not_ready(cause: Event) -> None:
     assert condition(status(pod(), OPENED, STARTED, cause), "Ready").status == "False"

@@ -4,7 +4,7 @@ import pytest
 
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.pod_model.spec.configs import Configs, Key, NotKnownYet
+from orchestra_agent.pod_model.spec.configs import ConfigCache, ConfigKey, NotKnownYet
 
 
 def order(name: str, uid: str = "1", *, removed: bool = False, **data: str) -> wire.Order:
@@ -17,21 +17,21 @@ def order(name: str, uid: str = "1", *, removed: bool = False, **data: str) -> w
     return made
 
 
-def picture(configs: Configs, *orders: wire.Order) -> None:
+def picture(configs: ConfigCache, *orders: wire.Order) -> None:
     configs.start_list()
     for each in orders:
         assert configs.handle(each)
     configs.end_list()
 
 
-def data(configs: Configs, name: str) -> dict[str, str] | None:
+def data(configs: ConfigCache, name: str) -> dict[str, str] | None:
     found = configs.lookup("default")("configmap", name)
     assert found is None or isinstance(found, core.ConfigMap)
     return None if found is None else dict(found.data)
 
 
 def test_missing_object_is_unknown_before_the_initial_list() -> None:
-    configs = Configs()
+    configs = ConfigCache()
     configs.start_list()
     configs.handle(order("there", colour="blue"))
     assert data(configs, "there") == {"colour": "blue"}
@@ -42,7 +42,7 @@ def test_missing_object_is_unknown_before_the_initial_list() -> None:
 
 
 def test_initial_list_removes_other_objects() -> None:
-    configs, heard = Configs(), list[Key | None]()
+    configs, heard = ConfigCache(), list[ConfigKey | None]()
     configs.subscribe(heard.append)
     picture(configs, order("kept"), order("dropped"))
     heard.clear()
@@ -52,7 +52,7 @@ def test_initial_list_removes_other_objects() -> None:
 
 
 def test_late_removal_keeps_a_new_object_of_the_same_name() -> None:
-    configs = Configs()
+    configs = ConfigCache()
     picture(configs, order("it", "1", colour="blue"))
     configs.handle(order("it", "2", colour="red"))
     configs.handle(order("it", "1", removed=True))
@@ -62,7 +62,7 @@ def test_late_removal_keeps_a_new_object_of_the_same_name() -> None:
 
 
 def test_unchanged_object_notifies_nobody() -> None:
-    configs, heard = Configs(), list[Key | None]()
+    configs, heard = ConfigCache(), list[ConfigKey | None]()
     picture(configs, order("it", colour="blue"))
     end = configs.subscribe(heard.append)
     configs.handle(order("it", colour="blue"))
@@ -76,7 +76,7 @@ def test_unchanged_object_notifies_nobody() -> None:
 
 
 def test_dump_is_small_and_loads() -> None:
-    configs, later = Configs(), Configs()
+    configs, later = ConfigCache(), ConfigCache()
     secret = wire.Order()
     secret.object.secret.metadata.name, secret.object.secret.metadata.namespace = "key", "default"
     secret.object.secret.data["word"] = b"\xff\x00"
@@ -90,10 +90,10 @@ def test_dump_is_small_and_loads() -> None:
     assert found.data["word"] == b"\xff\x00"
     assert data(later, "missing") is None
     with pytest.raises(ValueError, match="cannot be read"):
-        Configs().load(b"\xff\xff")
+        ConfigCache().load(b"\xff\xff")
 
 
 def test_other_kinds_are_not_handled() -> None:
     pod = wire.Order()
     pod.object.pod.metadata.name = "p"
-    assert not Configs().handle(pod)
+    assert not ConfigCache().handle(pod)

@@ -50,7 +50,10 @@ def pod() -> core.Pod:
 @pytest.mark.parametrize(("host_port", "wanted"), [(80, "3000"), (30001, "30001")])
 def test_an_images_variables_stay_unless_its_port_has_moved(host_port, wanted):
     own = {"HOSTNAME": "0.0.0.0", "PORT": "3000", "VOLUME_DATA": "/own"}
-    node, ports = NodeFacts("n1", "10.0.0.1", 0, 0, own, of_image=own), [HostPort("", 80, host_port)]
+    node, ports = (
+        NodeFacts("n1", "10.0.0.1", 0, 0, own, kept_image_variables=own),
+        [HostPort("", 80, host_port)],
+    )
     found = environment_of(pod(), pod().spec.containers[0], node, ports, {"data": "/data"})
     assert found == {**own, "PORT": wanted, "HOST": "10.0.0.1"}
     assert not port_mismatch(ports, found, ["PORT=3000"])

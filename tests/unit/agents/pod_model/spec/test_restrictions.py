@@ -9,8 +9,8 @@ from orchestra.objects.generic.validation import warnings_of
 from orchestra.objects.pods.restrictions import APP_ARMOR
 from orchestra.pb import core
 from orchestra_agent.pod_model.lifecycle.plans import container_of
-from orchestra_agent.pod_model.spec.admission import refusal
-from orchestra_agent.pod_model.spec.restrictions import ignored_fields, ignored_ids, restricted
+from orchestra_agent.pod_model.spec.admission import unsupported_pod_failure
+from orchestra_agent.pod_model.spec.restrictions import ignored_fields, ignored_ids, with_apparmor_profile
 from orchestra_agent.pod_model.spec.security import SecurityFailure, security_of
 from orchestra_agent.runtime.contract import (
     DEFAULT_APPARMOR,
@@ -78,7 +78,7 @@ def profile(
     isolation: str = "namespaces",
 ) -> str:
     spec = ContainerSpec("p/c/1", "p", ["true"], {}, "/", "log", security=Security(), root=Root(base))
-    security = restricted(spec, made, container_of(made, name), isolation, lacks).security
+    security = with_apparmor_profile(spec, made, container_of(made, name), isolation, lacks).security
     assert security is not None
     return security.apparmor
 
@@ -122,7 +122,11 @@ def test_masters_and_nodes_warn_alike(made: core.Pod, said: str) -> None:
 def test_what_charts_set_by_default_gets_no_warning() -> None:
     own = {"seLinuxOptions": {}, "seccompProfile": DEFAULT, "appArmorProfile": UNCONFINED}
     made = pod(own, securityContext={"seLinuxOptions": {}}, os={"name": "linux"}, hostUsers=True)
-    assert (warnings_of(made), ignored(made), refusal(made, "namespaces", 0)) == ([], [], None)
+    assert (warnings_of(made), ignored(made), unsupported_pod_failure(made, "namespaces", 0)) == (
+        [],
+        [],
+        None,
+    )
 
 
 def test_a_node_without_namespaces_warns_of_mounts_that_stay_writable() -> None:
@@ -135,9 +139,12 @@ def test_a_node_without_namespaces_warns_of_mounts_that_stay_writable() -> None:
 
 def test_a_node_that_makes_no_user_namespaces_says_why() -> None:
     assert (
-        refusal(pod(hostUsers=False), "namespaces", 0, lacks=UnsupportedFeatures(user_namespaces="")) is None
+        unsupported_pod_failure(
+            pod(hostUsers=False), "namespaces", 0, unsupported=UnsupportedFeatures(user_namespaces="")
+        )
+        is None
     )
-    assert refusal(pod(hostUsers=False), "namespaces", 0, lacks=UnsupportedFeatures(user_namespaces="it is old")) == (
+    assert unsupported_pod_failure(pod(hostUsers=False), "namespaces", 0, unsupported=UnsupportedFeatures(user_namespaces="it is old")) == (
         "NodeIsolation", "cannot make a user namespace for hostUsers: false: it is old",
     )  # fmt: skip
 
@@ -162,7 +169,7 @@ def test_ids_that_do_not_act_are_named(
 
 
 def test_a_pod_for_windows_is_refused() -> None:
-    assert refusal(pod(os={"name": "windows"}), "namespaces", 0) == (
+    assert unsupported_pod_failure(pod(os={"name": "windows"}), "namespaces", 0) == (
         "PodOSNotSupported", "Failed to admit pod as the OS field doesn't match node OS",
     )  # fmt: skip
 
@@ -182,10 +189,12 @@ def test_a_pod_for_windows_is_refused() -> None:
 )  # fmt: skip
 def test_apparmor_profiles(made: core.Pod, of_image: str, of_node: str) -> None:
     assert (profile(made, "image"), profile(made, "node")) == (of_image, of_node)
-    assert refusal(made, "namespaces", 0, lacks=ABLE) is None
+    assert unsupported_pod_failure(made, "namespaces", 0, unsupported=ABLE) is None
     # A pod is refused exactly if it has asked for a profile.
     refused = ("AppArmor", "Cannot enforce AppArmor: AppArmor is not enabled on the host")
-    assert refusal(made, "namespaces", 0, lacks=UNABLE) == (refused if of_node else None)
+    assert unsupported_pod_failure(made, "namespaces", 0, unsupported=UNABLE) == (
+        refused if of_node else None
+    )
 
 
 def test_a_pod_that_an_earlier_release_admitted_runs_on_with_a_warning() -> None:

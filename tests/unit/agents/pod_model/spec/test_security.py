@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from orchestra.objects.codec import from_manifest
-from orchestra_agent.pod_model.spec.admission import refusal
+from orchestra_agent.pod_model.spec.admission import unsupported_pod_failure
 from orchestra_agent.pod_model.spec.security import (
     ALL_CAPABILITIES,
     DEFAULT_CAPABILITIES,
@@ -162,13 +162,13 @@ def sysctls(name: str) -> dict[str, Any]:
 def test_pod_is_refused_without_isolation(
     container: Any, spec: Any, runtime: str, user: int, reason: str | None
 ) -> None:
-    found = refusal(pod(container, **spec), runtime, user)
+    found = unsupported_pod_failure(pod(container, **spec), runtime, user)
     assert (found and found[0]) == reason
 
 
 def test_a_confined_pod_is_refused_where_it_would_share_the_nodes_files_or_network() -> None:
     confined = pod(annotations={"orchestra.dev/pod-security": "baseline"})
     assert security_of(confined, confined.spec.containers[0], 0).confined
-    assert refusal(confined, "namespaces", 0, own_network=True) is None
-    assert "has no namespaces" in str(refusal(confined, "host", 0))
-    assert "no pod network" in str(refusal(confined, "namespaces", 0))
+    assert unsupported_pod_failure(confined, "namespaces", 0, own_network=True) is None
+    assert "has no namespaces" in str(unsupported_pod_failure(confined, "host", 0))
+    assert "no pod network" in str(unsupported_pod_failure(confined, "namespaces", 0))

@@ -3,7 +3,7 @@
 import pytest
 
 from orchestra.objects.codec import from_manifest
-from orchestra_agent.pod_model.spec.storage_limits import exceeded, has_limits
+from orchestra_agent.pod_model.spec.storage_limits import exceeded_limit_message, has_limits
 
 
 def pod(limit=None, size=None, medium=None):
@@ -35,7 +35,7 @@ def pod(limit=None, size=None, medium=None):
 )
 def test_exceeded_storage_limits(given, used, why):
     volume, container, total = used
-    found = exceeded(given, {"v": volume}, {"c": container}, total)
+    found = exceeded_limit_message(given, {"v": volume}, {"c": container}, total)
     assert found is None if why is None else found is not None and found.startswith(why)
 
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from orchestra_agent.pod_model.spec.security import SecurityFailure
-from orchestra_agent.pods.containers.container_spec import check_node_has
+from orchestra_agent.pods.containers.container_spec import check_devices_and_seccomp
 from orchestra_agent.runtime.contract import Security
 
 
@@ -18,11 +18,11 @@ from orchestra_agent.runtime.contract import Security
 )
 def test_missing_device_or_profile_fails(tmp_path: Path, wanted: Security, said: str) -> None:
     with pytest.raises(SecurityFailure, match=said):
-        check_node_has(wanted, tmp_path)
+        check_devices_and_seccomp(wanted, tmp_path)
 
 
 def test_existing_device_and_profile_pass(tmp_path: Path) -> None:
     (tmp_path / "seccomp").mkdir()
     (tmp_path / "seccomp" / "tight.json").write_text("{}")
     for seccomp in ("", "default", "seccomp/tight.json"):
-        check_node_has(Security(devices=("/dev/null",), seccomp=seccomp), tmp_path)
+        check_devices_and_seccomp(Security(devices=("/dev/null",), seccomp=seccomp), tmp_path)

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra_agent.pods.logs.files import LogFailure, runs_of
-from orchestra_agent.pods.logs.reader import LogQuery, end_of_log, read_log, read_positioned
+from orchestra_agent.pods.logs.reader import LogQuery, end_of_log, read_log, read_log_with_positions
 from orchestra_agent.runtime.spawner.containers.log_capture import Capture, RotatingLogFile, stamp
 
 STAMP = "2026-01-02T03:04:05.{:09d}Z"
@@ -105,7 +105,7 @@ def test_runs_are_found_by_their_files(tmp_path: Path) -> None:
 async def test_a_position_in_a_truncated_file_starts_at_its_beginning(tmp_path: Path) -> None:
     path = tmp_path / "1.log"
     path.write_text("".join(record(i, f"line {i}") for i in range(9)))
-    end = [piece async for piece in read_positioned(path, LogQuery(), always)][-1][1]
+    end = [piece async for piece in read_log_with_positions(path, LogQuery(), always)][-1][1]
     os.truncate(path, 0)
     with path.open("a") as file:
         file.write(record(9, "line 9"))
@@ -193,7 +193,7 @@ def test_stamps_are_rfc_3339_with_nanoseconds() -> None:
 async def test_reading_continues_from_a_position(tmp_path: Path) -> None:
     path = tmp_path / "1.log"
     path.write_text("".join(record(i, f"line {i}") for i in range(100)))
-    pieces = [piece async for piece in read_positioned(path, LogQuery(tail_lines=40), always)]
+    pieces = [piece async for piece in read_log_with_positions(path, LogQuery(tail_lines=40), always)]
     begin, end = pieces[0][1], pieces[-1][1]
     assert pieces[0][0] == b""
     assert b"".join(data for data, _ in pieces).decode() == lines(*range(60, 100))

@@ -5,7 +5,7 @@ import pytest
 from orchestra.pb import core
 from orchestra_agent.network.kernel.netstat import ListeningSocket
 from orchestra_agent.pod_model.spec.environment import HostPort
-from orchestra_agent.pods.managers.address_change import depends_on
+from orchestra_agent.pods.managers.address_change import depends_on_former_address
 
 OLD, NEW = "10.0.0.2", "10.0.0.3"
 PORT = HostPort("http", 80, 10001)
@@ -32,10 +32,10 @@ DATAGRAMS = HostPort("dns", 53, 10001, "UDP")
 def test_listening_on_a_former_address_is_a_dependency(
     ports: list[HostPort], seen: list[ListeningSocket], expected: bool | None
 ) -> None:
-    assert depends_on(core.Container(name="c"), ports, seen, {OLD}) is expected
+    assert depends_on_former_address(core.Container(name="c"), ports, seen, {OLD}) is expected
 
 
 def test_a_variable_with_the_address_is_a_dependency() -> None:
     container = core.Container(name="c")
     container.env.add(name="ME").valueFrom.fieldRef.fieldPath = "status.podIP"
-    assert depends_on(container, [], [], {OLD})
+    assert depends_on_former_address(container, [], [], {OLD})
