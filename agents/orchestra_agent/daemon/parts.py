@@ -22,7 +22,7 @@ from orchestra_agent.masters.identity.node_identity import NodeIdentity
 from orchestra_agent.masters.session.handler import SessionHandler
 from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.network.fallback.loader import Fallback
-from orchestra_agent.network.ingress.loader import ProxySwitch
+from orchestra_agent.network.ingress.loader import IngressLoader
 from orchestra_agent.network.node_network import NetworkListener, NodeNetwork
 from orchestra_agent.network.pod_network.host_ports import PortReservations
 from orchestra_agent.network.scale_to_zero.loader import ScaleToZeroLoader
@@ -168,7 +168,7 @@ class AgentParts:
             settings.name, settings.data_dir, self.context.volumes, self.session.outbox.report_volume
         )
         self.updates = UpdateHandler(self.context, self.registry, self.network, self.session.outbox.report)
-        self.ingress = ProxySwitch(
+        self.ingress = IngressLoader(
             self.context,
             self.registry,
             self.network,

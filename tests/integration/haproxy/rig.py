@@ -1,4 +1,4 @@
-"""A real HAProxy that `HAProxy` configures, with backends that say what they have received."""
+"""A real HAProxy that `HAProxyController` configures, with backends that say what they have received."""
 
 import asyncio
 import contextlib
@@ -19,8 +19,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.haproxy.desired import Address, Listener, Wanted, host_key
-from orchestra_agent.network.ingress.haproxy.proxy import HAProxy
+from orchestra_agent.network.ingress.haproxy.desired import Address, DesiredConfig, FrontListener, host_key
+from orchestra_agent.network.ingress.haproxy.proxy import HAProxyController
 from tests.waiting import until
 
 PLAIN = routes.Front(name="nodes/80", port=80)
@@ -127,14 +127,14 @@ class Rig:
         self.version = tuple(map(int, re.search(r"version (\d+)\.(\d+)", printed).groups()))
         self.new_agent()
         self.ports = {front.name: self.closed_port() for front in (PLAIN, SECURE)}
-        listeners = {f.name: Listener(f, (("127.0.0.1", self.ports[f.name]),)) for f in (PLAIN, SECURE)}
-        self.wanted = Wanted(listeners)
+        listeners = {f.name: FrontListener(f, (("127.0.0.1", self.ports[f.name]),)) for f in (PLAIN, SECURE)}
+        self.wanted = DesiredConfig(listeners)
         self.process: subprocess.Popen | None = None
         self.accepted = 0
         self._writers: list[asyncio.StreamWriter] = []
 
     def new_agent(self) -> None:
-        self.proxy = HAProxy(self.folder, ["haproxy"], self.version)
+        self.proxy = HAProxyController(self.folder, ["haproxy"], self.version)
 
     def closed_port(self) -> int:
         """A port that HAProxy can bind, and that the kernel gives to no other socket."""

@@ -8,7 +8,7 @@ import stat
 import pytest
 
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.haproxy.desired import Listener
+from orchestra_agent.network.ingress.haproxy.desired import FrontListener
 from orchestra_agent.network.ingress.haproxy.files import OLD_WORKERS_MAX
 from orchestra_agent.network.ingress.haproxy.proxy import ProxyError
 from tests.integration.haproxy.rig import (
@@ -80,14 +80,14 @@ async def test_certificates_go_by_host(rig: Rig) -> None:
     assert rig.workers() == workers
     front = routes.Front(name=SECURE.name, port=443, tls=True, default_certificate="front")
     await rig.apply(
-        *hosts, listeners={SECURE.name: Listener(front, (("127.0.0.1", rig.ports[SECURE.name]),))}
+        *hosts, listeners={SECURE.name: FrontListener(front, (("127.0.0.1", rig.ports[SECURE.name]),))}
     )
     assert await shown() == ["own", "wild", "wild", "deep", "front", "front", "front", "front"]
     await rig.apply(hosts[0], host("", front=SECURE, certificate="all"))
     assert await shown() == ["own", "front", "front", "all", "all", "front", "front", "front"]
     await rig.apply(certificates=certificates | {"all": pem("new", names=["a.test"])})
     assert await shown() == ["own", "front", "front", "front", "new", "front", "front", "front"]
-    await rig.apply(listeners={SECURE.name: Listener(SECURE, (("127.0.0.1", rig.ports[SECURE.name]),))})
+    await rig.apply(listeners={SECURE.name: FrontListener(SECURE, (("127.0.0.1", rig.ports[SECURE.name]),))})
     assert await shown() == ["own", *["new"] * 7]
     assert [file.stat().st_mode & stat.S_IRWXO for file in (rig.folder / "certificates").iterdir()] == [0, 0]
 
@@ -236,7 +236,9 @@ async def test_a_port_in_use_leaves_all_as_it_was(rig: Rig) -> None:
     await rig.apply(host("a.test", rule("", "a")))
     listeners, other = rig.wanted.listeners, routes.Front(name="default/gateway/80", port=80)
     with pytest.raises(ProxyError):
-        await rig.apply(listeners={**listeners, other.name: Listener(other, (await rig.endpoint("other"),))})
+        await rig.apply(
+            listeners={**listeners, other.name: FrontListener(other, (await rig.endpoint("other"),))}
+        )
     assert (await rig.ask("a.test")).served_by == "a"
     await rig.stop()
     await rig.start()

@@ -8,7 +8,7 @@ import grpc
 import pytest
 
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.haproxy.desired import Listener
+from orchestra_agent.network.ingress.haproxy.desired import FrontListener
 from tests.integration.haproxy.rig import EXACT, PATTERN, PLAIN, SECURE, Rig, backend, host, pem, rule
 from tests.waiting import until
 
@@ -211,7 +211,7 @@ async def test_backends_with_tls_ipv6_and_names(rig: Rig, tmp_path) -> None:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(tmp_path / "pem")
     port = rig.ports[PLAIN.name]
-    listeners = {PLAIN.name: Listener(PLAIN, (("127.0.0.1", port), ("::1", port)))}
+    listeners = {PLAIN.name: FrontListener(PLAIN, (("127.0.0.1", port), ("::1", port)))}
     secure = rule("/tls", backends=[backend("tls", protocol=routes.Backend.HTTPS)])
     await rig.apply(host("", secure, rule("/six", "six")), listeners=listeners, sources=("127.0.0.9", "::1"))
     rig.set_endpoints("tls", await rig.endpoint("tls", tls=context))

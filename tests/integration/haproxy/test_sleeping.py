@@ -12,8 +12,8 @@ from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import core, discovery
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.masters.session.outbox import Outbox
-from orchestra_agent.network.ingress.endpoints import Standpoint, endpoints, waking
-from orchestra_agent.network.ingress.haproxy.desired import Address, Wanted, host_key, service_ports
+from orchestra_agent.network.ingress.endpoints import NodeView, endpoints, scale_to_zero_backends
+from orchestra_agent.network.ingress.haproxy.desired import Address, DesiredConfig, host_key, service_ports
 from orchestra_agent.network.ingress.sleeping import SleepingRoutes
 from orchestra_agent.network.scale_to_zero.waker import ServiceWaker
 from orchestra_agent.network.services.catalog import ServiceCatalog
@@ -34,7 +34,7 @@ class Node:
         self.routes = SleepingRoutes(
             self.sleepers, self.catalog, rig.folder, rig.proxy.counters, self._changed.set
         )
-        self.room = self.routes.room
+        self.held_connections = self.routes.held_connections
         self.hosts: list[routes.Host] = []
         rig.folder.mkdir()
 
@@ -61,17 +61,19 @@ class Node:
         async with self._lock:
             self._changed.clear()
             ports = set().union(*map(service_ports, self.hosts))
-            found = {port: endpoints(self.catalog, port, Standpoint("n1", SOURCE)) for port in ports}
-            wanted = Wanted(
+            found = {port: endpoints(self.catalog, port, NodeView("n1", SOURCE)) for port in ports}
+            wanted = DesiredConfig(
                 self.rig.wanted.listeners, {host_key(each): each for each in self.hosts}, {}, found
             )
-            self.rig.wanted = self.routes.want(wanted, waking(self.catalog, ports, "cluster.local"))
+            self.rig.wanted = self.routes.extend_config(
+                wanted, scale_to_zero_backends(self.catalog, ports, "cluster.local")
+            )
             await self.routes.holder.listen(self.rig.wanted)
             await self.rig.apply()
             self.routes.holder.release()
 
     async def holding(self, count: int) -> None:
-        await until(lambda: len(self.room) == count)
+        await until(lambda: len(self.held_connections) == count)
 
     async def woken(self) -> set[str]:
         async def note(message) -> None:
@@ -110,7 +112,7 @@ async def test_held_requests_arrive_as_any_other_and_nothing_reloads(rig: Rig, n
         held, posted = await asking
         assert (posted.received.line, posted.received.body) == ("POST /up HTTP/1.1", len(body))
         assert held.received == (await kept.ask("web.test")).received
-        await until(lambda: not node.routes.holder.passages)
+        await until(lambda: not node.routes.holder.requests)
         await node.serve("web")
     assert rig.workers() == workers
 
@@ -124,7 +126,7 @@ async def test_a_held_request_keeps_its_weighted_backend_and_its_filters_over_a_
     both = host("", rule(backends=[backend("web"), backend("stable")], filters=filters))
     await node.route(both)
     asking = [asyncio.create_task(rig.ask("any")) for _ in range(40)]
-    await until(lambda: len(node.room) + sum(each.done() for each in asking) == len(asking))
+    await until(lambda: len(node.held_connections) + sum(each.done() for each in asking) == len(asking))
     held, workers = [each for each in asking if not each.done()], rig.workers()
     await node.route(both, host("new.test", rule("", "stable", headers=[{"name": "a", "value": "b"}])))
     assert rig.workers() != workers
@@ -155,10 +157,10 @@ async def test_a_client_that_leaves_is_forgotten_and_one_that_waits_too_long_get
     await node.holding(1)
     leaving.close()
     await node.holding(0)
-    node.room.hold_s = 0.05
+    node.held_connections.hold_s = 0.05
     refused = await rig.ask("any", method="POST", body=b"lost")
     assert (refused.status, b"no ready endpoint" in refused.body) == (503, True)
-    await until(lambda: not node.routes.holder.passages)
+    await until(lambda: not node.routes.holder.requests)
 
 
 async def test_grpc_and_a_backend_with_tls_are_held(rig: Rig, node: Node, tmp_path: Path) -> None:

@@ -21,7 +21,7 @@ from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import core
 from orchestra_agent.daemon.cleanup import stop_leftovers
 from orchestra_agent.daemon.reset import reset
-from orchestra_agent.network.ingress.manifest import USER
+from orchestra_agent.network.ingress.manifest import PROXY_USER_ID
 from orchestra_agent.network.kernel.sockets import bind_error
 from scripts.load import Caller, Load, ask
 from tests.integration.clusters import PATIENT, patient_client
@@ -122,7 +122,9 @@ def container_of(pod: core.Pod) -> str:
 
 def haproxies() -> list[Path]:
     """The processes of the proxy, in /proc."""
-    found = subprocess.run(["ps", "-o", "pid=", "-U", str(USER)], capture_output=True, text=True, check=False)
+    found = subprocess.run(
+        ["ps", "-o", "pid=", "-U", str(PROXY_USER_ID)], capture_output=True, text=True, check=False
+    )
     return [Path("/proc", pid) for pid in found.stdout.split()]
 
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.ports import Choice, Ports
+from orchestra_agent.network.ingress.ports import PortAssignment, PortChooser
 from tests.needs import needs_root
 
 pytestmark = needs_root
@@ -21,8 +21,8 @@ class Node:
     """A node whose proxy listens as it has chosen, on a clock of its own."""
 
     def __init__(self, address: str, flagged: dict[int, int]) -> None:
-        self.address, self.now, self.choice = address, 0.0, Choice()
-        self.ports = Ports(flagged, lambda: self.now)
+        self.address, self.now, self.choice = address, 0.0, PortAssignment()
+        self.ports = PortChooser(flagged, lambda: self.now)
         self.sockets: dict[tuple[str, int], socket.socket] = {}
 
     def serve(

@@ -1,5 +1,7 @@
-"""The node's proxy for Ingresses and Gateway API routes: HAProxy in a static pod.
+"""The node's proxy for Ingresses and Gateway API routes: HAProxy in a static pod. See docs/proxy.md.
 
-`loader.py` imports the rest with the node's first route. `manager.py` runs the pod, and `haproxy` configures
-it. The routes come from the leading master.
+The leading master translates those objects into one model of routes (`routes_v1.proto`), and sends it to the
+node. `loader.py` imports the rest of this package when the first route arrives. Start reading at
+`manager.py`, which runs the pod and keeps it up to date. The package `haproxy` generates and applies
+HAProxy's configuration.
 """

@@ -1,48 +1,61 @@
-"""Lets the acknowledgement of orders wait until the proxy follows them, but not for a proxy that hangs."""
+"""Delays the agent's acknowledgement of an update from the master until the ingress proxy has applied it.
+
+A deleted pod gets SIGTERM only after every node has acknowledged the removal of its endpoint, so this delay
+prevents failed requests. It is limited, so that a hanging proxy cannot block the cluster. `manager.py` uses
+this module.
+"""
 
 import asyncio
 from collections.abc import Coroutine
 from typing import Any, Final
 
-# A stopping pod waits 3 s for the acknowledgements of all nodes.
+# The longest delay. It is shorter than the 3 s for which a stopping pod waits for all nodes'
+# acknowledgements.
 _WAIT_S: Final = 2.0
 
 
-class Progress:
-    """Counts the changes that the proxy has to follow, and how many it has followed."""
+class ProxyProgress:
+    """Counts the changes that the proxy has to apply, and how many of them it has applied."""
 
     def __init__(self) -> None:
-        self.asked = self._done = 0
-        # After one wait in vain nothing waits, until the proxy has followed a change again.
+        # The caller increments this for each change. `_applied_changes` is never greater.
+        self.requested_changes = 0
+        self._applied_changes = 0
+        # Set after a timeout. Acknowledgements then do not wait until the proxy has applied a change again.
         self._is_slow = False
+        # Set and replaced whenever `_applied_changes` is updated.
         self._advanced = asyncio.Event()
+        # The tasks of `task_until_applied`, which are kept here because asyncio holds tasks only weakly.
         self._waits: set[asyncio.Task[None]] = set()
-        self._holds: set[asyncio.Task[None]] = set()
+        self._background_steps: set[asyncio.Task[None]] = set()
 
-    def hold(self, rest: Coroutine[Any, Any, None]) -> None:
-        """Has acknowledgements wait for the rest of a change, which further changes need not wait for."""
-        _start(rest, self._holds)
+    def finish_in_background(self, last_step: Coroutine[Any, Any, None]) -> None:
+        """Runs a change's last step in the background. Acknowledgements wait for it, new changes do not."""
+        _start(last_step, self._background_steps)
 
-    def reach(self, count: int) -> None:
-        """Notes that the proxy follows the changes up to an earlier value of `asked`."""
-        self._done = count
+    def mark_applied(self, count: int) -> None:
+        """Records that the proxy has applied `count` changes, an earlier value of `requested_changes`."""
+        self._applied_changes = count
         self._is_slow = False
         self._advanced.set()
         self._advanced = asyncio.Event()
 
-    def after(self, other: asyncio.Task[None] | None) -> asyncio.Task[None] | None:
-        """Returns a task that ends after `other`, once the proxy follows the changes so far. Bound: 2 s."""
-        if (self._done == self.asked and not self._holds) or self._is_slow:
+    def task_until_applied(self, other: asyncio.Task[None] | None) -> asyncio.Task[None] | None:
+        """Returns a task that ends once `other` has ended and the proxy has applied all changes so far.
+
+        It waits at most 2 s for the proxy. If there is no need to wait for the proxy, the result is `other`.
+        """
+        if (self._applied_changes == self.requested_changes and not self._background_steps) or self._is_slow:
             return other
-        return _start(self._wait(self.asked, other), self._waits)
+        return _start(self._wait(self.requested_changes, other), self._waits)
 
     async def _wait(self, count: int, other: asyncio.Task[None] | None) -> None:
         try:
             async with asyncio.timeout(_WAIT_S):
-                while self._done < count:
+                while self._applied_changes < count:
                     await self._advanced.wait()
-                if self._holds:
-                    await asyncio.wait(self._holds)
+                if self._background_steps:
+                    await asyncio.wait(self._background_steps)
         except TimeoutError:
             self._is_slow = True
         if other is not None:

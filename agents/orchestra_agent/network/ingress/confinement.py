@@ -1,34 +1,57 @@
-"""Finds out how closely this machine lets the agent confine its proxy."""
+"""Finds out how strictly the pod of the ingress proxy (HAProxy) can be confined on this machine.
+
+`manager.py` passes the result to `manifest.py`, which builds the pod's manifest from it.
+"""
 
 import stat
 from pathlib import Path
 
-from orchestra.base.system.haproxy import HAProxyProgram as Program
-from orchestra_agent.network.ingress.manifest import USER, Setting
+from orchestra.base.system.haproxy import HAProxyProgram
+from orchestra_agent.network.ingress.manifest import PROXY_USER_ID, ProxyEnvironment
 from orchestra_agent.node import user_ids
 
 
-def setting_of(node: str, program: Program, folder: Path, is_isolated: bool, *, has_relay: bool) -> Setting:
-    """Returns what the pods' manifests depend on. `folder` is the proxy's, in the agent's data directory."""
-    shown = _folders_of(program)
+def detect_environment(
+    node: str, program: HAProxyProgram, folder: Path, is_isolated: bool, *, has_relay: bool
+) -> ProxyEnvironment:
+    """Inspects the machine, and returns the facts that the manifests depend on.
+
+    folder: the proxy's folder in the agent's data directory.
+    is_isolated: whether the node runs containers in Linux namespaces.
+    has_relay: whether a second HAProxy forwards connections to the proxy (see `relay.py`).
+    """
+    program_folders = _folders_of(program)
     is_root = not user_ids.machine_user()
-    entered = shown if is_isolated else [each for path in (*shown, folder) for each in (path, *path.parents)]
-    has_user = (is_root or user_ids.own.count > USER) and all(map(_is_open, entered))
+    # The folders that the proxy's user must be able to enter. Without a mount namespace these include all
+    # parents.
+    required_folders = (
+        program_folders
+        if is_isolated
+        else [each for path in (*program_folders, folder) for each in (path, *path.parents)]
+    )
+    # An agent that is not root can switch only to the user ids that its user namespace maps.
+    can_use_own_user = (is_root or user_ids.own.count > PROXY_USER_ID) and all(
+        map(_is_world_searchable, required_folders)
+    )
     sockets = str(folder / "sockets") if has_relay else ""
-    return Setting(node, program, tuple(map(str, shown)), has_user, is_isolated, is_root, sockets)
+    return ProxyEnvironment(
+        node, program, tuple(map(str, program_folders)), can_use_own_user, is_isolated, is_root, sockets
+    )
 
 
-def _folders_of(program: Program) -> list[Path]:
+def _folders_of(program: HAProxyProgram) -> list[Path]:
+    """Returns the folders outside the system's own that the pod needs in order to run this HAProxy."""
     if not program.folder:
         return []
     top = Path(program.folder)
-    own = Path(program.command[0]).parent
-    if own.parent != top:
+    binary_folder = Path(program.command[0]).parent
+    if binary_folder.parent != top:
         return [top]
-    # This is a prefix, which may be a user's home.
-    return [each for each in (own, top / "lib", top / "lib64") if each.is_dir()]
+    # `top` is an installation prefix, which may be a user's home. Expose only the program's and the
+    # libraries' folders.
+    return [each for each in (binary_folder, top / "lib", top / "lib64") if each.is_dir()]
 
 
-def _is_open(folder: Path) -> bool:
-    """Whether every user may enter a folder. One that is missing counts."""
+def _is_world_searchable(folder: Path) -> bool:
+    """Whether every user may enter a folder. It is also true for a missing folder."""
     return not folder.exists() or bool(folder.stat().st_mode & stat.S_IXOTH)

@@ -1,7 +1,7 @@
-"""What the ingress proxy needs of the rest of the agent in order to run HAProxy in static pods.
+"""The interfaces that the ingress proxy needs from the rest of the agent to run HAProxy in static pods.
 
-The package `pods` lies above `network`, so this package does not import it. `WorkerContext`, `PodRegistry`
-and `PodWorker` implement these protocols, and `daemon/parts.py` passes them in.
+The package `pods` is in a higher layer than `network`, so this package may not import it. `WorkerContext`,
+`PodRegistry` and `PodWorker` implement these protocols, and `daemon/parts.py` passes them in.
 """
 
 from collections.abc import Callable, Iterator

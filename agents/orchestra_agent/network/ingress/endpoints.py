@@ -1,4 +1,9 @@
-"""Finds the endpoints of the proxy's backends, by the rules of the kernel's maps. Pure."""
+"""Finds the endpoints to which the ingress proxy (HAProxy) sends the requests for each Service port.
+
+The proxy connects to pods directly, and chooses them as the node's nftables rules for Services do: ready
+endpoints, by topology hints, and not on unreachable nodes. A backend here is a (namespace, Service name,
+port) that a route refers to. `manager.py` calls this module, which does no I/O.
+"""
 
 from collections.abc import Collection, Mapping
 from functools import cached_property
@@ -17,23 +22,26 @@ from orchestra_agent.network.services.frontends import parse_ip, routable_endpoi
 
 
 @dataclass(frozen=True)
-class Standpoint:
-    """What decides which endpoints a node uses, apart from the Services."""
+class NodeView:
+    """The facts about this node that decide, besides the Services, which endpoints it uses."""
 
+    # The node's name and IP address.
     node: str
     address: str
+    # The address ranges of the node's pod network, or None if its pods share the node's network.
     layout: NetworkLayout | None = None
-    # The nodes that do not answer.
-    avoided: frozenset[str] = frozenset()
-    # Without a layout, all nodes: their pods are reached through node ports.
+    # The names of the nodes that do not answer.
+    unreachable_nodes: frozenset[str] = frozenset()
+    # All nodes if `layout` is None, because their pods are then reached through node ports. Otherwise empty.
     nodes: tuple[wire.NodeNetwork, ...] = ()
+    # The cluster's DNS domain.
     domain: str = "cluster.local"
 
     @property
     def versions(self) -> list[int]:
         """The IP versions in which the node reaches endpoints, the preferred one first."""
-        of_pods = [family.version for family in self.layout.families] if self.layout else []
-        return list(dict.fromkeys([*of_pods, ip_address(self.address).version]))
+        pod_versions = [family.version for family in self.layout.families] if self.layout else []
+        return list(dict.fromkeys([*pod_versions, ip_address(self.address).version]))
 
     @cached_property
     def zone(self) -> str:
@@ -44,12 +52,12 @@ class Standpoint:
 
     @cached_property
     def detours(self) -> NodePortDetours:
-        """The ways to pods to which the node has no route."""
+        """Replaces the endpoints to which this node has no route by node ports on their nodes."""
         return NodePortDetours(self.nodes, self.node)
 
 
-def meant(catalog: ServiceCatalog, key: ServiceKey, domain: str) -> ServiceKey:
-    """Returns the Service of the cluster that an ExternalName stands for, or else `key`."""
+def resolve_alias(catalog: ServiceCatalog, key: ServiceKey, domain: str) -> ServiceKey:
+    """Returns the Service that `key` points to if it is an ExternalName within the cluster, else `key`."""
     service = catalog.service(key)
     if service is not None and service.spec.type == "ExternalName":
         match service.spec.externalName.removesuffix(".").removesuffix(f".{domain}").split("."):
@@ -58,47 +66,56 @@ def meant(catalog: ServiceCatalog, key: ServiceKey, domain: str) -> ServiceKey:
     return key
 
 
-def endpoints(catalog: ServiceCatalog, backend: ServicePort, here: Standpoint) -> frozenset[Address]:
-    """Returns where the requests for a Service's port go. They go to one IP family, so a pod counts once."""
-    key = meant(catalog, backend[:2], here.domain)
+def endpoints(catalog: ServiceCatalog, backend: ServicePort, node_view: NodeView) -> frozenset[Address]:
+    """Returns the endpoints of one backend. They are all of one IP family, so that each pod counts once."""
+    key = resolve_alias(catalog, backend[:2], node_view.domain)
     service = catalog.service(key)
     if service is not None and service.spec.type == "ExternalName":
-        return _outside(service, backend[2])
-    port = _port(catalog, key, backend[2])
+        return _external_endpoints(service, backend[2])
+    port = _find_tcp_port(catalog, key, backend[2])
     if service is None or port is None:
         return frozenset()
-    zone = here.zone
-    on_loopback = ip_address(here.address).is_loopback
-    for version in here.versions:
+    zone = node_view.zone
+    on_loopback = ip_address(node_view.address).is_loopback
+    for version in node_view.versions:
         slices = [each for each in catalog.slices(key) if each.addressType == f"IPv{version}"]
-        listed = endpoints_of(port, slices, here.node, zone=zone, offline=catalog.offline)
-        near = without_endpoints_on(
-            routable_endpoints(listed, version, on_loopback=on_loopback), slices, here.avoided
+        listed = endpoints_of(port, slices, node_view.node, zone=zone, offline=catalog.offline)
+        routable = without_endpoints_on(
+            routable_endpoints(listed, version, on_loopback=on_loopback), slices, node_view.unreachable_nodes
         )
-        if found := here.detours.reachable(near, port.nodePort) if here.nodes else near:
-            return frozenset((each.host, each.port) for each in found)
+        reachable = node_view.detours.reachable(routable, port.nodePort) if node_view.nodes else routable
+        if reachable:
+            return frozenset((each.host, each.port) for each in reachable)
     return frozenset()
 
 
-def waking(
+def scale_to_zero_backends(
     catalog: ServiceCatalog, backends: Collection[ServicePort], domain: str
 ) -> dict[ServicePort, ServiceKey]:
-    """Returns the backends whose pods may sleep, each with the Service to wake."""
-    keys = ((backend, meant(catalog, backend[:2], domain)) for backend in backends)
+    """Returns the backends whose workloads can scale to zero, each with the Service to scale up."""
+    keys = ((backend, resolve_alias(catalog, backend[:2], domain)) for backend in backends)
     return {
         backend: key
         for backend, key in keys
-        if catalog.scales_to_zero(key) and _port(catalog, key, backend[2])
+        if catalog.scales_to_zero(key) and _find_tcp_port(catalog, key, backend[2])
     }
 
 
-def _port(catalog: ServiceCatalog, key: ServiceKey, number: int) -> core.ServicePort | None:
-    ports = service.spec.ports if (service := catalog.service(key)) is not None else ()
-    return next((each for each in ports if each.port == number and each.protocol in ("", "TCP")), None)
+def _find_tcp_port(catalog: ServiceCatalog, key: ServiceKey, number: int) -> core.ServicePort | None:
+    service = catalog.service(key)
+    if service is None:
+        return None
+    return next(
+        (each for each in service.spec.ports if each.port == number and each.protocol in ("", "TCP")), None
+    )
 
 
-def _outside(service: core.Service, port: int) -> frozenset[Address]:
-    """Returns the name that HAProxy resolves. It checks the result, as this does for an address."""
+def _external_endpoints(service: core.Service, port: int) -> frozenset[Address]:
+    """Returns the single endpoint of an ExternalName Service, whose host is a DNS name or an IP address.
+
+    An address that only the node can reach, such as loopback, is rejected here. HAProxy resolves a name
+    itself, and applies the same check to the result.
+    """
     name = service.spec.externalName.removesuffix(".")
     port = next((each.targetPort.intVal for each in service.spec.ports if each.port == port), 0) or port
     if parse_ip(name) is not None and not routable_endpoints([Endpoint(name, port)], 4, on_loopback=False):
@@ -106,31 +123,33 @@ def _outside(service: core.Service, port: int) -> frozenset[Address]:
     return frozenset([(name, port)])
 
 
-class Endpoints:
-    """The endpoints of all backends. Only those of a changed Service are computed again."""
+class EndpointCache:
+    """Caches the endpoints of all backends, so that only those of a changed Service are computed again."""
 
     def __init__(self, catalog: ServiceCatalog) -> None:
         self._catalog = catalog
-        self._here: Standpoint | None = None
+        self._node_view: NodeView | None = None
+        # By Service and port. An ExternalName that points to another Service has an empty entry, for
+        # `forget`.
         self._known: dict[ServiceKey, dict[int, frozenset[Address]]] = {}
 
     def forget(self, key: ServiceKey) -> bool:
-        """Notes that a Service or its slices have changed. Returns whether it is a backend."""
+        """Drops a changed Service from the cache. Returns whether a backend used it."""
         return self._known.pop(key, None) is not None
 
-    def of(
-        self, backends: Collection[ServicePort], here: Standpoint
+    def refresh(
+        self, backends: Collection[ServicePort], node_view: NodeView
     ) -> Mapping[ServicePort, frozenset[Address]]:
-        """Returns the endpoints of each backend."""
-        before = self._known if here == self._here else {}
-        self._here = here
+        """Returns the endpoints of each backend, and drops all other Services from the cache."""
+        before = self._known if node_view == self._node_view else {}
+        self._node_view = node_view
         self._known = {}
         found = {}
         for backend in backends:
-            key = meant(self._catalog, backend[:2], here.domain)
+            key = resolve_alias(self._catalog, backend[:2], node_view.domain)
             port = backend[2]
             self._known.setdefault(backend[:2], {})
             known = before.get(key, {}).get(port)
-            found[backend] = endpoints(self._catalog, backend, here) if known is None else known
+            found[backend] = endpoints(self._catalog, backend, node_view) if known is None else known
             self._known.setdefault(key, {})[port] = found[backend]
         return found

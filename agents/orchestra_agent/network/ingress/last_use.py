@@ -1,31 +1,41 @@
-"""Works out from HAProxy's counters when the Services that wake were last used. Pure."""
+"""Derives from HAProxy's request counters when each Service was last used through the ingress proxy.
+
+The leading master scales a workload to zero once its Service has been idle on all nodes. `sleeping.py` reads
+the counters periodically and passes them to this module, which does no I/O.
+"""
 
 from collections.abc import Iterable, Mapping
 
-from orchestra_agent.network.ingress.haproxy.desired import Address, Counters, ServicePort
+from orchestra_agent.network.ingress.haproxy.desired import Address, RequestCounters, ServicePort
 
 
-class Use:
-    """When each Service was last seen in use. That is never earlier than its last request has ended.
+class LastUseTracker:
+    """Tracks when each Service was last used. That time may be too late, but never too early.
 
-    A reload counts as use, because the old worker takes its last counts with it.
+    A reload of HAProxy counts as use, because the last counts of the old worker process are lost.
     """
 
     def __init__(self) -> None:
-        # By NAMESPACE/NAME: the last reading, and the time of the last one that has shown use.
+        # By NAMESPACE/NAME, the last reading: HAProxy's reloads, the total of requests, and whether any was
+        # open.
         self._readings: dict[str, tuple[int, int, bool]] = {}
+        # By NAMESPACE/NAME: the time of the last reading that showed an open request or any change.
         self.used_at: dict[str, float] = {}
 
-    def note(
+    def record(
         self,
-        counters: Counters,
+        counters: RequestCounters,
         services: Mapping[ServicePort, str],
         endpoints: Mapping[str, Iterable[Address]],
         now: float,
     ) -> None:
-        """Takes a reading. `services` has the Service of each port, and `endpoints` those of each Service."""
+        """Records one reading. `services` maps each port to its Service, the key of `endpoints`."""
         totals = dict.fromkeys(services.values(), 0)
-        busy = {each for each in totals if any(at in counters.busy_before for at in endpoints.get(each, ()))}
+        busy = {
+            service
+            for service in totals
+            if any(address in counters.old_worker_endpoints for address in endpoints.get(service, ()))
+        }
         for port, service in services.items():
             current, total = counters.requests.get(port, (0, 0))
             totals[service] += total

@@ -1,4 +1,10 @@
-"""Keeps track of where a node's proxy listens, and tells the firewall, users and the next agent."""
+"""Tracks the ports on which the ingress proxy (HAProxy) listens, and publishes each change.
+
+A front is one port that Ingresses or a Gateway need (`Front` in `routes_v1.proto`). `ports.py` assigns each
+front its addresses on the node, and moves it to another port if its own is not available. This module decides
+when to repeat that assignment. It also opens the ports in the firewall, records Events, and stores the
+assignment for the next agent. `manager.py` calls it.
+"""
 
 import asyncio
 import contextlib
@@ -14,8 +20,8 @@ from orchestra.objects.pods.network import long_running_ports
 from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.fallback.loopback_block import ask_agents_to_free_port
-from orchestra_agent.network.ingress.haproxy.desired import Listener
-from orchestra_agent.network.ingress.ports import EVERYWHERE, Choice, Ports
+from orchestra_agent.network.ingress.haproxy.desired import FrontListener
+from orchestra_agent.network.ingress.ports import WILDCARD_ADDRESSES, PortAssignment, PortChooser
 from orchestra_agent.network.ingress.reports import port_events
 from orchestra_agent.network.routing.firewall import FirewallMonitor
 from orchestra_agent.network.services.endpoints import ProxyPort
@@ -24,119 +30,145 @@ from orchestra_agent.settings import AgentSettings
 
 log = get_logger("agent.proxy")
 
-# Taken ports are polled, because the kernel has no notification for a socket that closes.
+# The interval for retrying ports that are in use. They are polled, because the kernel has no notification for
+# a socket that closes.
 _TRY_AGAIN_S: Final = 0.9
 
 
-class Listening:
-    """The ports of a node's proxy. Call `choose`, have the proxy follow, and then call `confirm`.
+class ListeningPorts:
+    """The proxy's listening ports. Call `choose`, apply the result to the proxy, and then call `confirm`.
 
-    `notes` is a file in which the next agent finds which ports are the proxy's own.
+    `state_file` tells the next agent which ports belong to the running proxy, and not to another program.
     """
 
     def __init__(
         self,
         settings: AgentSettings,
-        notes: Path,
+        state_file: Path,
         firewall: FirewallMonitor,
-        say: Callable[[RecordEvent], None],
+        record_event: Callable[[RecordEvent], None],
     ) -> None:
         self._node = settings.name
-        self._ports = Ports(settings.proxy_ports)
-        self._notes = notes
+        self._ports = PortChooser(settings.proxy_ports)
+        self._state_file = state_file
         self._firewall = firewall
-        self._say = say
-        self.choice = self._noted = _read(notes)
-        # The choice that was confirmed last, with what it was made from and when.
-        self._last: tuple[Choice, object, float] = (Choice(), None, 0.0)
+        self._record_event = record_event
+        # The assignment that the proxy uses, and the one that is in the state file.
+        self.assignment = self._stored = _read_state_file(state_file)
+        # The result of the last assignment, its inputs, and its time by the event loop's clock.
+        self._last_assignment = PortAssignment()
+        self._last_inputs: tuple[list[routes.Front], str, dict[int, str]] | None = None
+        self._last_chosen_at = 0.0
 
-    def is_elsewhere(self, address: str) -> bool:
-        """Returns whether the proxy listens at an address that is not the node's any more."""
-        return not {found[0][0] for found in self.choice.listening.values()} <= {address, *EVERYWHERE}
+    def is_at_stale_address(self, address: str) -> bool:
+        """Returns whether the proxy listens on an IP address other than `address`, the node's current one."""
+        hosts = {addresses[0][0] for addresses in self.assignment.listening.values()}
+        return not hosts <= {address, *WILDCARD_ADDRESSES}
 
     async def choose(
         self, fronts: Collection[routes.Front], address: str, pods: Iterable[core.Pod], *, is_bound: bool
-    ) -> Choice:
-        """Returns where to serve the fronts. `is_bound` says that a proxy listens as `choice` says."""
-        before = self.choice
+    ) -> PortAssignment:
+        """Returns where to serve the fronts. `is_bound` means that a proxy listens as last confirmed."""
+        before = self.assignment
         now = asyncio.get_running_loop().time()
-        given = (list(fronts), address, _host_ports(pods, address))
+        front_list = list(fronts)
+        inputs = (front_list, address, _host_ports(pods, address))
         is_local = ip_address(address).is_loopback
-        # On loopback, the node that serves localhost may have ended.
-        is_due = bool(before.unserved or before.moved or is_local) and now > self._last[2] + _TRY_AGAIN_S
-        if is_bound and not is_due and self._last[:2] == (before, given):
+        # Nodes on loopback addresses share a machine, and one of them also serves localhost. They always
+        # retry, because that node may have stopped.
+        wants_retry = bool(before.unserved or before.moved or is_local)
+        is_due = wants_retry and now > self._last_chosen_at + _TRY_AGAIN_S
+        if is_bound and not is_due and self._last_assignment == before and self._last_inputs == inputs:
             return before
         known = {*before.listening, *before.unserved} if is_bound else set()
-        for front in given[0]:
+        for front in front_list:
+            # This front is about to listen on all addresses. Agents on this machine may use its port for
+            # Services on loopback addresses.
             if not (is_local or front.target_port or front.name in known):
-                await ask_agents_to_free_port(ProxyPort(self._ports.own_port(front), "TCP", address))
-        choice = await asyncio.to_thread(self._ports.choose, *given, before, is_bound=is_bound)
-        self._last = choice, given, now
-        self._note(choice)
-        return choice
+                await ask_agents_to_free_port(ProxyPort(self._ports.preferred_port(front), "TCP", address))
+        assignment = await asyncio.to_thread(self._ports.choose, *inputs, before, is_bound=is_bound)
+        self._last_assignment = assignment
+        self._last_inputs = inputs
+        self._last_chosen_at = now
+        self._store(assignment)
+        return assignment
 
-    def confirm(self, choice: Choice) -> None:
-        """Notes that the proxy listens as a choice says."""
-        before, self.choice = self.choice, choice
-        for event in port_events(self._node, before, choice):
-            self._say(event)
-        first = (found[0] for found in choice.listening.values() if not ip_address(found[0][0]).is_loopback)
-        self._firewall.open_ports(frozenset(port for _, port in first))
+    def confirm(self, assignment: PortAssignment) -> None:
+        """Records that the proxy now listens as `assignment` says. Updates the Events and the firewall."""
+        before, self.assignment = self.assignment, assignment
+        for event in port_events(self._node, before, assignment):
+            self._record_event(event)
+        primary = (addresses[0] for addresses in assignment.listening.values())
+        self._firewall.open_ports(
+            frozenset(port for host, port in primary if not ip_address(host).is_loopback)
+        )
 
     def end(self) -> None:
-        """Notes that the node has no proxy any more."""
+        """Records that the node has no proxy any more."""
         self.close()
-        self._note(Choice())
-        self.confirm(Choice())
+        self._store(PortAssignment())
+        self.confirm(PortAssignment())
 
     def close(self) -> None:
-        """Gives up what this agent holds for the proxy."""
+        """Releases this agent's reservations of ports on localhost."""
         self._ports.close()
 
-    def _note(self, choice: Choice) -> None:
-        if choice == self._noted:
+    def _store(self, assignment: PortAssignment) -> None:
+        if assignment == self._stored:
             return
         try:
-            self._notes.parent.mkdir(mode=0o711, exist_ok=True)
-            unfinished = self._notes.with_suffix(".tmp")
-            unfinished.write_text(json.dumps(asdict(choice)))
-            unfinished.replace(self._notes)
-            self._noted = choice
+            self._state_file.parent.mkdir(mode=0o711, exist_ok=True)
+            unfinished = self._state_file.with_suffix(".tmp")
+            unfinished.write_text(json.dumps(asdict(assignment)))
+            unfinished.replace(self._state_file)
+            self._stored = assignment
         except OSError as error:
             log.warning("cannot note the proxy's ports for the next agent", why=error)
 
 
-def listeners(fronts: Mapping[str, routes.Front], choice: Choice) -> dict[str, Listener]:
-    """Returns the fronts that are served. Those of the nodes say where the node has its moved ports."""
-    served = {name: Listener(fronts[name], at) for name, at in choice.listening.items() if name in fronts}
-    of_nodes = {name: each for name, each in served.items() if not each.front.target_port}
-    ports = {each.front.port: each.addresses[0][1] for each in of_nodes.values()}
+def listeners(fronts: Mapping[str, routes.Front], assignment: PortAssignment) -> dict[str, FrontListener]:
+    """Returns the fronts that are served, each with its addresses.
+
+    The fronts on the node's own ports (and not behind a Gateway's Service) also get `moved_ports`, so that
+    redirects can name the port that really listens.
+    """
+    served = {
+        name: FrontListener(fronts[name], addresses)
+        for name, addresses in assignment.listening.items()
+        if name in fronts
+    }
+    on_node_ports = {name: each for name, each in served.items() if not each.front.target_port}
+    ports = {each.front.port: each.addresses[0][1] for each in on_node_ports.values()}
     moved = {port: actual for port, actual in ports.items() if port != actual}
-    for name, each in of_nodes.items() if moved else ():
-        front = routes.Front(moved_ports=moved)
-        front.MergeFrom(each.front)
-        served[name] = Listener(front, each.addresses)
+    if moved:
+        for name, each in on_node_ports.items():
+            front = routes.Front(moved_ports=moved)
+            front.MergeFrom(each.front)
+            served[name] = FrontListener(front, each.addresses)
     return served
 
 
-def _read(notes: Path) -> Choice:
+def _read_state_file(state_file: Path) -> PortAssignment:
     # A power cut may have damaged the file. No proxy runs then, and the ports are chosen again.
     with contextlib.suppress(OSError, ValueError, TypeError, KeyError, AttributeError):
-        noted = json.loads(notes.read_text())
+        stored = json.loads(state_file.read_text())
         listening = {
-            front: tuple((str(ip_address(host)), int(port)) for host, port in found)
-            for front, found in noted["listening"].items()
-            if found
+            front: tuple((str(ip_address(host)), int(port)) for host, port in addresses)
+            for front, addresses in stored["listening"].items()
+            if addresses
         }
-        moved = {front: why for front, why in noted["moved"].items() if front in listening}
-        return Choice(listening, dict(noted["unserved"]), moved)
-    return Choice()
+        moved = {front: why for front, why in stored["moved"].items() if front in listening}
+        return PortAssignment(listening, dict(stored["unserved"]), moved)
+    return PortAssignment()
 
 
 def _host_ports(pods: Iterable[core.Pod], address: str) -> dict[int, str]:
+    """Returns the pod, as NAMESPACE/NAME, of each TCP hostPort that is in use at the node's address."""
     return {
         port.hostPort: f"{pod.metadata.namespace}/{pod.metadata.name}"
         for pod in pods
         for port in long_running_ports(pod.spec)
-        if port.hostPort and port.protocol in ("", "TCP") and port.hostIP in ("", address, *EVERYWHERE)
+        if port.hostPort
+        and port.protocol in ("", "TCP")
+        and port.hostIP in ("", address, *WILDCARD_ADDRESSES)
     }

@@ -1,6 +1,7 @@
-"""Starts the ingress proxy when the node gets its first route.
+"""Loads and starts the manager of the ingress proxy (HAProxy) when the node gets its first route.
 
-This is the only module of the package that an agent without routes imports.
+This is the only module of the package that an agent without routes imports. The agent passes every batch of
+updates from the master (an `Orders` message) through it.
 """
 
 import asyncio
@@ -19,11 +20,11 @@ from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
 if TYPE_CHECKING:
     from orchestra_agent.network.ingress.contract import LocalPods, NodeContext, SaveRoutes
-    from orchestra_agent.network.ingress.manager import ProxyKeeper
+    from orchestra_agent.network.ingress.manager import IngressManager
 
 
-class ProxySwitch:
-    """Passes orders on to a ProxyKeeper, which it makes when the node first needs one."""
+class IngressLoader:
+    """Passes the master's updates on to an `IngressManager`, which it creates when it is first needed."""
 
     def __init__(
         self,
@@ -32,11 +33,13 @@ class ProxySwitch:
         network: NodeNetwork,
         save_routes: "SaveRoutes",
         outbox: Outbox,
-        sleep: ScaleToZeroLoader,
+        scale_to_zero: ScaleToZeroLoader,
     ) -> None:
-        self._parts = context, registry, network, save_routes, outbox, sleep
+        self._manager_arguments = context, registry, network, save_routes, outbox, scale_to_zero
         self._registry = registry
-        self._is_on = self._is_listing = False
+        self._is_loaded = False
+        # Whether the initial snapshot of a session with the master is still arriving.
+        self._is_listing = False
         self._started = asyncio.Event()
 
     def start(
@@ -46,39 +49,45 @@ class ProxySwitch:
         start_pod: Callable[[core.Pod], None],
         record: Callable[[None, RecordEvent], None],
     ) -> None:
-        """Goes on with the stored routes, once the agent has taken over the pods of the one before it."""
+        """Resumes with the routes stored on disk. Call it once the agent has taken over the running pods.
+
+        start_pod: starts a static pod. record: records an Event about the node.
+        """
         self._supervisor = supervisor
         self._start_pod = start_pod
         self._record = record
         if stored or any(is_proxy(worker.pod) for worker in self._registry):
-            self._keeper.pieces.handle(wire.Orders.FromString(stored))
+            self._manager.pieces.handle(wire.Orders.FromString(stored))
         self._started.set()
 
     def start_session(self) -> None:
-        """Expects the initial list of a new session."""
+        """Prepares for the initial snapshot of a new session with the master."""
         self._is_listing = True
-        if self._is_on:
-            self._keeper.pieces.start_list()
+        if self._is_loaded:
+            self._manager.pieces.start_list()
 
-    def handle(self, orders: wire.Orders, settling: asyncio.Task[None] | None) -> asyncio.Task[None] | None:
-        """Carries out orders, after all other parts have. The result waits for `settling` and the proxy."""
-        if not self._is_on and any(order.object.HasField("route") for order in orders.orders):
-            pieces = self._keeper.pieces
+    def handle(self, orders: wire.Orders, pending: asyncio.Task[None] | None) -> asyncio.Task[None] | None:
+        """Applies a batch of updates, after the agent's other components have applied it.
+
+        `pending` ends when those components have caught up. The returned task also waits for the proxy.
+        """
+        if not self._is_loaded and any(order.object.HasField("route") for order in orders.orders):
+            pieces = self._manager.pieces
             if self._is_listing:
                 pieces.start_list()
         self._is_listing &= not orders.synced
-        return self._keeper.handle(orders, settling) if self._is_on else settling
+        return self._manager.handle(orders, pending) if self._is_loaded else pending
 
     async def prepare(self, pod: core.Pod) -> None:
         """Writes HAProxy's configuration before each start of its container. Raises: OSError."""
         await self._started.wait()
-        await self._keeper.prepare(pod)
+        await self._manager.prepare(pod)
 
     @cached_property
-    def _keeper(self) -> "ProxyKeeper":
-        from orchestra_agent.network.ingress.manager import ProxyKeeper
+    def _manager(self) -> "IngressManager":
+        from orchestra_agent.network.ingress.manager import IngressManager
 
-        keeper = ProxyKeeper(*self._parts, self._start_pod, self._record)
-        self._is_on = True
-        self._supervisor.start("proxy", keeper.run)
-        return keeper
+        manager = IngressManager(*self._manager_arguments, self._start_pod, self._record)
+        self._is_loaded = True
+        self._supervisor.start("proxy", manager.run)
+        return manager

@@ -1,7 +1,12 @@
-"""Keeps a node's proxy equal to its routes, its Services and the ports that it can have.
+"""Reconciles the node's ingress proxy, HAProxy in a static pod, with the routes, Services and free ports.
 
-A proxy that an earlier agent has started is newer than what that agent has stored. So it stays as it is until
-a master has sent the node's orders.
+The leading master translates Ingresses and Gateway API objects into routes (`routes_v1.proto`), and sends
+them in pieces: fronts (listening ports), hosts with their rules, and certificates. `loader.py` creates the
+`IngressManager` with the first piece. On a rootless node a second HAProxy, the relay, listens on the
+machine's ports and forwards connections to the proxy (see `relay.py`).
+
+A proxy that an earlier agent has started may have a newer configuration than that agent stored on disk. So it
+is left unchanged until a master has sent the current routes and Services.
 """
 
 import asyncio
@@ -10,8 +15,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from orchestra.base.log import get_logger
-from orchestra.base.system.haproxy import HAProxyProgram as Program
-from orchestra.base.system.haproxy import NoHAProxy, find_haproxy
+from orchestra.base.system.haproxy import HAProxyProgram, NoHAProxy, find_haproxy
 from orchestra.objects.pods.isolation import NAMESPACES
 from orchestra.objects.pods.static_pods import PROXY, RELAY
 from orchestra.pb import agent_v1_pb2 as wire
@@ -19,16 +23,16 @@ from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.masters.session.outbox import Outbox
 from orchestra_agent.network.ingress import manifest, relay, reports
-from orchestra_agent.network.ingress.acknowledgements import Progress
-from orchestra_agent.network.ingress.confinement import setting_of
+from orchestra_agent.network.ingress.acknowledgements import ProxyProgress
+from orchestra_agent.network.ingress.confinement import detect_environment
 from orchestra_agent.network.ingress.contract import LocalPods, NodeContext, SaveRoutes
-from orchestra_agent.network.ingress.endpoints import Endpoints, Standpoint, waking
-from orchestra_agent.network.ingress.haproxy.desired import Counters, Wanted
-from orchestra_agent.network.ingress.haproxy.proxy import HAProxy, ProxyError
-from orchestra_agent.network.ingress.listening import Listening, listeners
+from orchestra_agent.network.ingress.endpoints import EndpointCache, NodeView, scale_to_zero_backends
+from orchestra_agent.network.ingress.haproxy.desired import DesiredConfig, RequestCounters
+from orchestra_agent.network.ingress.haproxy.proxy import HAProxyController, ProxyError
+from orchestra_agent.network.ingress.listening import ListeningPorts, listeners
 from orchestra_agent.network.ingress.pod import ProxyPod
-from orchestra_agent.network.ingress.ports import Choice
-from orchestra_agent.network.ingress.route_pieces import Pieces
+from orchestra_agent.network.ingress.ports import PortAssignment
+from orchestra_agent.network.ingress.route_pieces import RoutePieces
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.node_network import NodeNetwork
 from orchestra_agent.network.scale_to_zero.loader import ScaleToZeroLoader
@@ -40,15 +44,16 @@ if TYPE_CHECKING:
 
 log = get_logger("agent.proxy")
 
-# The longest pause between two steps, and the shortest while a pod starts.
+# The longest pause between two reconciliations.
 _TICK_S = 1.0
-_HASTE_S = 0.004
-# A failure is reported when it has lasted this long. A proxy that has died is back much sooner.
-_PATIENCE_S: Final = 5.0
+# The shortest pause, which applies while a pod starts.
+_FAST_TICK_S = 0.004
+# A failure is reported only when it has lasted this long. A proxy that has crashed is back much sooner.
+_REPORT_FAILURE_AFTER_S: Final = 5.0
 
 
-class ProxyKeeper:
-    """The proxy of one node. Give `run` to a supervisor."""
+class IngressManager:
+    """Manages the ingress proxy of one node. The caller runs `run` as a task."""
 
     def __init__(
         self,
@@ -57,99 +62,122 @@ class ProxyKeeper:
         network: NodeNetwork,
         save_routes: SaveRoutes,
         outbox: Outbox,
-        sleep: ScaleToZeroLoader,
+        scale_to_zero: ScaleToZeroLoader,
         start_pod: Callable[[core.Pod], None],
         record: Callable[[None, RecordEvent], None],
     ) -> None:
-        self.pieces = Pieces()
+        self.pieces = RoutePieces()
         self._context = context
         self._registry = registry
         self._network = network
         self._save_routes = save_routes
         self._outbox = outbox
-        self._sleep = sleep
+        self._scale_to_zero = scale_to_zero
+        # Holds requests for Services that are scaled to zero. It is created with the first route to such a
+        # Service.
         self._sleeping: SleepingRoutes | None = None
         self._record = record
         self._node = context.settings.name
         self._now = asyncio.get_running_loop().time
         self._folder = context.settings.data_dir.absolute() / "proxy"
-        self._proxy = ProxyPod(PROXY, self._folder / "state", HAProxy, context, registry, start_pod)
-        self._relay = ProxyPod(RELAY, self._folder / "relay", relay.Relay, context, registry, start_pod)
-        self._listening = Listening(context.settings, self._folder / "ports", network.firewall, self._say)
-        self._program: Program | None = None
-        self._endpoints = Endpoints(network.catalog)
-        self._progress = Progress()
-        self._here = Standpoint("", "")
-        self._wanted, self._wanted_from = Wanted(), (-1, Choice(), self._here)
+        self._proxy = ProxyPod(PROXY, self._folder / "state", HAProxyController, context, registry, start_pod)
+        self._relay = ProxyPod(
+            RELAY, self._folder / "relay", relay.RelayController, context, registry, start_pod
+        )
+        self._listening = ListeningPorts(
+            context.settings, self._folder / "ports", network.firewall, self._record_event
+        )
+        self._program: HAProxyProgram | None = None
+        self._endpoints = EndpointCache(network.catalog)
+        self._progress = ProxyProgress()
+        self._node_view = NodeView("", "")
+        # The desired configuration is cached with its inputs: the number of changes so far, the ports, and
+        # the node's facts. -1 invalidates it.
+        self._desired = DesiredConfig()
+        self._desired_inputs = (-1, PortAssignment(), self._node_view)
+        # The last report to the master.
         self._report: routes.ProxyReport | None = None
-        # Whether the pieces and the Services are at least as new as what a running proxy has.
+        # Whether the routes and the Services are at least as new as the configuration of a running proxy.
         self._is_current = False
         self._failing_since: float | None = None
-        # The uid of a pod whose last start has failed here. Its next one waits a moment.
-        self._unprepared = ""
-        self._found_at = self._hastened_at = self._now()
-        self._working = asyncio.Lock()
+        # The uid of a pod for which `prepare` has failed. Its next attempt is delayed.
+        self._failed_prepare_uid = ""
+        self._program_found_at = self._now()
+        # When a pod last began to start. While a pod is down, the pause between checks is a tenth of the time
+        # since then.
+        self._starting_since = self._now()
+        self._lock = asyncio.Lock()
         self._wake = asyncio.Event()
         network.catalog.subscribe(self._service_changed)
 
-    def handle(self, orders: wire.Orders, settling: asyncio.Task[None] | None) -> asyncio.Task[None] | None:
-        """Carries out the orders about routes. The result waits for `settling` and for the proxy."""
+    def handle(self, orders: wire.Orders, pending: asyncio.Task[None] | None) -> asyncio.Task[None] | None:
+        """Applies the routes in a batch of updates from the master.
+
+        Returns a task that ends when `pending` has ended and the proxy has caught up, or None if both are
+        already so. The agent acknowledges the batch only then.
+        """
         if not self.pieces:
-            self._hastened_at = self._now()
+            self._starting_since = self._now()
         if self.pieces.handle(orders):
             self._save_routes(self.pieces.dump if self.pieces else None)
             self._changed()
         if self.pieces.is_listing:
-            # While a new leader makes its routes, pods that stop still wait for the proxy.
-            return self._progress.after(settling) if self.pieces.is_synced and self._is_current else settling
+            # A new leader may send its routes long after the rest of its snapshot. Meanwhile, changes of
+            # endpoints still have to wait for the proxy.
+            return (
+                self._progress.task_until_applied(pending)
+                if self.pieces.is_synced and self._is_current
+                else pending
+            )
         if not self._is_current:
             self._is_current = True
             self._changed()
-        return self._progress.after(settling)
+        return self._progress.task_until_applied(pending)
 
     def _service_changed(self, key: ServiceKey) -> None:
         if self._endpoints.forget(key):
             self._changed()
 
     def _changed(self) -> None:
-        self._progress.asked += 1
+        self._progress.requested_changes += 1
         self._wake.set()
 
-    # -- steps -------------------------------------------------------------------------------------
+    # -- reconciliation ----------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Takes a step after each change, and once a second while there are routes, until it is cancelled."""
+        """Reconciles after each change, and once a second while there are routes, until it is cancelled."""
         with contextlib.closing(self._listening), contextlib.ExitStack() as ending:
             ending.callback(self._stop_holding)
             while True:
-                async with self._working:
+                async with self._lock:
                     self._wake.clear()
-                    asked = self._progress.asked
+                    requested_changes = self._progress.requested_changes
                     pause = _TICK_S
-                    if await self._step():
-                        self._progress.reach(asked)
+                    if await self._reconcile():
+                        self._progress.mark_applied(requested_changes)
                     else:
-                        pause = min(max((self._now() - self._hastened_at) / 10, _HASTE_S), _TICK_S)
+                        pause = min(max((self._now() - self._starting_since) / 10, _FAST_TICK_S), _TICK_S)
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(pause if self.pieces else None):
                         await self._wake.wait()
 
-    async def _step(self) -> bool:
-        """Returns whether all is done that can be done."""
+    async def _reconcile(self) -> bool:
+        """Reconciles once. Returns False if it should be repeated soon, for example while a pod starts."""
         if not self.pieces:
             if self._is_current:
                 await self._stop()
             return True
         try:
-            return await self._serve(self._program or await self._find_program())
+            return await self._reconcile_pods(self._program or await self._find_program())
         except NoHAProxy as error:
             self._failing_since = None
-            self._tell(routes.ProxyReport(problem=str(error)))
+            self._send_report(routes.ProxyReport(problem=str(error)))
             return True
         except (ProxyError, OSError) as error:
-            self._hastened_at = min(self._hastened_at, self._now() - _TICK_S)
-            if self._fail(f"HAProxy does not take changes: {error}"):
-                # The program that a pod was made for may be gone.
+            self._starting_since = min(self._starting_since, self._now() - _TICK_S)
+            if self._record_failure(f"HAProxy does not take changes: {error}"):
+                # The HAProxy binary in a pod's manifest may have been removed. Look for it again, and replace
+                # outdated pods.
                 self._program = None
                 for pod in (each for each in self._pods if each.is_outdated):
                     await pod.stop()
@@ -158,90 +186,96 @@ class ProxyKeeper:
     @property
     def _pods(self) -> tuple[ProxyPod, ...]:
         """The pods that the node needs. The last one listens on the machine's ports."""
-        is_apart = netns.pod_network.is_rootless and self._network.pods.layout is not None
-        return (self._proxy, self._relay) if is_apart else (self._proxy,)
+        needs_relay = netns.pod_network.is_rootless and self._network.pods.layout is not None
+        return (self._proxy, self._relay) if needs_relay else (self._proxy,)
 
-    async def _serve(self, program: Program) -> bool:
+    async def _reconcile_pods(self, program: HAProxyProgram) -> bool:
+        """Starts missing pods, and configures those that run. Returns whether all of them run."""
         pods = self._pods
-        setting = self._setting(program)
+        environment = self._environment(program)
         if self._relay not in pods:
             await self._relay.stop(at_once=True)
-        ready = [pod for pod in pods if await pod.keep(program, setting)]
-        if ready and (self._is_current or self._listening.is_elsewhere(self._context.node.address)):
-            choice = await self._choose(is_bound=True) if pods[-1] in ready else self._listening.choice
+        ready = [pod for pod in pods if await pod.reconcile(program, environment)]
+        if ready and (self._is_current or self._listening.is_at_stale_address(self._context.node.address)):
+            assignment = (
+                await self._choose(is_bound=True) if pods[-1] in ready else self._listening.assignment
+            )
             for pod in ready:
-                await self._apply(pod, self._want(pod, choice))
-            self._listening.confirm(choice)
+                await self._apply(pod, self._desired_config(pod, assignment))
+            self._listening.confirm(assignment)
         if down := [pod for pod in pods if pod not in ready]:
-            self._fail(down[0].why_down())
+            self._record_failure(down[0].why_down())
             return False
         self._failing_since = None
         if self._is_current:
-            self._tell(reports.report_of(self._listening.choice, self._proxy.refused))
+            self._send_report(reports.report_of(self._listening.assignment, self._proxy.refused))
         return True
 
-    async def _apply(self, pod: ProxyPod, wanted: Wanted) -> None:
+    async def _apply(self, pod: ProxyPod, desired: DesiredConfig) -> None:
         holder = self._sleeping.holder if self._sleeping is not None and pod is self._proxy else None
         if holder is not None:
-            await holder.listen(wanted)
-        if gone := await pod.apply(wanted):
-            self._progress.hold(pod.wait_for_answers(gone))
+            await holder.listen(desired)
+        if removed_endpoints := await pod.apply(desired):
+            self._progress.finish_in_background(pod.wait_for_open_requests(removed_endpoints))
         if holder is not None:
             holder.release()
 
-    async def prepare(self, manifest_: core.Pod) -> None:
+    async def prepare(self, starting_pod: core.Pod) -> None:
         """Writes the configuration with which a pod's container is about to start. Raises: OSError."""
-        if self._unprepared == manifest_.metadata.uid:
+        if self._failed_prepare_uid == starting_pod.metadata.uid:
             await asyncio.sleep(_TICK_S)
-        async with self._working:
+        async with self._lock:
             try:
-                await self._prepare(self._proxy if self._proxy.is_own(manifest_) else self._relay)
+                await self._prepare(self._proxy if self._proxy.is_own(starting_pod) else self._relay)
             except (NoHAProxy, ProxyError, OSError) as error:
-                self._unprepared = manifest_.metadata.uid
+                self._failed_prepare_uid = starting_pod.metadata.uid
                 raise OSError(str(error)) from None
-            self._unprepared, self._hastened_at = "", self._now()
+            self._failed_prepare_uid = ""
+            self._starting_since = self._now()
             self._wake.set()
 
     async def _prepare(self, pod: ProxyPod) -> None:
         if not self.pieces:
             raise OSError("the node has no routes")
+        # No proxy runs, so nothing is newer than the routes that this agent has.
         self._is_current = True
         program = self._program
-        if program is None or self._now() > self._found_at + _TICK_S:
+        if program is None or self._now() > self._program_found_at + _TICK_S:
             program = await self._find_program()
-        setting = self._setting(program)
-        pod.use(program, setting)
+        environment = self._environment(program)
+        pod.desired_manifest(program, environment)
         if pod.is_outdated:
             await pod.stop(at_once=True)
-            self._hastened_at = self._now()
+            self._starting_since = self._now()
             self._wake.set()
             raise OSError("a pod with a newer manifest takes its place")
-        choice = self._listening.choice
-        if pod is self._pods[-1] or not choice.listening:
-            choice = await self._choose(is_bound=False)
-        await pod.prepare(program, self._want(pod, choice))
-        self._listening.confirm(choice)
+        assignment = self._listening.assignment
+        if pod is self._pods[-1] or not assignment.listening:
+            assignment = await self._choose(is_bound=False)
+        await pod.prepare(program, self._desired_config(pod, assignment))
+        self._listening.confirm(assignment)
 
     async def _stop(self) -> None:
         await self._relay.stop()
         await self._proxy.stop()
         self._listening.end()
         self._stop_holding()
-        self._endpoints.of((), self._here)
-        self._wanted = Wanted()
+        # Empty the cache of endpoints.
+        self._endpoints.refresh((), self._node_view)
+        self._desired = DesiredConfig()
         self._program = None
         self._failing_since = None
-        self._tell(routes.ProxyReport())
+        self._send_report(routes.ProxyReport())
 
     def _stop_holding(self) -> None:
         if self._sleeping is not None:
             self._sleeping.close()
-            self._wanted_from = (-1, Choice(), self._here)
+            self._desired_inputs = (-1, PortAssignment(), self._node_view)
 
-    # -- what is wanted ----------------------------------------------------------------------------
+    # -- the desired configuration -----------------------------------------------------------------
 
-    async def _find_program(self) -> Program:
-        """Returns the machine's HAProxy, or else that of a pod that runs. Raises: NoHAProxy."""
+    async def _find_program(self) -> HAProxyProgram:
+        """Returns the installed HAProxy, or else the one that a running pod uses. Raises: NoHAProxy."""
         try:
             self._program = await asyncio.to_thread(find_haproxy)
         except NoHAProxy:
@@ -250,80 +284,90 @@ class ProxyKeeper:
                 await self._relay.stop(at_once=True)
                 await self._proxy.stop(at_once=True)
                 raise
-        self._found_at = self._now()
+        self._program_found_at = self._now()
         return self._program
 
-    def _setting(self, program: Program) -> manifest.Setting:
+    def _environment(self, program: HAProxyProgram) -> manifest.ProxyEnvironment:
         is_isolated = self._context.runtime.isolation == NAMESPACES
-        return setting_of(self._node, program, self._folder, is_isolated, has_relay=self._relay in self._pods)
+        return detect_environment(
+            self._node, program, self._folder, is_isolated, has_relay=self._relay in self._pods
+        )
 
-    async def _choose(self, *, is_bound: bool) -> Choice:
+    async def _choose(self, *, is_bound: bool) -> PortAssignment:
         fronts = self.pieces.fronts.values()
         address = self._context.node.address
         return await self._listening.choose(fronts, address, self._registry.pods(), is_bound=is_bound)
 
-    def _want(self, pod: ProxyPod, choice: Choice) -> Wanted:
+    def _desired_config(self, pod: ProxyPod, assignment: PortAssignment) -> DesiredConfig:
+        """Returns the desired configuration of one of the pods."""
         network = self._network
         pieces = self.pieces
         layout = self._network.pods.layout
         nodes = () if layout else tuple(network.topology.nodes.values())
-        avoided = frozenset(network.pods.rules.unreachable_nodes)
-        if (
-            here := Standpoint(
-                self._node, self._context.node.address, layout, avoided, nodes, network.pods.domain
-            )
-        ) != self._here:
-            self._here = here
-        if (given := (self._progress.asked, choice, self._here)) != self._wanted_from:
+        unreachable_nodes = frozenset(network.pods.rules.unreachable_nodes)
+        node_view = NodeView(
+            self._node, self._context.node.address, layout, unreachable_nodes, nodes, network.pods.domain
+        )
+        # Keep the old object if it is equal, because it caches derived values.
+        if node_view != self._node_view:
+            self._node_view = node_view
+        inputs = (self._progress.requested_changes, assignment, self._node_view)
+        if inputs != self._desired_inputs:
             families = layout.families if layout and not netns.pod_network.is_rootless else ()
-            self._wanted_from = given
-            self._wanted = Wanted(
-                listeners(pieces.fronts, choice),
+            self._desired_inputs = inputs
+            self._desired = DesiredConfig(
+                listeners(pieces.fronts, assignment),
                 dict(pieces.hosts),
                 dict(pieces.certificates),
-                self._endpoints.of(pieces.backends, self._here),
+                self._endpoints.refresh(pieces.backends, self._node_view),
                 tuple(str(family.proxy_address) for family in families),
             )
-            self._add_sleepers()
+            self._add_scale_to_zero()
         if pod is self._relay:
-            return Wanted(self._wanted.listeners)
-        return self._wanted if pod is self._pods[-1] else relay.behind(self._wanted)
+            return DesiredConfig(self._desired.listeners)
+        return self._desired if pod is self._pods[-1] else relay.config_behind_relay(self._desired)
 
-    def _add_sleepers(self) -> None:
-        """Adds to what is wanted that requests for sleeping Services are held."""
+    def _add_scale_to_zero(self) -> None:
+        """Extends the desired configuration to hold the requests for Services that are scaled to zero."""
         catalog = self._network.catalog
-        ports = waking(catalog, self.pieces.backends, self._here.domain) if self._sleep.is_on else {}
+        ports = (
+            scale_to_zero_backends(catalog, self.pieces.backends, self._node_view.domain)
+            if self._scale_to_zero.is_on
+            else {}
+        )
         if ports and self._sleeping is None:
             from orchestra_agent.network.ingress.sleeping import SleepingRoutes
 
-            sleepers = self._sleep.waker
+            waker = self._scale_to_zero.waker
             folder = self._proxy.folder
-            self._sleeping = SleepingRoutes(sleepers, catalog, folder, self._counters, self._changed)
+            self._sleeping = SleepingRoutes(waker, catalog, folder, self._counters, self._changed)
         if self._sleeping is not None:
-            self._wanted = self._sleeping.want(self._wanted, ports)
+            self._desired = self._sleeping.extend_config(self._desired, ports)
 
-    async def _counters(self) -> Counters | None:
-        # The leader may have just withdrawn endpoints, and asks whether a request has slipped in before.
-        if (following := self._progress.after(None)) is not None:
-            await asyncio.wait([following])
+    async def _counters(self) -> RequestCounters | None:
+        # Before the leader scales a workload to zero, it removes its endpoints and asks whether a request has
+        # still arrived. So apply pending changes first.
+        if (applying := self._progress.task_until_applied(None)) is not None:
+            await asyncio.wait([applying])
         return await self._proxy.counters()
 
-    # -- what others are told ----------------------------------------------------------------------
+    # -- reports and Events ------------------------------------------------------------------------
 
-    def _fail(self, why: str) -> bool:
-        """Reports a failure if failures have lasted for some time, and returns whether they have."""
+    def _record_failure(self, why: str) -> bool:
+        """Records a failure. Reports it, and returns True, once failures have lasted for some seconds."""
         self._failing_since = self._failing_since or self._now()
-        if is_lasting := self._now() > self._failing_since + _PATIENCE_S:
-            self._tell(routes.ProxyReport(problem=why))
+        if is_lasting := self._now() > self._failing_since + _REPORT_FAILURE_AFTER_S:
+            self._send_report(routes.ProxyReport(problem=why))
         return is_lasting
 
-    def _tell(self, report: routes.ProxyReport) -> None:
+    def _send_report(self, report: routes.ProxyReport) -> None:
+        """Sends a changed report to the master, and records an Event if its problem has changed."""
         before, self._report = self._report, report
         if report != before:
             self._outbox.report_proxy(report.SerializeToString())
             if self.pieces and report.problem != (before.problem if before else ""):
-                self._say(reports.problem_event(self._node, report.problem))
+                self._record_event(reports.problem_event(self._node, report.problem))
 
-    def _say(self, event: RecordEvent) -> None:
+    def _record_event(self, event: RecordEvent) -> None:
         (log.warning if event.type == "Warning" else log.info)(event.message)
         self._record(None, event)

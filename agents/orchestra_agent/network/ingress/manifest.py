@@ -1,36 +1,45 @@
-"""The manifests of the static pods in which a node runs HAProxy. Pure."""
+"""Builds the manifests of the static pods in which a node runs HAProxy for Ingresses and Gateway routes.
+
+There are two such pods. The proxy serves the routes. The relay exists only on a rootless node, where it
+forwards connections from the machine's ports to the proxy (see `relay.py`). `pod.py` calls this module, which
+does no I/O.
+"""
 
 import hashlib
 from collections.abc import Sequence
 from typing import Final
 
 from orchestra.base.records import dataclass
-from orchestra.base.system.haproxy import HAProxyProgram as Program
+from orchestra.base.system.haproxy import HAProxyProgram
 from orchestra.objects.pods.static_pods import FROM_FILE, HASH, PROXY_UID, RELAY, SOURCE, proxy_name
 from orchestra.pb import core
 
 CONTAINER: Final = "haproxy"
-STATE: Final = "state"
-# Where both pods have the sockets between them.
-SOCKETS: Final = "/run/relay"
-VERSION: Final = "orchestra.dev/haproxy-version"
-# No distribution gives this id to an account, so the proxy shares no files or processes with one.
-USER: Final = 65525
+# The name of the in-memory volume with HAProxy's configuration and TLS keys.
+STATE_VOLUME: Final = "state"
+# The mount point, in both pods, of the Unix sockets between the relay and the proxy.
+RELAY_SOCKETS_PATH: Final = "/run/relay"
+VERSION_ANNOTATION: Final = "orchestra.dev/haproxy-version"
+# The uid and gid of HAProxy. No distribution gives this id to an account, so the proxy shares no files or
+# processes with one.
+PROXY_USER_ID: Final = 65525
 _DIGEST_CHARS: Final = 15
 _GRACE_S: Final = 30
+# The priority of the PriorityClass system-node-critical.
 _NODE_CRITICAL: Final = 2_000_001_000
 
 
 @dataclass(frozen=True)
-class Setting:
-    """What the pods' manifests depend on."""
+class ProxyEnvironment:
+    """The facts about a node that the pods' manifests depend on."""
 
     node: str
-    program: Program
-    # The folders that the program needs beside the system's.
-    shown: tuple[str, ...]
-    # Whether the pods can run as USER, and whether they get namespaces.
-    has_user: bool
+    program: HAProxyProgram
+    # The folders, besides the system's own, that the pods need in order to run the program.
+    program_folders: tuple[str, ...]
+    # Whether the pods can run as PROXY_USER_ID, and not as the agent's user.
+    can_use_own_user: bool
+    # Whether the node runs containers in Linux namespaces.
     is_isolated: bool
     # Whether the agent is root, and so can let the proxy listen on ports below 1024.
     is_root: bool
@@ -38,19 +47,24 @@ class Setting:
     sockets: str = ""
 
 
-def manifest(name: str, command: Sequence[str], folder: str, setting: Setting) -> core.Pod:
-    """Returns the pod PROXY or RELAY. `folder` is the state folder of its HAProxy."""
+def manifest(name: str, command: Sequence[str], folder: str, environment: ProxyEnvironment) -> core.Pod:
+    """Returns the manifest of the proxy or the relay, by `name`. Its uid is a digest of its content.
+
+    `folder` is the folder from which its HAProxy reads the configuration.
+    """
     pod = core.Pod()
     meta = pod.metadata
     spec = pod.spec
-    meta.namespace, meta.name = "kube-system", proxy_name(name, setting.node)
+    meta.namespace = "kube-system"
+    meta.name = proxy_name(name, environment.node)
     meta.generation = 1
     meta.labels["app.kubernetes.io/name"] = name
-    meta.annotations[SOURCE], meta.annotations[VERSION] = FROM_FILE, "{}.{}".format(*setting.program.version)
-    spec.nodeName = setting.node
+    meta.annotations[SOURCE] = FROM_FILE
+    meta.annotations[VERSION_ANNOTATION] = "{}.{}".format(*environment.program.version)
+    spec.nodeName = environment.node
     spec.os.name = "linux"
     spec.restartPolicy = "Always"
-    spec.hostNetwork = name == RELAY or not setting.sockets
+    spec.hostNetwork = name == RELAY or not environment.sockets
     spec.dnsPolicy = "ClusterFirst"
     spec.priorityClassName = "system-node-critical"
     spec.priority = _NODE_CRITICAL
@@ -58,42 +72,45 @@ def manifest(name: str, command: Sequence[str], folder: str, setting: Setting) -
     spec.enableServiceLinks = spec.automountServiceAccountToken = False
     spec.tolerations.add(operator="Exists")
     container = spec.containers.add(name=CONTAINER, command=command, workingDir=folder)
+    # On this signal HAProxy finishes its open requests before it exits.
     container.lifecycle.stopSignal = "SIGUSR1"
-    # Without a request it would get hardly any time on a busy node.
+    # Without a CPU request, the proxy would get hardly any CPU time on a busy node.
     container.resources.requests["cpu"].string = "100m"
-    _restrict(container.securityContext, setting)
-    spec.volumes.add(name=STATE).volumeSource.emptyDir.medium = "Memory"
-    container.volumeMounts.add(name=STATE, mountPath=folder)
-    shown = [(f"program-{number}", path, path) for number, path in enumerate(setting.shown)]
-    for volume, path, target in (*shown, ("sockets", setting.sockets, SOCKETS)):
-        if path and setting.is_isolated:
+    _restrict(container.securityContext, environment)
+    spec.volumes.add(name=STATE_VOLUME).volumeSource.emptyDir.medium = "Memory"
+    container.volumeMounts.add(name=STATE_VOLUME, mountPath=folder)
+    program_volumes = [
+        (f"program-{number}", path, path) for number, path in enumerate(environment.program_folders)
+    ]
+    for volume, path, target in (*program_volumes, ("sockets", environment.sockets, RELAY_SOCKETS_PATH)):
+        if path and environment.is_isolated:
             spec.volumes.add(name=volume).volumeSource.hostPath.path = path
-            container.volumeMounts.add(name=volume, mountPath=target, readOnly=target != SOCKETS)
+            container.volumeMounts.add(name=volume, mountPath=target, readOnly=target != RELAY_SOCKETS_PATH)
     digest = hashlib.md5(pod.SerializeToString(deterministic=True), usedforsecurity=False).hexdigest()
     meta.uid = meta.annotations[HASH] = PROXY_UID + digest[:_DIGEST_CHARS]
     return pod
 
 
-def instance(pod: core.Pod, suffix: str) -> core.Pod:
-    """Returns a manifest with a uid of its own, so that nothing late of an earlier pod is taken for its."""
-    found = core.Pod(metadata=pod.metadata, spec=pod.spec)
-    found.metadata.uid = found.metadata.annotations[HASH] = pod.metadata.uid + suffix
-    return found
+def with_unique_uid(pod: core.Pod, suffix: str) -> core.Pod:
+    """Returns a copy with a unique uid, so that a late event of an earlier pod cannot affect the new one."""
+    copy = core.Pod(metadata=pod.metadata, spec=pod.spec)
+    copy.metadata.uid = copy.metadata.annotations[HASH] = pod.metadata.uid + suffix
+    return copy
 
 
 def version_of(pod: core.Pod) -> tuple[int, int]:
     """Returns the version of HAProxy that a pod was made for."""
-    major, minor = pod.metadata.annotations[VERSION].split(".")
+    major, minor = pod.metadata.annotations[VERSION_ANNOTATION].split(".")
     return int(major), int(minor)
 
 
-def _restrict(security: core.SecurityContext, setting: Setting) -> None:
+def _restrict(security: core.SecurityContext, environment: ProxyEnvironment) -> None:
     security.allowPrivilegeEscalation = False
     security.seccompProfile.type = "RuntimeDefault"
     security.capabilities.drop.append("ALL")
-    if setting.is_root:
+    if environment.is_root:
         security.capabilities.add.append("NET_BIND_SERVICE")
-    if setting.has_user:
-        security.runAsUser = security.runAsGroup = USER
-    if setting.is_isolated:
+    if environment.can_use_own_user:
+        security.runAsUser = security.runAsGroup = PROXY_USER_ID
+    if environment.is_isolated:
         security.readOnlyRootFilesystem = True

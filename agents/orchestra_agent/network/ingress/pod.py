@@ -1,4 +1,10 @@
-"""One static pod with a HAProxy in it: starts and stops the pod, probes it, and passes changes on."""
+"""Manages one static pod that runs HAProxy: starts and stops the pod, probes it, and applies configurations.
+
+`manager.py` has one `ProxyPod` for the ingress proxy, and one for the relay, a second HAProxy that forwards
+connections to the proxy on a rootless node. The agent runs each pod in a worker with a state machine, as it
+does any other pod. The readiness and liveness probes of these pods are done here, through HAProxy's admin
+socket.
+"""
 
 import asyncio
 import contextlib
@@ -7,68 +13,75 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final, Protocol
 
-from orchestra.base.system.haproxy import HAProxyProgram as Program
+from orchestra.base.system.haproxy import HAProxyProgram
 from orchestra.objects.pods.static_pods import is_proxy
 from orchestra.pb import core
 from orchestra_agent.network.ingress import manifest
 from orchestra_agent.network.ingress.contract import LocalPod, LocalPods, NodeContext
-from orchestra_agent.network.ingress.haproxy.desired import Address, Counters, Wanted
+from orchestra_agent.network.ingress.haproxy.desired import Address, DesiredConfig, RequestCounters
 from orchestra_agent.network.ingress.haproxy.sockets import ProxyError
 from orchestra_agent.pod_model.lifecycle import events
 from orchestra_agent.pod_model.lifecycle.plans import ProbeType
 from orchestra_agent.pod_model.lifecycle.states import Phase, Stage
 
-_ANSWER_S: Final = 2.0
-_PROBE_S: Final = 1.0
-# For so long a HAProxy may be reading a large configuration, and its silence is no failure.
-_START_S: Final = 20.0
-# For so long a stopping pod may answer the requests that it has. HAProxy tells of their end only when asked.
-_LAST_ANSWERS_S = 1.0
+_PROBE_TIMEOUT_S: Final = 2.0
+_PROBE_INTERVAL_S: Final = 1.0
+# For this long after its start, HAProxy may still be reading a large configuration, so its silence is no
+# failure.
+_STARTUP_GRACE_S: Final = 20.0
+# How long to wait for the responses of a removed endpoint. HAProxy is polled, because it does not announce
+# the end of a request.
+_DRAIN_TIMEOUT_S = 1.0
 _FIRST_PAUSE_S = 0.002
 
 
-class Server(Protocol):
-    """Configures a HAProxy. `haproxy.proxy.HAProxyProgram` explains the methods."""
+class HAProxyConfigurator(Protocol):
+    """Configures the HAProxy in a pod. `HAProxyController` in `haproxy/proxy.py` explains the methods."""
 
     def command(self) -> list[str]: ...
 
-    async def apply(self, wanted: Wanted) -> dict[str, str]: ...
+    async def apply(self, desired: DesiredConfig) -> dict[str, str]: ...
 
     async def serves(self) -> bool: ...
 
     async def is_using(self, endpoints: frozenset[Address]) -> bool: ...
 
-    async def counters(self) -> Counters | None: ...
+    async def counters(self) -> RequestCounters | None: ...
 
 
 class ProxyPod:
-    """The pod of one name, such as PROXY, whichever agent has started it.
+    """The static pod with a given name, no matter whether this agent or an earlier one has started it.
 
-    Its HAProxy's folder has TLS keys, so it is a volume in memory. In the pod the volume is at `folder`, and
-    on the node `folder` is a link to it.
+    HAProxy's configuration contains TLS keys, so it is kept in an in-memory volume. In the pod, that volume
+    is mounted at `folder`. On the node, `folder` is a symbolic link to the volume.
     """
 
     def __init__(
         self,
         name: str,
         folder: Path,
-        make_server: Callable[[Path, tuple[str, ...], tuple[int, int]], Server],
+        make_configurator: Callable[[Path, tuple[str, ...], tuple[int, int]], HAProxyConfigurator],
         context: NodeContext,
         registry: LocalPods,
         start: Callable[[core.Pod], None],
     ) -> None:
         self.name = name
         self.folder = folder
-        self._make_server = make_server
+        self._make_configurator = make_configurator
         self._context = context
         self._registry = registry
         self._start = start
-        self._server: Server | None = None
-        self._manifest: tuple[Program, manifest.Setting, core.Pod] | None = None
-        # The uid of the pod and the run of its container in which HAProxy has answered.
+        # None until the pod exists and `folder` has been linked to its volume.
+        self._configurator: HAProxyConfigurator | None = None
+        # The inputs and the result of the last call of `desired_manifest`.
+        self._manifest: tuple[HAProxyProgram, manifest.ProxyEnvironment, core.Pod] | None = None
+        # The pod's uid and the run number of its container when HAProxy last answered a probe.
         self._answered = ("", 0)
         self._probed_at = self._begun_at = asyncio.get_running_loop().time()
-        self._applied: Wanted | None = None
+        # The configuration that HAProxy has, or None if that is unknown.
+        self._applied: DesiredConfig | None = None
+        # Why HAProxy cannot serve a rule or a certificate, by the name of the Kubernetes object that it came
+        # from.
         self.refused: dict[str, str] = {}
 
     @property
@@ -77,69 +90,73 @@ class ProxyPod:
         return next((each for each in self._registry if self.is_own(each.pod)), None)
 
     def is_own(self, pod: core.Pod) -> bool:
-        """Returns whether a manifest is of this pod."""
+        """Returns whether a manifest belongs to this pod."""
         return is_proxy(pod) and pod.metadata.name.startswith(self.name)
 
     @property
     def is_outdated(self) -> bool:
-        """Whether the pod has another manifest than a new one would get. That alone does not replace it."""
+        """Whether a new pod would get a different manifest. That alone is no reason to replace the pod."""
         worker = self.worker
         return bool(worker and self._manifest and not worker.uid.startswith(self._manifest[2].metadata.uid))
 
     @property
-    def program(self) -> Program | None:
+    def program(self) -> HAProxyProgram | None:
         """The program that runs in the pod, or None if none does."""
         worker = self.worker
         if worker is None or not worker.state.app_containers[0].is_running:
             return None
-        return Program((worker.pod.spec.containers[0].command[0],), manifest.version_of(worker.pod))
+        return HAProxyProgram((worker.pod.spec.containers[0].command[0],), manifest.version_of(worker.pod))
 
     def why_down(self) -> str:
-        """Returns why HAProxy does not answer, for users."""
+        """Returns a message for users on why HAProxy does not answer."""
         if (worker := self.worker) is None:
             return f"the pod {self.name} is not there"
         state = worker.state
+        # `state.failed` is a reason and a message, and `opening_message` says why the sandbox is not ready.
         why = (state.failure and state.failure[1]) or state.sandbox_error
         if state.app_containers[0].start_blocked:
             why = why or state.app_containers[0].message
         logs = f"see `orchestra logs -n kube-system {worker.pod.metadata.name}`"
         return f"HAProxy does not run in the pod {worker.title}: {why or logs}"
 
-    def use(self, program: Program, setting: manifest.Setting) -> core.Pod:
-        """Returns the manifest that a new pod gets from here on."""
-        if self._manifest is None or self._manifest[:2] != (program, setting):
-            command = self._make_server(self.folder, program.command, program.version).command()
+    def desired_manifest(self, program: HAProxyProgram, environment: manifest.ProxyEnvironment) -> core.Pod:
+        """Returns the manifest that a new pod would get, and remembers it for `is_outdated`."""
+        if self._manifest is None or self._manifest[:2] != (program, environment):
+            command = self._make_configurator(self.folder, program.command, program.version).command()
             self._manifest = (
                 program,
-                setting,
-                manifest.manifest(self.name, command, str(self.folder), setting),
+                environment,
+                manifest.manifest(self.name, command, str(self.folder), environment),
             )
         return self._manifest[2]
 
-    async def keep(self, program: Program, setting: manifest.Setting) -> bool:
-        """Takes a step towards a pod that runs. Returns whether HAProxy takes changes. Raises: OSError."""
-        wanted = self.use(program, setting)
+    async def reconcile(self, program: HAProxyProgram, environment: manifest.ProxyEnvironment) -> bool:
+        """Starts, replaces or probes the pod, as needed. Returns whether HAProxy is ready for changes.
+
+        Raises: OSError.
+        """
+        desired = self.desired_manifest(program, environment)
         worker = self.worker
         if worker is None:
-            self._start(manifest.instance(wanted, os.urandom(6).hex()))
+            self._start(manifest.with_unique_uid(desired, os.urandom(6).hex()))
             return False
         state = worker.state
         if (
             state.deleted
             or state.stage is Stage.CLOSED
-            or worker.pod.spec.hostNetwork != wanted.spec.hostNetwork
+            or worker.pod.spec.hostNetwork != desired.spec.hostNetwork
         ):
             await self.stop(at_once=True)
             return False
         if state.app_containers[0].phase is not Phase.RUNNING:
             return False
-        if self._server is None:
-            self._open(worker, program)
+        if self._configurator is None:
+            self._attach_volume(worker, program)
         return await self._probe(worker)
 
     async def stop(self, *, at_once: bool = False) -> None:
-        """Ends the pod. Unless `at_once`, HAProxy first answers the requests that it has."""
-        self._server = None
+        """Stops the pod. Unless `at_once` is set, HAProxy first finishes its open requests."""
+        self._configurator = None
         self._applied = None
         self.refused = {}
         if (worker := self.worker) is None:
@@ -149,12 +166,13 @@ class ProxyPod:
             grace_ns = 0 if at_once else state.plan.grace_ns
             await self._registry.tell_by_uid(worker.uid, events.PodDeleted(grace_ns, skip_drain=True))
 
-    async def prepare(self, program: Program, wanted: Wanted) -> None:
-        """Writes the folder from which HAProxy is about to start. Raises: ProxyError, OSError."""
+    async def prepare(self, program: HAProxyProgram, desired: DesiredConfig) -> None:
+        """Writes the configuration with which HAProxy is about to start. Raises: ProxyError, OSError."""
         if (worker := self.worker) is None:
             return
-        self._open(worker, program)
-        # HAProxy reads its files through their group, and writes only where its sockets are.
+        self._attach_volume(worker, program)
+        # HAProxy reads its files through their group, and can write only to the folders of its sockets. With
+        # -1, chown keeps the agent's own user.
         user = worker.pod.spec.containers[0].securityContext.runAsUser or -1
         os.chown(self.folder, -1, user)
         self.folder.chmod(0o2750 if user > 0 else 0o700)
@@ -165,68 +183,74 @@ class ProxyPod:
             sockets.mkdir(exist_ok=True)
             sockets.chmod(0o700)
             os.chown(sockets, user, user)
-        await self.apply(wanted)
+        await self.apply(desired)
         self._begun_at = asyncio.get_running_loop().time()
 
-    async def apply(self, wanted: Wanted) -> frozenset[Address]:
-        """Has HAProxy serve `wanted`. Returns the endpoints that have left. Raises: ProxyError, OSError."""
-        if self._server is None or wanted == self._applied:
+    async def apply(self, desired: DesiredConfig) -> frozenset[Address]:
+        """Applies a configuration. Returns the endpoints that it has removed. Raises: ProxyError, OSError."""
+        if self._configurator is None or desired == self._applied:
             return frozenset()
-        before, self._applied = self._applied or Wanted(), None
-        self.refused = await self._server.apply(wanted)
-        self._applied = wanted
-        changed = (old for key, old in before.endpoints.items() if old != wanted.endpoints.get(key))
-        return frozenset().union(*changed).difference(*wanted.endpoints.values())
+        before, self._applied = self._applied or DesiredConfig(), None
+        self.refused = await self._configurator.apply(desired)
+        self._applied = desired
+        changed = (old for key, old in before.endpoints.items() if old != desired.endpoints.get(key))
+        return frozenset().union(*changed).difference(*desired.endpoints.values())
 
-    async def wait_for_answers(self, endpoints: frozenset[Address]) -> None:
-        """Waits until some endpoints have answered HAProxy's last requests. Bound: a second.
+    async def wait_for_open_requests(self, endpoints: frozenset[Address]) -> None:
+        """Waits, for at most a second, until HAProxy has no open request to any of these endpoints.
 
-        Their own nodes cannot tell, since a connection with a request looks like one that is idle.
+        The endpoints' own nodes cannot check this, since to them a connection with a request looks like an
+        idle one.
         """
         pause = _FIRST_PAUSE_S
-        # A HAProxy that has ended has no requests.
+        # An error means that HAProxy has exited, and so has no open requests.
         with contextlib.suppress(OSError, ProxyError):
-            async with asyncio.timeout(_LAST_ANSWERS_S):
-                while self._server is not None and await self._server.is_using(endpoints):  # noqa: ASYNC110
-                    await asyncio.sleep(pause := pause * 2)
+            async with asyncio.timeout(_DRAIN_TIMEOUT_S):
+                while self._configurator is not None and await self._configurator.is_using(endpoints):
+                    pause *= 2
+                    await asyncio.sleep(pause)
 
-    async def counters(self) -> Counters | None:
+    async def counters(self) -> RequestCounters | None:
         """Returns HAProxy's counters of requests, or None if none runs. Raises: ProxyError, OSError."""
-        return None if self._server is None else await self._server.counters()
+        return None if self._configurator is None else await self._configurator.counters()
 
-    def _open(self, worker: LocalPod, program: Program) -> None:
-        # Other processes of the agent have to follow the link too.
+    def _attach_volume(self, worker: LocalPod, program: HAProxyProgram) -> None:
+        """Links `folder` to the pod's volume, and creates the object that configures HAProxy there."""
+        # The volume is reached through the root directory of the containers' parent process. Replace
+        # /proc/self in that path, because the agent's subprocesses have to follow the link too.
         root = self._context.runtime.spawner_root.replace("/proc/self", os.path.realpath("/proc/self"))
         self.folder.parent.mkdir(mode=0o711, exist_ok=True)
         self.folder.unlink(missing_ok=True)
-        self.folder.symlink_to(f"{root}{worker.directory.volume(manifest.STATE).absolute()}")
+        self.folder.symlink_to(f"{root}{worker.directory.volume(manifest.STATE_VOLUME).absolute()}")
         # The pod may still have an older program than the machine.
         version = min(program.version, manifest.version_of(worker.pod))
-        self._server = self._make_server(self.folder, program.command, version)
+        self._configurator = self._make_configurator(self.folder, program.command, version)
         self._applied = None
 
     async def _probe(self, worker: LocalPod) -> bool:
-        """Asks HAProxy whether it serves, unless it has just said so, and tells the pod's state machine."""
+        """Checks that HAProxy answers, unless it just has. Sends the result to the pod's state machine."""
         container = worker.state.app_containers[0]
         now = asyncio.get_running_loop().time()
         run = (worker.uid, container.run)
         has_answered = run == self._answered
-        is_due = now >= self._probed_at + _PROBE_S * 0.9
+        # The caller ticks once a second. The factor keeps a slightly early tick from skipping a probe.
+        is_due = now >= self._probed_at + _PROBE_INTERVAL_S * 0.9
         if has_answered and container.ready and not is_due and self._applied is not None:
             return True
         try:
-            async with asyncio.timeout(_ANSWER_S):
-                serves = self._server is not None and await self._server.serves()
+            async with asyncio.timeout(_PROBE_TIMEOUT_S):
+                serves = self._configurator is not None and await self._configurator.serves()
         except TimeoutError:
             serves = False
         if serves:
             self._answered = run
-        if serves or (is_due and (has_answered or now > self._begun_at + _START_S)):
+        if serves or (is_due and (has_answered or now > self._begun_at + _STARTUP_GRACE_S)):
             self._probed_at = now
-            silent = "" if serves else "HAProxy does not answer"
-            has_no_port = self._applied is not None and not self._applied.listeners
-            unready = silent or "HAProxy can listen on none of its ports" * has_no_port
-            for probe, why in ((ProbeType.READINESS, unready), (ProbeType.LIVENESS, silent)):
+            liveness_failure = "" if serves else "HAProxy does not answer"
+            readiness_failure = liveness_failure
+            if serves and self._applied is not None and not self._applied.listeners:
+                readiness_failure = "HAProxy can listen on none of its ports"
+            for probe, why in ((ProbeType.READINESS, readiness_failure), (ProbeType.LIVENESS, liveness_failure)):
                 result = events.ProbeResult(manifest.CONTAINER, run[1], probe, not why, why)
                 await self._registry.tell_by_uid(worker.uid, result)
         return serves

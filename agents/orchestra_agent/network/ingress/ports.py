@@ -1,8 +1,14 @@
-"""Chooses the addresses and ports at which a node serves its fronts, and takes none from another program.
+"""Chooses the addresses and ports on which the ingress proxy listens, without taking any from other programs.
 
-The nodes of `orchestra up` share a machine, and browsers look for NAME.localhost at 127.0.0.1 and ::1. So
-such a cluster uses only ports at which one of its nodes can listen there too. The agents settle which one by
-binding abstract Unix sockets, which end with their process.
+A front is one port that Ingresses or a Gateway need (`Front` in `routes_v1.proto`). A front with a
+`target_port` is behind a Gateway's Service, and must listen on exactly that port. Any other front prefers its
+own port, and moves to a substitute, such as 8080 for 80, if waiting for its own would not help.
+`listening.py` calls this module.
+
+The nodes of `orchestra up` share a machine, each on its own loopback address, but browsers look for
+NAME.localhost at 127.0.0.1 and ::1. So such a cluster uses only ports on which one of its nodes can listen at
+localhost too. The agents decide which node that is with locks: abstract Unix sockets, which the kernel
+releases when their process exits.
 """
 
 import contextlib
@@ -21,210 +27,248 @@ from orchestra_agent.network.ingress.haproxy.desired import Address
 from orchestra_agent.network.kernel.netstat import program_on_port
 from orchestra_agent.network.kernel.sockets import bind_error, try_lock_name
 
-EVERYWHERE: Final = ("0.0.0.0", "::")
+WILDCARD_ADDRESSES: Final = ("0.0.0.0", "::")
 _LOCALHOST: Final = ("127.0.0.1", "::1")
-# 80 becomes 8080, and 443 becomes 8443.
+# The first substitute for a privileged port is 8000 higher: 80 becomes 8080, and 443 becomes 8443.
 _PRIVILEGED = 1024
-_SHIFT = 8000
+_SUBSTITUTE_OFFSET = 8000
 _SUBSTITUTES_MAX: Final = 50
 # A port has to stay free this long, because its program may only be restarting.
 _FREE_FOR_S: Final = 1.5
-_TURN_TRIES = 500
-_TURN_PAUSE_S = 0.002
+_LOCK_TRIES = 500
+_LOCK_PAUSE_S = 0.002
 _OTHER_CLUSTER: Final = "another cluster on this machine has it"
 
 
 @dataclass(frozen=True)
-class Choice:
-    """Where the fronts are served. All three are by Front.name."""
+class PortAssignment:
+    """Where the fronts are served. The fields are keyed by Front.name, and stored on disk by their names."""
 
-    # The first address has the port that the node reports.
+    # The addresses of each served front. The node reports the port of the first address to the master.
     listening: dict[str, tuple[Address, ...]] = field(default_factory=dict)
     # Why a front is not served.
     unserved: dict[str, str] = field(default_factory=dict)
-    # Why a front is served at another port than its own.
+    # Why a front is served on a substitute port.
     moved: dict[str, str] = field(default_factory=dict)
 
 
-class _Obstacle(Exception):
-    """A port cannot be used. `is_lasting` says that waiting does not help, so that another port is better."""
+class _PortUnavailable(Exception):
+    """A port cannot be used. `is_lasting` means that waiting will not help, so a substitute is better."""
 
     def __init__(self, why: str, *, is_lasting: bool = False) -> None:
         super().__init__(why)
         self.is_lasting = is_lasting
 
 
-class Ports:
-    """Makes each Choice from the one before it. `flagged` has the ports of --proxy-ports."""
+class PortChooser:
+    """Computes each assignment of ports from the previous one. `port_overrides` comes from --proxy-ports."""
 
-    def __init__(self, flagged: Mapping[int, int], now: Callable[[], float] = time.monotonic) -> None:
-        self._flagged = flagged
+    def __init__(self, port_overrides: Mapping[int, int], now: Callable[[], float] = time.monotonic) -> None:
+        self._port_overrides = port_overrides
         self._now = now
-        # For each address that another program has had: which program, and when it was last seen there.
-        self._taken: dict[Address, tuple[str, float]] = {}
-        # The ports of other clusters. They stay theirs, also while those clusters have no route.
-        self._ceded: set[int] = set()
-        # For each port that this node serves on localhost, the sockets that say so.
-        self._claims: dict[int, list[socket.socket]] = {}
-        # When the proxy last had each address. It closes a socket a moment after the change.
-        self._had: dict[Address, float] = {}
+        # For each address that another program has used: a message that names the program, and when it was
+        # last seen there.
+        self._used_by_others: dict[Address, tuple[str, float]] = {}
+        # The localhost ports of other clusters on this machine. They are left to those clusters even while
+        # they have no route, and so do not listen.
+        self._other_clusters_ports: set[int] = set()
+        # For each port that this node serves on localhost, the sockets that lock it.
+        self._localhost_locks: dict[int, list[socket.socket]] = {}
+        # When the proxy last listened on each address. It closes a socket only a moment after a change, and
+        # must not be mistaken for another program meanwhile.
+        self._recently_bound: dict[Address, float] = {}
+        # The remaining fields are valid during one call of `choose`.
         self._address = ""
-        self._held: set[Address] = set()
+        # The addresses on which the proxy listens now.
+        self._bound: set[Address] = set()
         self._host_ports: Mapping[int, str] = {}
-        # The front's port for each port of the choice so far.
+        # Maps each port that has been assigned so far to the `port` of its front.
         self._used: dict[int, int] = {}
 
-    def own_port(self, front: routes.Front) -> int:
-        """Returns the port of the node at which a front belongs."""
-        return front.target_port or self._flagged.get(front.port, front.port)
+    def preferred_port(self, front: routes.Front) -> int:
+        """Returns the port of the node on which a front listens if nothing is in the way."""
+        return front.target_port or self._port_overrides.get(front.port, front.port)
 
     def choose(
         self,
         fronts: Collection[routes.Front],
         address: str,
         host_ports: Mapping[int, str],
-        before: Choice,
+        before: PortAssignment,
         *,
         is_bound: bool,
-    ) -> Choice:
-        """Returns where to serve the fronts now. It blocks.
+    ) -> PortAssignment:
+        """Returns where to serve the fronts now. It does blocking I/O.
 
-        `host_ports` has the pod for each hostPort. `is_bound` says that a proxy listens as `before` says.
+        address: the node's IP address.
+        host_ports: the name of the pod that uses each hostPort.
+        is_bound: whether a proxy currently listens as `before` says.
         """
         self._address = address
-        self._held = {each for found in before.listening.values() for each in found if is_bound}
-        self._had = {
-            each: at for each, at in self._had.items() if is_bound and self._now() < at + _FREE_FOR_S
+        self._bound = {each for addresses in before.listening.values() for each in addresses if is_bound}
+        self._recently_bound = {
+            each: at
+            for each, at in self._recently_bound.items()
+            if is_bound and self._now() < at + _FREE_FOR_S
         }
-        self._had |= dict.fromkeys(self._held, self._now())
+        self._recently_bound |= dict.fromkeys(self._bound, self._now())
         self._host_ports = host_ports
         self._used = {}
-        choice = Choice()
-        own_ports = set(map(self.own_port, fronts))
-        with _turn() if ip_address(address).is_loopback else contextlib.nullcontext():
-            # A front that is served keeps its port.
+        assignment = PortAssignment()
+        preferred_ports = set(map(self.preferred_port, fronts))
+        with _machine_wide_lock() if ip_address(address).is_loopback else contextlib.nullcontext():
+            # Fronts that are already served come first, so that they keep their ports.
             for front in sorted(fronts, key=lambda each: (each.name not in before.listening, each.name)):
-                self._place(front, before.listening.get(front.name, ()), own_ports, choice)
-        local = {port for found in choice.listening.values() for host, port in found if host in _LOCALHOST}
-        for port in self._claims.keys() - local:
+                self._place(front, before.listening.get(front.name, ()), preferred_ports, assignment)
+        local = {
+            port
+            for addresses in assignment.listening.values()
+            for host, port in addresses
+            if host in _LOCALHOST
+        }
+        for port in self._localhost_locks.keys() - local:
             self._release(port)
-        return choice
+        return assignment
 
     def close(self) -> None:
-        """Leaves localhost to other nodes."""
-        for port in list(self._claims):
+        """Releases this node's locks on localhost ports, so that another node can serve them."""
+        for port in list(self._localhost_locks):
             self._release(port)
 
     def _place(
-        self, front: routes.Front, before: Collection[Address], own_ports: Collection[int], choice: Choice
+        self,
+        front: routes.Front,
+        before: Collection[Address],
+        preferred_ports: Collection[int],
+        assignment: PortAssignment,
     ) -> None:
-        own = self.own_port(front)
-        found = []
+        """Adds one front to `assignment`: on its preferred port, on a substitute, on both, or as unserved."""
+        preferred = self.preferred_port(front)
+        addresses = []
         why = ""
-        is_movable = not front.target_port and front.port not in self._flagged
-        first = own + _SHIFT if own < _PRIVILEGED else own + 1
-        others = range(first, min(first + _SUBSTITUTES_MAX, 1 << 16)) if is_movable else ()
-        # Clients know a substitute, so it stays when the front's own port becomes free.
-        kept = [port for port in dict.fromkeys(port for _, port in before) if port in others]
+        is_movable = not front.target_port and front.port not in self._port_overrides
+        first = preferred + _SUBSTITUTE_OFFSET if preferred < _PRIVILEGED else preferred + 1
+        substitutes = range(first, min(first + _SUBSTITUTES_MAX, 1 << 16)) if is_movable else ()
+        # Clients already know a substitute port, so it stays open when the preferred port becomes free.
+        kept = [port for port in dict.fromkeys(port for _, port in before) if port in substitutes]
         try:
-            if kept and own in self._ceded:
-                raise _Obstacle(_OTHER_CLUSTER)
-            found += self._take(front, own, is_movable)
-        except _Obstacle as obstacle:
-            why = f"cannot listen on port {own}: {obstacle}"
-            if not (obstacle.is_lasting or ip_address(self._address).is_loopback):
-                others = ()
-        for port in (*kept, *(port for port in others if port not in own_ports and port not in kept)):
-            if not found or port in kept:
-                with contextlib.suppress(_Obstacle):
-                    found += self._take(front, port, is_movable=True)
-        if found:
-            choice.listening[front.name] = tuple(found)
-        if why:
-            (choice.moved if found else choice.unserved)[front.name] = why
+            if kept and preferred in self._other_clusters_ports:
+                raise _PortUnavailable(_OTHER_CLUSTER)
+            addresses += self._assign_port(front, preferred, is_movable)
+        except _PortUnavailable as unavailable:
+            why = f"cannot listen on port {preferred}: {unavailable}"
+            if not (unavailable.is_lasting or ip_address(self._address).is_loopback):
+                substitutes = ()
+        for port in (
+            *kept,
+            *(port for port in substitutes if port not in preferred_ports and port not in kept),
+        ):
+            if not addresses or port in kept:
+                with contextlib.suppress(_PortUnavailable):
+                    addresses += self._assign_port(front, port, is_movable=True)
+        if addresses:
+            assignment.listening[front.name] = tuple(addresses)
+        if why and addresses:
+            assignment.moved[front.name] = why
+        elif why:
+            assignment.unserved[front.name] = why
 
-    def _take(self, front: routes.Front, port: int, is_movable: bool) -> list[Address]:
-        """Returns the addresses at which a front can have a port. Raises: _Obstacle."""
+    def _assign_port(self, front: routes.Front, port: int, is_movable: bool) -> list[Address]:
+        """Assigns a port to a front, and returns the addresses to listen on. Raises: _PortUnavailable."""
         if port in self._host_ports:
-            raise _Obstacle(f"pod {self._host_ports[port]} has it as a hostPort")
+            raise _PortUnavailable(f"pod {self._host_ports[port]} has it as a hostPort")
         if port in self._used:
-            raise _Obstacle(f"it stands for port {self._used[port]}", is_lasting=True)
+            raise _PortUnavailable(f"it stands for port {self._used[port]}", is_lasting=True)
         is_local = ip_address(self._address).is_loopback
-        hosts = (self._address,) if front.target_port or is_local else EVERYWHERE
-        found = self._usable(hosts, port)
+        hosts = (self._address,) if front.target_port or is_local else WILDCARD_ADDRESSES
+        addresses = self._check_free(hosts, port)
         if is_local and not front.target_port:
             try:
-                found += self._on_localhost(port)
-            except _Obstacle:
-                if is_movable and found[0] not in self._held:
+                addresses += self._on_localhost(port)
+            except _PortUnavailable:
+                # Prefer a substitute on which localhost is free, unless the front cannot move or already
+                # listens here.
+                if is_movable and addresses[0] not in self._bound:
                     raise
         self._used[port] = front.port
-        return found
+        return addresses
 
-    def _usable(self, hosts: tuple[str, ...], port: int) -> list[Address]:
-        """Returns the addresses, without that of IPv6 if the machine has none. Raises: _Obstacle."""
-        if (hosts[0], port) in self._held:
-            return [(host, port) for host in hosts if (host, port) in self._held]
-        found = []
+    def _check_free(self, hosts: tuple[str, ...], port: int) -> list[Address]:
+        """Checks that a port is free on these addresses, and returns them with the port.
+
+        An IPv6 address is omitted if the machine has no IPv6. Raises: _PortUnavailable.
+        """
+        if (hosts[0], port) in self._bound:
+            return [(host, port) for host in hosts if (host, port) in self._bound]
+        addresses = []
         for host in hosts:
-            error = 0 if (host, port) in self._had else bind_error(host, port, "TCP")
+            error = 0 if (host, port) in self._recently_bound else bind_error(host, port, "TCP")
             if error == errno.EADDRINUSE:
-                why = self._taken[host, port][0] if (host, port) in self._taken else _holder(host, port)
-                self._taken[host, port] = why, self._now()
-                raise _Obstacle(why)
-            if (host, port) in self._taken:
-                why, seen = self._taken[host, port]
+                why = (
+                    self._used_by_others[host, port][0]
+                    if (host, port) in self._used_by_others
+                    else _describe_owner(host, port)
+                )
+                self._used_by_others[host, port] = why, self._now()
+                raise _PortUnavailable(why)
+            if (host, port) in self._used_by_others:
+                why, seen = self._used_by_others[host, port]
                 if self._now() < seen + _FREE_FOR_S:
-                    raise _Obstacle(why)
-                del self._taken[host, port]
+                    raise _PortUnavailable(why)
+                del self._used_by_others[host, port]
             if error == errno.EACCES:
-                raise _Obstacle("the agent is not root", is_lasting=True)
+                raise _PortUnavailable("the agent is not root", is_lasting=True)
             if not error:
-                found.append((host, port))
-            elif not found and host != "::1":
-                raise _Obstacle(f"{os.strerror(error).lower()} ({host})")
-        return found
+                addresses.append((host, port))
+            elif not addresses and host != "::1":
+                raise _PortUnavailable(f"{os.strerror(error).lower()} ({host})")
+        return addresses
 
     def _on_localhost(self, port: int) -> list[Address]:
-        """Returns the addresses of localhost, or none if another node of the cluster serves them."""
+        """Returns the localhost addresses to listen on, or none if another node of this cluster serves them.
+
+        Raises: _PortUnavailable.
+        """
         hosts = tuple(host for host in _LOCALHOST if host != self._address)
-        is_held = (hosts[0], port) in self._held
-        if port not in self._claims:
-            of_cluster = _claim(f"{port}-{self._address.rpartition('.')[0]}")
-            of_machine = of_cluster and _claim(str(port))
-            if of_cluster and of_machine:
-                self._claims[port] = [of_cluster, of_machine]
-            elif of_cluster:
-                of_cluster.close()
-                self._ceded.add(port)
-                raise _Obstacle(_OTHER_CLUSTER)
-            elif not is_held:
+        is_bound_already = (hosts[0], port) in self._bound
+        if port not in self._localhost_locks:
+            # The nodes of one cluster share the first three bytes of their addresses. One lock picks a node
+            # within the cluster, and a second lock picks a cluster within the machine.
+            cluster_lock = _try_lock(f"{port}-{self._address.rpartition('.')[0]}")
+            machine_lock = cluster_lock and _try_lock(str(port))
+            if cluster_lock and machine_lock:
+                self._localhost_locks[port] = [cluster_lock, machine_lock]
+            elif cluster_lock:
+                cluster_lock.close()
+                self._other_clusters_ports.add(port)
+                raise _PortUnavailable(_OTHER_CLUSTER)
+            elif not is_bound_already:
                 return []
         try:
-            return self._usable(hosts, port)
-        except _Obstacle:
+            return self._check_free(hosts, port)
+        except _PortUnavailable:
             self._release(port)
             raise
 
     def _release(self, port: int) -> None:
-        for each in self._claims.pop(port, ()):
+        for each in self._localhost_locks.pop(port, ()):
             each.close()
 
 
-def _holder(host: str, port: int) -> str:
+def _describe_owner(host: str, port: int) -> str:
     return f"{program_on_port(host, port) or 'another program'} has it"
 
 
-def _claim(name: str) -> socket.socket | None:
+def _try_lock(name: str) -> socket.socket | None:
     return try_lock_name(f"orchestra-localhost-{name}")
 
 
 @contextlib.contextmanager
-def _turn() -> Iterator[None]:
-    """Lets the agents of a machine choose one after another. Bound: a second."""
-    for _ in range(_TURN_TRIES):
-        if claim := _claim("turn"):
+def _machine_wide_lock() -> Iterator[None]:
+    """Lets the agents of a machine choose their ports one at a time. It waits at most a second."""
+    for _ in range(_LOCK_TRIES):
+        if lock := _try_lock("turn"):
             break
-        time.sleep(_TURN_PAUSE_S)
-    with claim or contextlib.nullcontext():
+        time.sleep(_LOCK_PAUSE_S)
+    with lock or contextlib.nullcontext():
         yield

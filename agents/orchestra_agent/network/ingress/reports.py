@@ -1,24 +1,29 @@
-"""What a node tells of its proxy: the ProxyReport for the masters, and events for users. Pure."""
+"""Builds what a node reports about its ingress proxy: the ProxyReport for the master, and Events for users.
+
+A front is one port that Ingresses or a Gateway need. If that port is not available on the node, the front is
+either unserved or moved to a substitute port (see `ports.py`). This module does no I/O.
+"""
 
 from collections.abc import Iterator, Mapping
 
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.ports import Choice
+from orchestra_agent.network.ingress.ports import PortAssignment
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
 
-def report_of(choice: Choice, refused: Mapping[str, str], problem: str = "") -> routes.ProxyReport:
-    """Returns the report of a proxy that listens as `choice` says."""
-    ports = {front: addresses[0][1] for front, addresses in choice.listening.items()}
-    return routes.ProxyReport(problem=problem, ports=ports, unserved_fronts=choice.unserved, refused=refused)
+def report_of(assignment: PortAssignment, refused: Mapping[str, str]) -> routes.ProxyReport:
+    """Returns the report of a working proxy. `refused` says why it rejected each rule or certificate."""
+    ports = {front: addresses[0][1] for front, addresses in assignment.listening.items()}
+    return routes.ProxyReport(ports=ports, unserved_fronts=assignment.unserved, refused=refused)
 
 
-def port_events(node: str, before: Choice, now: Choice) -> Iterator[RecordEvent]:
-    """Yields an event for each front that has lost its own port, or has got it back."""
+def port_events(node: str, before: PortAssignment, now: PortAssignment) -> Iterator[RecordEvent]:
+    """Yields an Event for each front that has lost its preferred port, or has regained it."""
     for front, why in now.unserved.items():
         if why != before.unserved.get(front):
             yield RecordEvent("Warning", "ProxyPortTaken", f"the proxy of node {node} {why}", "")
-    for front, ((_, port), *_) in now.listening.items():
+    for front, addresses in now.listening.items():
+        _, port = addresses[0]
         why = now.moved.get(front, "")
         if why and (why != before.moved.get(front) or port != before.listening[front][0][1]):
             message = f"the proxy of node {node} {why}. It serves port {port} instead"
@@ -28,7 +33,7 @@ def port_events(node: str, before: Choice, now: Choice) -> Iterator[RecordEvent]
 
 
 def problem_event(node: str, problem: str) -> RecordEvent:
-    """Returns the event that a node's proxy has a problem, or with "" that it has none any more."""
+    """Returns the Event that the node's proxy has a problem, or, if `problem` is "", that it works again."""
     if problem:
         return RecordEvent("Warning", "ProxyFailed", f"node {node} cannot serve routes: {problem}", "")
     return RecordEvent("Normal", "ProxyWorks", f"node {node} serves routes", "")

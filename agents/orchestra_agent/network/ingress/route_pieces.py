@@ -1,4 +1,10 @@
-"""The pieces of the model of routes that the masters have sent to this node. Pure."""
+"""The node's copy of the routes for its ingress proxy, as the leading master has sent them.
+
+The master translates Ingresses and Gateway API objects into pieces (`Piece` in `routes_v1.proto`). A piece is
+a front (a listening port), a host name with its rules, or a certificate. Pieces arrive in the master's
+batches of updates (`Orders` messages), and each session with a master begins with a full list. `manager.py`
+uses this module, which does no I/O.
+"""
 
 from collections import Counter
 
@@ -8,45 +14,53 @@ from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.haproxy.desired import HostKey, ServicePort, host_key, service_ports
 
+# The type of a piece, followed by its name or, for a host, by its HostKey.
 _Key = tuple[str, str] | tuple[str, str, str, bool]
 
 
-class Pieces:
-    """The node's fronts, hosts and certificates. A piece that comes again unchanged keeps its identity."""
+class RoutePieces:
+    """The current pieces. An unchanged piece stays the same object, so that later comparisons are cheap."""
 
     def __init__(self) -> None:
         self.fronts: dict[str, routes.Front] = {}
         self.hosts: dict[HostKey, routes.Host] = {}
         self.certificates: dict[str, bytes] = {}
-        # How many hosts need each port of a Service.
+        # How many hosts refer to each port of a Service.
         self.backends: Counter[ServicePort] = Counter()
         self._encoded: dict[_Key, bytes] = {}
-        # The part of a session's initial list that has come. It takes effect as a whole.
+        # The part of a session's full list that has arrived, which takes effect only as a whole. None at
+        # other times.
         self._listed: dict[_Key, bytes] | None = None
-        # Whether the session's other orders have come, and whether its master is still making its routes.
-        self.is_synced = self._is_pending = False
+        # Whether the session's initial snapshot of all other objects is complete.
+        self.is_synced = False
+        # Whether the master is a new leader that is still computing its routes, and will complete the list
+        # later.
+        self._is_pending = False
 
     def __bool__(self) -> bool:
         return bool(self._encoded)
 
     @property
     def is_listing(self) -> bool:
-        """Whether the initial list of a session has yet to end."""
+        """Whether the full list at the start of a session is still incomplete."""
         return self._listed is not None
 
     def start_list(self) -> None:
-        """Expects the initial list of a new session."""
+        """Prepares for the full list of a new session."""
         self._listed = {}
         self.is_synced = False
         self._is_pending = False
 
     def handle(self, orders: wire.Orders) -> bool:
-        """Carries out the orders about routes. Returns whether a piece has changed."""
+        """Applies the pieces in a batch of updates. Returns whether any piece has changed."""
         changed = False
         for order in orders.orders:
             if order.object.routes_pending:
                 self._is_pending = not order.removed
-            if not order.object.HasField("route") or (key := _key(order.object.route)) is None:
+            if not order.object.HasField("route"):
+                continue
+            key = _key(order.object.route)
+            if key is None:
                 continue
             if self._listed is None:
                 changed |= self._set(key, None if order.removed else order.object.route)
@@ -62,7 +76,7 @@ class Pieces:
         return changed
 
     def dump(self) -> bytes:
-        """Encodes the pieces as Orders, for the next agent."""
+        """Encodes the pieces as an `Orders` message, which the next agent can pass to `handle`."""
         objects = (wire.OrderedObject(route=self._encoded[key]) for key in sorted(self._encoded))
         return wire.Orders(orders=[wire.Order(object=each) for each in objects]).SerializeToString()
 
@@ -100,7 +114,7 @@ class Pieces:
 
 
 def _key(encoded: bytes) -> _Key | None:
-    """Returns what names a piece, or None for one that this version does not know."""
+    """Returns the key of an encoded piece, or None if this version of the agent cannot read the piece."""
     try:
         piece = routes.Piece.FromString(encoded)
     except DecodeError:

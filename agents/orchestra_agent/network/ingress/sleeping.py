@@ -1,6 +1,10 @@
-"""The proxy's part in scaling to zero: it holds requests for sleeping Services, and reports their use.
+"""The ingress proxy's part in scale to zero: it holds requests, and measures how long Services are idle.
 
-The keeper loads this module with its first route to a Service that wakes.
+A Service is asleep while its workload is scaled to zero, and waking it means asking the leading master to
+scale the workload up. `request_holder.py` holds the requests meanwhile. The idle times, by which the master
+decides to scale down, come from HAProxy's request counters.
+
+`manager.py` imports this module with the first route to a Service that can sleep.
 """
 
 import asyncio
@@ -9,9 +13,14 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 
 from orchestra.base.log import get_logger
-from orchestra_agent.network.ingress.haproxy.desired import Address, Counters, ServicePort, Wanted
+from orchestra_agent.network.ingress.haproxy.desired import (
+    Address,
+    DesiredConfig,
+    RequestCounters,
+    ServicePort,
+)
 from orchestra_agent.network.ingress.haproxy.sockets import ProxyError
-from orchestra_agent.network.ingress.last_use import Use
+from orchestra_agent.network.ingress.last_use import LastUseTracker
 from orchestra_agent.network.ingress.request_holder import RequestHolder
 from orchestra_agent.network.scale_to_zero.held_connections import HeldConnections
 from orchestra_agent.network.scale_to_zero.waker import ServiceWaker
@@ -19,72 +28,78 @@ from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 
 log = get_logger("agent.proxy")
 
-# HAProxy does not say when a request has ended, so its counters are read while an application runs. The pause
-# is this long, and longer where that would take more than a hundredth of the time.
+# HAProxy does not announce the end of a request, so its counters are polled while any watched Service is
+# awake. The pause is one second, or 100 times the CPU time of a reading if that is longer.
 _PAUSE_S = 1.0
 _PAUSE_FACTOR = 100
 _PAUSE_S_MAX = 30.0
 
 
 class SleepingRoutes:
-    """Follows the backends that wake, for the HAProxy that runs from `folder`.
+    """Implements scale to zero for the HAProxy whose files are in `folder`.
 
-    `counters` is that HAProxy's method, and `changed` asks for another call of `want`.
+    `counters` reads that HAProxy's request counters. `changed` is called to request a new `extend_config`.
     """
 
     def __init__(
         self,
-        sleepers: ServiceWaker,
+        waker: ServiceWaker,
         catalog: ServiceCatalog,
         folder: Path,
-        counters: Callable[[], Awaitable[Counters | None]],
+        counters: Callable[[], Awaitable[RequestCounters | None]],
         changed: Callable[[], None],
     ) -> None:
-        self.room = HeldConnections(self._wake)
-        self.holder = RequestHolder(folder, self.room, changed)
-        self._sleepers = sleepers
+        self.held_connections = HeldConnections(self._wake)
+        self.holder = RequestHolder(folder, self.held_connections, changed)
+        self._waker = waker
         self._catalog = catalog
         self._counters = counters
         self._now = asyncio.get_running_loop().time
-        # The Service of each port that has or had a route. A WebSocket outlasts its route.
+        # The Service of each port that has or had a route. Former routes count, because a WebSocket outlasts
+        # its route.
         self._watched: dict[ServicePort, ServiceKey] = {}
-        self._use = Use()
+        self._last_use = LastUseTracker()
         self._reading = asyncio.Lock()
         self._reader: asyncio.Task[None] | None = None
-        sleepers.add_source(self.idle_ms)
+        waker.add_source(self.idle_ms)
 
-    def want(self, wanted: Wanted, waking: Mapping[ServicePort, ServiceKey]) -> Wanted:
-        """Returns what HAProxy is to serve. `waking` has the backends that wake, each with its Service."""
+    def extend_config(
+        self, desired: DesiredConfig, sleepable: Mapping[ServicePort, ServiceKey]
+    ) -> DesiredConfig:
+        """Returns the configuration for HAProxy. `sleepable` maps each port that can sleep to its Service."""
         catalog = self._catalog
         self._watched = {
-            port: key for port, key in (self._watched | dict(waking)).items() if catalog.scales_to_zero(key)
+            port: key
+            for port, key in (self._watched | dict(sleepable)).items()
+            if catalog.scales_to_zero(key)
         }
         if self._is_any_awake() and (self._reader is None or self._reader.done()):
             self._reader = asyncio.create_task(self._read_while_awake())
-        asleep = {"/".join(key) for key in waking.values() if catalog.is_asleep(key)}
-        return self.holder.prepare(wanted, _named(waking), asleep)
+        asleep = {"/".join(key) for key in sleepable.values() if catalog.is_asleep(key)}
+        return self.holder.prepare(desired, _with_service_names(sleepable), asleep)
 
     def close(self) -> None:
-        """Ends the held requests and the readings, until the next call of `want`."""
+        """Aborts the held requests and stops polling, until the next call of `extend_config`."""
         self.holder.close()
         if self._reader is not None:
             self._reader.cancel()
             self._reader = None
 
     async def idle_ms(self, services: Sequence[str]) -> Mapping[str, int]:
-        """Returns for how long HAProxy has had no request for each Service that it has a route to."""
-        routed = set(_named(self._watched).values()).intersection(services)
+        """Returns for how long each of these Services has had no request, omitting those without a route."""
+        routed = set(_with_service_names(self._watched).values()).intersection(services)
         if routed and not await self._read():
             return dict.fromkeys(routed, 0)
         now = self._now()
-        used_at = self._use.used_at
+        used_at = self._last_use.used_at
         return {each: int((now - used_at[each]) * 1000) for each in routed if each in used_at}
 
     def _wake(self, service: str) -> None:
-        # The gates follow the catalog only with the keeper's next step.
+        # Check the catalog again, because the holder learns that a Service is awake only at the next
+        # reconciliation.
         namespace, _, name = service.partition("/")
         if self._catalog.is_asleep((namespace, name)):
-            self._sleepers.wake(service)
+            self._waker.wake(service)
 
     def _is_any_awake(self) -> bool:
         return any(not self._catalog.is_asleep(key) for key in self._watched.values())
@@ -98,7 +113,7 @@ class SleepingRoutes:
             pause_s = min(max(_PAUSE_S, (time.process_time() - begun) * _PAUSE_FACTOR), _PAUSE_S_MAX)
 
     async def _read(self) -> bool:
-        """Reads HAProxy's counters. Returns False if a HAProxy runs and does not tell them."""
+        """Reads HAProxy's counters. Returns False if a HAProxy runs but does not answer."""
         async with self._reading:
             try:
                 counters = await self._counters()
@@ -106,13 +121,13 @@ class SleepingRoutes:
                 log.debug("cannot read the proxy's counters", why=error)
                 return False
             if counters is not None:
-                keys = set(self._watched.values()) if counters.busy_before else set()
+                keys = set(self._watched.values()) if counters.old_worker_endpoints else set()
                 endpoints = {"/".join(key): self._endpoints(key) for key in keys}
-                self._use.note(counters, _named(self._watched), endpoints, self._now())
+                self._last_use.record(counters, _with_service_names(self._watched), endpoints, self._now())
             return True
 
     def _endpoints(self, key: ServiceKey) -> list[Address]:
-        """Returns all endpoints of a Service. An old worker may be at one that is no longer ready."""
+        """Returns all endpoints of a Service, because an old HAProxy worker may still use an unready one."""
         return [
             (address, port.port)
             for each in self._catalog.slices(key)
@@ -122,5 +137,6 @@ class SleepingRoutes:
         ]
 
 
-def _named(ports: Mapping[ServicePort, ServiceKey]) -> dict[ServicePort, str]:
+def _with_service_names(ports: Mapping[ServicePort, ServiceKey]) -> dict[ServicePort, str]:
+    """Returns the same mapping with each Service as NAMESPACE/NAME."""
     return {port: "/".join(key) for port, key in ports.items()}

@@ -1,4 +1,10 @@
-"""Configures HAProxy for the node's routes.
+"""Generates HAProxy's configuration for the node's Ingress and Gateway routes, and applies it.
 
-`desired.py` describes what to serve, and `proxy.py` applies it.
+Start reading at `proxy.py`, which drives these steps:
+
+1. `desired.py` describes what to serve.
+2. `plan.py` compiles that into frontends, backends, map entries and certificate lists, using `hosts.py`.
+3. `checks.py` has HAProxy validate the parts that contain users' texts.
+4. `state.py` computes the commands that update a running HAProxy, or finds that a reload is needed.
+5. `sockets.py` sends the commands, and `folder.py` writes the files that `files.py` renders.
 """

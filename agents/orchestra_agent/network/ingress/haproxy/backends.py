@@ -1,6 +1,11 @@
-"""What a rule does with a request, as HAProxy's backends. Pure.
+"""Compiles the action of a routing rule, such as forwarding or redirecting, into a HAProxy backend.
 
-A backend's name is a digest of its contents, so that all rules which do the same share one.
+Rules come from Ingresses and Gateway API routes (`Rule` in `routes_v1.proto`), and a front is a port on which
+they are served. `hosts.py` calls this module, which does no I/O. A backend's key is a digest of its content,
+so all rules with the same action share one backend.
+
+For scale to zero, the agent holds requests while a Service has no pods, and later releases them back to
+HAProxy (see `request_holder.py` in the package above).
 """
 
 import base64
@@ -12,19 +17,20 @@ from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.haproxy import paths
 from orchestra_agent.network.ingress.haproxy.desired import ServicePort
 from orchestra_agent.network.ingress.haproxy.escaping import (
-    Unservable,
-    bounded,
+    UnservableRule,
+    checked_text,
+    checked_token,
     digest,
+    escape_word,
     header_value,
-    shown,
-    token,
-    word,
+    quote_for_message,
 )
 
-# What the header changes of a rule and its backend may add to one message.
+# How many bytes the header filters of a rule and its backend may add to one request or response.
 ADDED_BYTES_MAX: Final = 6144
+# The largest timeout that HAProxy accepts. It stands for no timeout.
 LONGEST_TIMEOUT_MS: Final = 2**31 - 1
-# For each of the proxy's own errors: gRPC's status, and the text.
+# By HTTP status, the errors that the proxy itself returns: the matching gRPC status code, and the text.
 ERRORS: Final = {
     400: (3, "the request is malformed or too large, or its path is ambiguous"),
     404: (12, "no route matches this host and path"),
@@ -35,108 +41,130 @@ ERRORS: Final = {
     504: (4, "the backend has not answered in time"),
 }
 GRPC_ERRORS: Final = (502, 503, 504)
-# The folder of the agent's sockets for requests that it holds, and the frontend to which it hands them back.
+# The name of the folder with the agent's sockets for held requests, and of the backup server that connects
+# there.
 HELD = "held"
+# The name of the frontend, and of its socket, to which the agent hands released requests.
 RELEASED = "released"
-# A released request has the time-out of the backend that it has passed before. The description keeps the two
-# backends apart.
+# A released request needs no timeout here, because that of its original backend still applies. The
+# description makes these lines differ from those of an ordinary backend without a timeout.
 _RELEASED_RULES: Final = f"  timeout server {LONGEST_TIMEOUT_MS}\n  description released\n"
 _USUAL_PORTS: Final = {"http": 80, "https": 443}
 _HOST: Final = re.compile(r"[-\w.:\[\]]{1,300}", re.ASCII)
 
 
-class Backend(NamedTuple):
+class BackendSpec(NamedTuple):
     """A backend of HAProxy, without its servers."""
 
-    # The lines of its section.
+    # The lines of its configuration section.
     rules: str = ""
+    # The Service port to which it forwards, or None if it answers by itself.
     service: ServicePort | None = None
     protocol: int = routes.Backend.HTTP
 
     @property
     def key(self) -> str:
-        """Its name in maps. Frontends know a backend by the first letter."""
+        """The name by which map entries refer to it. Frontends recognize a backend's key by the letter b."""
         return "b" + digest(*self)
 
 
 def section(lines: list[str]) -> str:
-    """Lines as the body of a section."""
+    """Returns lines indented as the body of a configuration section."""
     return "".join(f"  {line}\n" for line in lines)
 
 
-def forwarding(rule: routes.Rule, backend: routes.Backend) -> Backend:
-    """The backend for one of a rule's references. Raises: Unservable."""
+def forwarding_backend(rule: routes.Rule, backend: routes.Backend) -> BackendSpec:
+    """Returns the backend that forwards to one of a rule's Services. Raises: UnservableRule."""
     if not backend.service:
-        return invalid(rule)
-    inner = backend.filters
-    outer = rule.filters
-    lines = _header_changes("http-request", outer.request_headers, inner.request_headers)
-    lines += _header_changes("http-after-response", outer.response_headers, inner.response_headers)
-    if host := inner.host or outer.host:
-        lines.append(f"http-request set-header host {_host(host)}")
-    lines += paths.changing(inner.path if inner.path.WhichOneof("change") else outer.path, rule.path)
+        return invalid_backend(rule)
+    backend_filters = backend.filters
+    rule_filters = rule.filters
+    lines = _header_changes("http-request", rule_filters.request_headers, backend_filters.request_headers)
+    lines += _header_changes(
+        "http-after-response", rule_filters.response_headers, backend_filters.response_headers
+    )
+    if host := backend_filters.host or rule_filters.host:
+        lines.append(f"http-request set-header host {_checked_host(host)}")
+    lines += paths.path_rewrite_rules(
+        backend_filters.path if backend_filters.path.WhichOneof("change") else rule_filters.path, rule.path
+    )
     if rule.timeout_ms:
         is_limited = 0 < rule.timeout_ms < LONGEST_TIMEOUT_MS
         lines.append(f"timeout server {rule.timeout_ms if is_limited else LONGEST_TIMEOUT_MS}")
     service = backend.namespace, backend.service, backend.port
-    return Backend(section(lines + _grpc_errors(rule)), service, backend.protocol)
+    return BackendSpec(section(lines + _grpc_errors(rule)), service, backend.protocol)
 
 
-def released(service: ServicePort, protocol: int) -> Backend:
-    """The backend for requests that the agent has held. Their rules have been applied."""
-    return Backend(_RELEASED_RULES, service, protocol)
+def released_backend(service: ServicePort, protocol: int) -> BackendSpec:
+    """Returns the backend for requests that the agent has held. Their rule's filters are already applied."""
+    return BackendSpec(_RELEASED_RULES, service, protocol)
 
 
-def is_grpc(backend: Backend) -> bool:
-    """Whether a backend is that of a rule for gRPC."""
+def is_grpc(backend: BackendSpec) -> bool:
+    """Whether a backend belongs to a gRPC rule."""
     return "  errorfile 503 grpc-503.http\n" in backend.rules
 
 
-def invalid(rule: routes.Rule) -> Backend:
-    """The backend for requests that a rule has no valid reference for. Calls of gRPC get UNAVAILABLE."""
-    return Backend(section(_grpc_errors(rule) or ["http-request deny deny_status 500"]))
+def invalid_backend(rule: routes.Rule) -> BackendSpec:
+    """Returns the backend for a rule without a valid Service: status 500, or UNAVAILABLE for gRPC."""
+    return BackendSpec(section(_grpc_errors(rule) or ["http-request deny deny_status 500"]))
 
 
-def unservable(rule: routes.Rule) -> Backend:
-    """The backend for the requests of a rule that the proxy cannot serve. Calls of gRPC get UNAVAILABLE."""
-    refusal = refusing(500, "the proxy cannot serve the rule for this request: see `orchestra why HOST`")
-    return Backend(section(_grpc_errors(rule) or [refusal]))
+def unservable_backend(rule: routes.Rule) -> BackendSpec:
+    """Returns the backend for a rule that HAProxy cannot express: status 500, or UNAVAILABLE for gRPC."""
+    refusal = error_response_rule(
+        500, "the proxy cannot serve the rule for this request: see `orchestra why HOST`"
+    )
+    return BackendSpec(section(_grpc_errors(rule) or [refusal]))
 
 
-def redirecting(rule: routes.Rule, front: routes.Front) -> Backend:
-    """The backend of a redirect. Raises: Unservable."""
+def redirect_backend(rule: routes.Rule, front: routes.Front) -> BackendSpec:
+    """Returns the backend that sends a rule's redirect. Raises: UnservableRule."""
     redirect = rule.redirect
     scheme = redirect.scheme or ("https" if front.tls else "http")
     status = redirect.status or 302
     if scheme not in _USUAL_PORTS or status not in (301, 302, 303, 307, 308):
-        raise Unservable(f"a redirect cannot have the scheme {shown(scheme)} and the status {status}")
+        raise UnservableRule(
+            f"a redirect cannot have the scheme {quote_for_message(scheme)} and the status {status}"
+        )
     port = redirect.port or (_USUAL_PORTS[scheme] if redirect.scheme else front.port)
-    host = _host(redirect.host) if redirect.host else word("%[req.fhdr(host),regsub(:[0-9]*$,)]")
+    host = (
+        _checked_host(redirect.host) if redirect.host else escape_word("%[req.fhdr(host),regsub(:[0-9]*$,)]")
+    )
+    # Each candidate port for the Location header, with its condition. If the node serves the target port on a
+    # substitute, such as 8443 for 443, a client that came by a substitute port is sent there.
     ports = [(port, "")]
     if port in front.moved_ports and not (redirect.host and (redirect.scheme or redirect.port)):
         ports.insert(
-            0, (front.moved_ports[port], if_called_at(front.moved_ports.get(front.port, front.port)))
+            0, (front.moved_ports[port], if_host_has_port(front.moved_ports.get(front.port, front.port)))
         )
     lines = _header_changes("http-after-response", rule.filters.response_headers)
-    lines += paths.changing(redirect.path, rule.path)
+    lines += paths.path_rewrite_rules(redirect.path, rule.path)
     for port, condition in ports:
         origin = f"{scheme}://{host}" + ("" if port == _USUAL_PORTS[scheme] else f":{port}")
         lines.append(f"http-request redirect code {status} location {origin}%[pathq]{condition}")
-    return Backend(section(lines))
+    return BackendSpec(section(lines))
 
 
-def if_called_at(port: int) -> str:
-    """The condition that a client has named a port of the node, and has not come by a load balancer's."""
+def if_host_has_port(port: int) -> str:
+    """Returns the condition that the Host header names this port of the node, or "" for ports 80 and 443.
+
+    It is false for a client that came through a load balancer on another port.
+    """
     return "" if port in _USUAL_PORTS.values() else f" if {{ req.fhdr(host) -m end :{port} }}"
 
 
-def answering(rule: routes.Rule) -> tuple[Backend, str]:
-    """The backend of an answer, and its text as that follows the backend's key. Raises: Unservable."""
+def fixed_response_backend(rule: routes.Rule) -> tuple[BackendSpec, str]:
+    """Returns the backend that sends a rule's fixed response, and a suffix for its key in map entries.
+
+    The suffix is ":" and the response's text in base64, so that a new text needs no new backend. It is "" if
+    the backend itself has the text. Raises: UnservableRule.
+    """
     status = rule.answer.status or 200
     if not 200 <= status <= 599:
-        raise Unservable(f"an answer cannot have the status {status}")
+        raise UnservableRule(f"an answer cannot have the status {status}")
     lines = _header_changes("http-after-response", rule.filters.response_headers)
-    text = bounded(rule.answer.text, "the answer")
+    text = checked_text(rule.answer.text, "the answer")
     returning = f"http-request return status {status}"
     suffix = ""
     if text and text.isprintable():
@@ -144,19 +172,19 @@ def answering(rule: routes.Rule) -> tuple[Backend, str]:
         suffix = ":" + base64.b64encode(text.encode()).decode()
     elif text:
         # HAProxy would escape the control characters of a text from the map.
-        returning += f" content-type text/plain string {word(text)}"
-    return Backend(section([*lines, returning])), suffix
+        returning += f" content-type text/plain string {escape_word(text)}"
+    return BackendSpec(section([*lines, returning])), suffix
 
 
-def refusing(status: int, why: str) -> str:
-    """A rule that answers with an error for which HAProxy has no page. Its condition may follow."""
-    page = word(f"{status}: {why}\n")
+def error_response_rule(status: int, why: str) -> str:
+    """Returns a HAProxy rule that responds with a plain-text error. The caller may append a condition."""
+    page = escape_word(f"{status}: {why}\n")
     return f"http-request return status {status} content-type text/plain string {page}"
 
 
-def _host(name: str) -> str:
+def _checked_host(name: str) -> str:
     if not _HOST.fullmatch(name):
-        raise Unservable(f"{shown(name)} is no host name")
+        raise UnservableRule(f"{quote_for_message(name)} is no host name")
     return name
 
 
@@ -164,41 +192,45 @@ def _grpc_errors(rule: routes.Rule) -> list[str]:
     return [f"errorfile {status} grpc-{status}.http" for status in GRPC_ERRORS] if rule.grpc else []
 
 
-def _header_changes(side: str, *all_changes: routes.HeaderChanges) -> list[str]:
+def _header_changes(directive: str, *all_changes: routes.HeaderChanges) -> list[str]:
+    """Returns the lines that set, add and remove headers. `directive` selects requests or responses."""
     lines = []
     added = 0
     for changes in all_changes:
         for verb, headers in (("set", changes.set), ("add", changes.add)):
             for header in headers:
-                lines.append(f"{side} {verb}-header {_changeable(header.name)} {header_value(header.value)}")
+                escaped_name = _changeable_header(header.name)
+                lines.append(f"{directive} {verb}-header {escaped_name} {header_value(header.value)}")
                 added += header.ByteSize() + 8
-        lines += (f"{side} del-header {_changeable(name)}" for name in changes.remove)
+        lines += (f"{directive} del-header {_changeable_header(name)}" for name in changes.remove)
     if added > ADDED_BYTES_MAX:
-        raise Unservable(f"the headers that a rule adds have more than {ADDED_BYTES_MAX} bytes")
+        raise UnservableRule(f"the headers that a rule adds have more than {ADDED_BYTES_MAX} bytes")
     return lines
 
 
-def _changeable(name: str) -> str:
-    # Clients share connections to backends, so all must agree on where a message ends.
-    if token(name, "the header name").lower() in ("content-length", "transfer-encoding"):
-        raise Unservable(f"the header {name} cannot be changed")
-    return word(name)
+def _changeable_header(name: str) -> str:
+    """Returns the escaped name of a header that a rule may change. Raises: UnservableRule."""
+    # Clients share connections to backends, so nothing may change the headers that say where a message ends.
+    if checked_token(name, "the header name").lower() in ("content-length", "transfer-encoding"):
+        raise UnservableRule(f"the header {name} cannot be changed")
+    return escape_word(name)
 
 
-NOT_FOUND: Final = Backend(section(["http-request deny deny_status 404"]))
-# The least number of spare backends with these rules.
-SPARES: Final = {"": 64, section(_grpc_errors(routes.Rule(grpc=True))): 8, _RELEASED_RULES: 16}
+NOT_FOUND: Final = BackendSpec(section(["http-request deny deny_status 404"]))
+# A running HAProxy cannot get new backends, so each configuration has spare ones. This is their minimum
+# number for each common section body.
+MIN_SPARE_BACKENDS: Final = {"": 64, section(_grpc_errors(routes.Rule(grpc=True))): 8, _RELEASED_RULES: 16}
 
 
-def always(fronts: Iterable[routes.Front]) -> list[Backend]:
-    """The backends of every configuration, so that a first redirect or ACME answer needs no reload."""
+def permanent_backends(fronts: Iterable[routes.Front]) -> list[BackendSpec]:
+    """Returns the backends that always exist, so that a first redirect or ACME response needs no reload."""
     to_https = [
         routes.Rule(redirect=routes.Redirect(status=each, scheme="https")) for each in (301, 302, 308)
     ]
     moved = [front for front in fronts if front.moved_ports and not front.tls]
     return [
         NOT_FOUND,
-        invalid(routes.Rule()),
-        answering(routes.Rule(answer=routes.Answer(status=200, text="any")))[0],
-        *(redirecting(rule, front) for front in (routes.Front(), *moved) for rule in to_https),
+        invalid_backend(routes.Rule()),
+        fixed_response_backend(routes.Rule(answer=routes.Answer(status=200, text="any")))[0],
+        *(redirect_backend(rule, front) for front in (routes.Front(), *moved) for rule in to_https),
     ]

@@ -1,4 +1,10 @@
-"""Which certificate each front shows for which name, as the lines of its crt-list. Pure."""
+"""Decides which TLS certificate the ingress proxy presents for each server name, and renders its crt-list.
+
+A front is one listening port, and a host is one host name on it with its rules and its certificate (see
+`routes_v1.proto`). A host is exact, a wildcard ("*.SUFFIX"), or nameless, which matches all names. A wildcard
+with `one_label` matches exactly one label, as in an Ingress. A host without a certificate inherits that of
+the next less specific host. `plan.py` calls this module, which does no I/O.
+"""
 
 import binascii
 import re
@@ -8,11 +14,12 @@ from typing import Final
 
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.haproxy.escaping import digest
-from orchestra_agent.network.ingress.haproxy.hosts import NAME
-from orchestra_agent.network.ingress.haproxy.tenancy import trusted_namespaces, wildcards_over
+from orchestra_agent.network.ingress.haproxy.hosts import HOST_NAME_PATTERN
+from orchestra_agent.network.ingress.haproxy.tenancy import matching_wildcards, trusted_namespaces
 
-# A line has to fit into a command.
+# The limit on negative filters ("!NAME") in one line, which has to fit into a command of the runtime API.
 _EXCEPTIONS_MAX: Final = 100
+# The limit on the names that are read from one certificate.
 _NAMES_MAX: Final = 300
 
 # A host's `name` and `one_label`.
@@ -21,17 +28,24 @@ _Key = tuple[str, bool]
 
 @lru_cache(4096)
 def certificate_file(name: str) -> str:
-    """The file of a certificate, as the configuration names it."""
+    """Returns the path by which the configuration refers to the certificate NAMESPACE/SECRET."""
     return f"../certificates/{digest(name)}.pem"
 
 
-def choose(front: routes.Front, hosts: Iterable[routes.Host], usable: Mapping[str, bytes]) -> dict[str, str]:
-    """Returns the certificate of each name that needs a line. The name "" has the default, if there is one.
+def choose_certificates(
+    front: routes.Front, hosts: Iterable[routes.Host], usable: Mapping[str, bytes]
+) -> dict[str, str]:
+    """Maps each server name that needs a crt-list line to its certificate, and "" to the default, if any.
 
-    HAProxy's wildcards stand for one label. So a deeper name gets a line if a host or the certificate has it.
-    The same holds for the host without a name, whose certificate never replaces the front's own default.
+    `usable` has the PEM of each certificate that HAProxy accepts.
+
+    HAProxy's wildcards match only one label. So a deeper name under a wildcard host gets its own line if
+    another host or the wildcard's certificate has that name. The same holds for the nameless host, whose
+    certificate never replaces the front's own default.
     """
+    # The certificate of each host that has its own.
     own: dict[_Key, str] = {}
+    # The names that may need a line, each with the hosts of that name.
     named: dict[str, list[routes.Host]] = {}
     for host in hosts:
         named.setdefault(host.name, []).append(host)
@@ -45,9 +59,9 @@ def choose(front: routes.Front, hosts: Iterable[routes.Host], usable: Mapping[st
     default = front.default_certificate if front.default_certificate in usable else own.get(("", False), "")
     chosen = {"": default} if default else {}
     for name, its_hosts in named.items():
-        if not name or not NAME.fullmatch(name):
+        if not name or not HOST_NAME_PATTERN.fullmatch(name):
             continue
-        candidates = [key for key in _searched(name) if key in own]
+        candidates = [key for key in _matching_keys(name) if key in own]
         if candidates and candidates[0][0] != name and not front.target_port:
             candidates = _inheritable(candidates, own, its_hosts)
         if candidates:
@@ -58,13 +72,18 @@ def choose(front: routes.Front, hosts: Iterable[routes.Host], usable: Mapping[st
 
 
 def _inheritable(keys: list[_Key], own: Mapping[_Key, str], hosts: list[routes.Host]) -> list[_Key]:
-    """Of the less specific hosts `keys`, those whose certificate a name may show on a port of the nodes."""
+    """Returns those of the less specific hosts `keys` whose certificate `hosts` may inherit.
+
+    All namespaces share the nodes' own ports, so one namespace's wildcard must not supply another's
+    certificate.
+    """
     if not hosts:
         return keys
     namespaces = {key: own[key].partition("/")[0] for key in keys}
     trusted = trusted_namespaces(hosts[0])
     if trusted is None:
-        # The name is a route's. An Ingress's wildcard must not replace the certificate of its listener.
+        # The name belongs to a Gateway API route. An Ingress's wildcard must not replace the certificate of
+        # the Gateway's listener.
         listener = next((key for key in keys if not key[1]), keys[0])
         trusted = {namespaces[listener]}
     return [key for key in keys if namespaces[key] in trusted]
@@ -72,7 +91,10 @@ def _inheritable(keys: list[_Key], own: Mapping[_Key, str], hosts: list[routes.H
 
 @lru_cache(1024)
 def _names_in(pem: bytes) -> list[str]:
-    """The DNS names in the first certificate: texts with the tag 0x82 and a length. Extras do no harm."""
+    """Returns the DNS names in the first certificate of a PEM, without parsing the certificate.
+
+    It searches the DER for the tag 0x82 (dNSName), a length and a name. False matches do no harm.
+    """
     block = re.search(rb"-----BEGIN CERTIFICATE-----([^-]*)", pem)
     try:
         der = binascii.a2b_base64(block[1]) if block else b""
@@ -82,15 +104,17 @@ def _names_in(pem: bytes) -> list[str]:
     return [text[: size[0]].decode().lower() for size, text in found[:_NAMES_MAX]]
 
 
-def _searched(name: str) -> Iterator[_Key]:
+def _matching_keys(name: str) -> Iterator[_Key]:
+    """Yields the keys of all hosts that match a name, the most specific first."""
     if not name.startswith("*."):
         yield name, False
-    yield from wildcards_over(name)
+    yield from matching_wildcards(name)
     yield "", False
 
 
 def list_lines(chosen: Mapping[str, str]) -> list[str]:
-    """The lines of a crt-list, without the default certificate."""
+    """Returns the lines of the crt-list for a result of `choose_certificates`, without the default's line."""
+    # For each wildcard, the negative filters that exclude names with another certificate.
     exceptions: dict[str, list[str]] = {name: [] for name in chosen if name.startswith("*.")}
     lines = []
     for name in sorted(chosen.keys() - exceptions.keys() - {""}):

@@ -1,4 +1,8 @@
-"""Finds the rules and certificates that HAProxy rejects, before they can break a whole configuration."""
+"""Finds the rules and certificates that HAProxy rejects, before they can break its whole configuration.
+
+A snippet is a few lines of configuration that contain a user's text, such as a regular expression from an
+Ingress. `proxy.py` has each new snippet and certificate checked here, and leaves out those that fail.
+"""
 
 import asyncio
 import re
@@ -7,7 +11,7 @@ from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from orchestra_agent.network.ingress.haproxy.files import Version, error_files, head
+from orchestra_agent.network.ingress.haproxy.files import Version, error_files, global_sections
 from orchestra_agent.network.ingress.haproxy.folder import write_private
 from orchestra_agent.network.ingress.haproxy.plan import Pem
 from orchestra_agent.network.ingress.haproxy.sockets import ProxyError
@@ -19,19 +23,19 @@ _PATTERN: Final = re.compile(
 )
 
 
-class Checker:
+class ConfigChecker:
     """Runs `haproxy -c` on configurations that have one section for each thing to check."""
 
     def __init__(self, folder: Path, program: Sequence[str], version: Version) -> None:
         self._scratch = folder / "check"
-        # Has a link to each file. HAProxy has to find its working directory by getcwd(3), which it cannot if
-        # the folder is a pod's volume in another mount namespace.
+        # The working directory of the check, with a symbolic link to each file in `_scratch`. HAProxy calls
+        # getcwd(3), which would fail in `_scratch` if that is a pod's volume in another mount namespace.
         self._links = folder.with_name(f"{folder.name}-check")
         self._program = program
-        self._head = head(version) + "frontend any\n  bind unix@any\n"
+        self._head = global_sections(version) + "frontend any\n  bind unix@any\n"
 
     async def rejected(self, snippets: Collection[str], pems: Collection[Pem]) -> dict[str, str]:
-        """Returns HAProxy's reason for each bad snippet, and for the digest of each bad certificate.
+        """Returns HAProxy's reason for each rejected snippet, by its text, and certificate, by its digest.
 
         Raises: ProxyError if HAProxy rejects even a configuration without them, OSError.
         """
@@ -44,7 +48,7 @@ class Checker:
             return {}
         try:
             await asyncio.to_thread(self._prepare, pems)
-            return await self._find(sections)
+            return await self._find_rejected(sections)
         finally:
             for folder in (self._links, self._scratch):
                 await asyncio.to_thread(shutil.rmtree, folder, ignore_errors=True)
@@ -60,35 +64,39 @@ class Checker:
         for file in {*self._scratch.iterdir(), self._scratch / "check.cfg"}:
             (self._links / file.name).symlink_to(file)
 
-    async def _find(self, sections: Mapping[str, str]) -> dict[str, str]:
-        """Goes by the lines that HAProxy names, and halves the sections if it names none."""
+    async def _find_rejected(self, sections: Mapping[str, str]) -> dict[str, str]:
+        """Returns the rejected sections. It uses the line numbers in HAProxy's alerts, or else bisects."""
         rejected: dict[str, str] = {}
-        while (output := await self._complaints(sections)) is not None:
+        while (output := await self._run_check(sections)) is not None:
+            # The key of the section to which each line belongs. Line numbers start at 1.
             owners = [None] * (self._head.count("\n") + 1) + [
                 key for key, text in sections.items() for _ in range(text.count("\n"))
             ]
-            named = {
-                owner: _reason(reason)
-                for line, reason in reversed(_ALERT.findall(output))
-                if int(line) < len(owners) and (owner := owners[int(line)]) is not None
-            }
+            named: dict[str, str] = {}
+            # In reverse, so that the first alert about a section wins.
+            for line, reason in reversed(_ALERT.findall(output)):
+                owner = owners[int(line)] if int(line) < len(owners) else None
+                if owner is not None:
+                    named[owner] = _reason(reason)
             if not named:
-                return rejected | await self._halve(sections, output)
+                return rejected | await self._bisect(sections, output)
             rejected |= named
             sections = {key: text for key, text in sections.items() if key not in named}
         return rejected
 
-    async def _halve(self, sections: Mapping[str, str], output: str) -> dict[str, str]:
-        if (general := await self._complaints({})) is not None:
+    async def _bisect(self, sections: Mapping[str, str], output: str) -> dict[str, str]:
+        if (general := await self._run_check({})) is not None:
             raise ProxyError(f"HAProxy cannot check a configuration: {_first_alert(general)}")
         items = list(sections.items())
         if len(items) <= 1:
             return dict.fromkeys(sections, _reason(_first_alert(output)))
         middle = len(items) // 2
-        return await self._find(dict(items[:middle])) | await self._find(dict(items[middle:]))
+        return await self._find_rejected(dict(items[:middle])) | await self._find_rejected(
+            dict(items[middle:])
+        )
 
-    async def _complaints(self, sections: Mapping[str, str]) -> str | None:
-        """What HAProxy prints about a bad configuration, or None for a good one."""
+    async def _run_check(self, sections: Mapping[str, str]) -> str | None:
+        """Checks a configuration with these sections. Returns HAProxy's output, or None if it is valid."""
         text = self._head + "".join(sections.values())
         await asyncio.to_thread(write_private, self._scratch / "check.cfg", text.encode())
         process = await asyncio.create_subprocess_exec(
@@ -116,7 +124,7 @@ def _first_alert(output: str) -> str:
 
 
 def _reason(alert: str) -> str:
-    """HAProxy's words, without the names that only its configuration has."""
+    """Rewrites HAProxy's alert for users, without the names that only the generated configuration has."""
     if found := _PATTERN.search(alert):
         return f"the pattern `{found[1][:100]}` is invalid: {found[2]}"
     alert = re.sub(r"^'bind \S+'( in section '\w+')? : ", "", alert)

@@ -1,4 +1,9 @@
-"""The matches of a rule as ACLs. Pure."""
+"""Compiles a routing rule's matches on the path, method, headers and query parameters into HAProxy ACLs.
+
+Rules come from Ingresses and Gateway API routes (`Rule` in `routes_v1.proto`). A test is the text of one ACL
+without its name, and a rule matches if all its tests do. The variable txn.path holds the request's normalized
+path (see `paths.py`). `hosts.py` calls this module, which does no I/O.
+"""
 
 from collections.abc import Callable
 from typing import Final
@@ -7,78 +12,92 @@ from urllib.parse import unquote
 from orchestra.objects.network.path_patterns import literal_prefix, printable_prefix
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.haproxy.escaping import (
-    Unservable,
-    argument,
-    bounded,
-    token,
-    whole_pattern,
-    word,
+    UnservableRule,
+    anchored_pattern,
+    checked_text,
+    checked_token,
+    escape_word,
+    quote_argument,
 )
-from orchestra_agent.network.ingress.haproxy.paths import compared_form
+from orchestra_agent.network.ingress.haproxy.paths import normalized_path
 
-# A line of the configuration has at most 64 words. The Gateway API allows 16 of each.
+# The limit on a rule's header matches, and on its query parameter matches. The Gateway API allows 16 of each,
+# and a line of HAProxy's configuration has at most 64 words.
 _MATCHES_MAX: Final = 16
 
 
 def path_tests(match: routes.Match) -> list[str]:
-    """The ACL of a path, without a name. Raises: Unservable."""
+    """Returns the test for a path match, or no test if it matches all paths. Raises: UnservableRule."""
     if match.type == routes.Match.PATTERN:
         return [_test("var(txn.path),url_dec", match)]
     if match.type == routes.Match.EXACT:
-        return [f"var(txn.path) -m str -- {word(compared_form(match))}"]
-    prefix = compared_form(match)
-    return [f"var(txn.path),concat(/) -m beg -- {word(prefix + '/')}"] if prefix else []
+        return [f"var(txn.path) -m str -- {escape_word(normalized_path(match))}"]
+    prefix = normalized_path(match)
+    return [f"var(txn.path),concat(/) -m beg -- {escape_word(prefix + '/')}"] if prefix else []
 
 
 def other_tests(rule: routes.Rule) -> list[str]:
-    """The ACLs of a rule's method, headers and query parameters, without names. Raises: Unservable."""
+    """Returns the tests for a rule's method, headers and query parameters. Raises: UnservableRule."""
     if max(len(rule.headers), len(rule.query_parameters)) > _MATCHES_MAX:
-        raise Unservable(f"a rule matches more than {_MATCHES_MAX} headers or query parameters")
-    tests = [f"method -m str -- {word(token(rule.method, 'the method'))}"] if rule.method else []
+        raise UnservableRule(f"a rule matches more than {_MATCHES_MAX} headers or query parameters")
+    tests = (
+        [f"method -m str -- {escape_word(checked_token(rule.method, 'the method'))}"] if rule.method else []
+    )
     for header in rule.headers:
-        tests.append(_test(f"req.fhdr({argument(token(header.name, 'the header name').lower())})", header))
+        tests.append(
+            _test(
+                f"req.fhdr({quote_argument(checked_token(header.name, 'the header name').lower())})", header
+            )
+        )
     for parameter in rule.query_parameters:
-        # HAProxy's own urlp() also splits at semicolons, and tries every occurrence.
-        name = "".join(map(_in_query, bounded(parameter.name, "the query parameter").encode()))
-        first = argument(f"^(?:.*?&)??{name}(?:=([^&]*+))?(?:&.*)?$")
-        tests.append(f"query -m reg -- {word(f'(?:^|&){name}(?:[=&]|$)')}")
+        # HAProxy's own urlp() is not used, because it also splits at semicolons and tries every occurrence.
+        # The first test checks that the parameter is present, and the second checks its first value.
+        name = "".join(map(_query_byte_pattern, checked_text(parameter.name, "the query parameter").encode()))
+        first = quote_argument(f"^(?:.*?&)??{name}(?:=([^&]*+))?(?:&.*)?$")
+        tests.append(f"query -m reg -- {escape_word(f'(?:^|&){name}(?:[=&]|$)')}")
         tests.append(_test(rf"query,regsub({first},\1),url_dec(1)", parameter))
     return tests
 
 
 def widened_tests(rule: routes.Rule, is_rejected: Callable[[str], bool]) -> list[str]:
-    """Returns ACLs that HAProxy accepts, and that hold for all requests which an unservable rule may match.
+    """Returns tests that HAProxy accepts, and that match every request which an unservable rule might match.
 
-    Each match that can be served stays as it is. A path that cannot becomes its literal prefix, and a header
-    or a query parameter only has to be present. `is_rejected` says whether HAProxy has rejected an ACL.
+    The proxy answers those requests with an error, so that they do not reach another rule's backend. Each
+    valid match stays as it is. An invalid path match becomes its literal prefix, and an invalid match of a
+    header or a query parameter only requires its presence. `is_rejected` returns whether HAProxy has rejected
+    a test.
     """
 
     def accepted(tests_of: Callable[[], list[str]]) -> list[str] | None:
         try:
             tests = tests_of()
-        except Unservable:
+        except UnservableRule:
             return None
         return None if any(map(is_rejected, tests)) else tests
 
-    def others(only: routes.Rule) -> list[str] | None:
+    def accepted_other_tests(only: routes.Rule) -> list[str] | None:
         return accepted(lambda: other_tests(only))
 
     tests = accepted(lambda: path_tests(rule.path))
     if tests is None:
         prefix = widened_prefix(rule.path)
-        tests = [f"var(txn.path),url_dec -i -m beg -- {word(prefix)}"] if prefix else []
-    tests += others(routes.Rule(method=rule.method)) or []
+        tests = [f"var(txn.path),url_dec -i -m beg -- {escape_word(prefix)}"] if prefix else []
+    tests += accepted_other_tests(routes.Rule(method=rule.method)) or []
     for header in rule.headers[:_MATCHES_MAX]:
         present = routes.Rule(headers=[_any_value(header)])
-        tests += others(routes.Rule(headers=[header])) or others(present) or []
+        tests += accepted_other_tests(routes.Rule(headers=[header])) or accepted_other_tests(present) or []
     for parameter in rule.query_parameters[:_MATCHES_MAX]:
         present = routes.Rule(query_parameters=[_any_value(parameter)])
-        tests += others(routes.Rule(query_parameters=[parameter])) or others(present) or []
+        tests += (
+            accepted_other_tests(routes.Rule(query_parameters=[parameter]))
+            or accepted_other_tests(present)
+            or []
+        )
     return tests
 
 
 def widened_prefix(path: routes.Match) -> str:
-    """Returns the text with which all paths begin that a match may hold for."""
+    """Returns a prefix that all paths have which this match might accept."""
     if path.type == routes.Match.PATTERN:
         return literal_prefix(path.value)
     return printable_prefix(unquote(path.value))
@@ -88,15 +107,16 @@ def _any_value(match: routes.Match) -> routes.Match:
     return routes.Match(type=routes.Match.PATTERN, name=match.name, value="(?s).*")
 
 
-def _in_query(byte: int) -> str:
-    """A pattern for one byte, which a client may have encoded."""
+def _query_byte_pattern(byte: int) -> str:
+    """Returns a pattern for one byte of a query parameter's name, either plain or percent-encoded."""
     plain = {ord(" "): r"\+|", ord("&"): "", ord("="): "", ord("+"): ""}.get(byte, rf"\x{byte:02x}|")
     return f"(?:{plain}%(?i:{byte:02x}))"
 
 
 def _test(sample: str, match: routes.Match) -> str:
+    """Returns the test that compares a HAProxy sample expression with an exact value or a pattern."""
     if match.type == routes.Match.PATTERN:
-        return f"{word(sample)} -m reg -- {word(whole_pattern(match.value))}"
+        return f"{escape_word(sample)} -m reg -- {escape_word(anchored_pattern(match.value))}"
     if not match.value:
-        return f"{word(sample)} -m len 0"
-    return f"{word(sample)} -m str -- {word(bounded(match.value, 'the value'))}"
+        return f"{escape_word(sample)} -m len 0"
+    return f"{escape_word(sample)} -m str -- {escape_word(checked_text(match.value, 'the value'))}"

@@ -1,4 +1,9 @@
-"""All that a node's HAProxy is to serve. Pure."""
+"""The input and output types of this package: what a node's HAProxy should serve, and its request counters.
+
+The routes come from Ingresses and Gateway API objects, in the model of `routes_v1.proto`. There a front is
+one listening port, and a host is one host name on a front, with its rules. `manager.py` in the package above
+builds a `DesiredConfig`, and `proxy.py` applies it.
+"""
 
 from collections.abc import Mapping
 from dataclasses import field
@@ -6,7 +11,7 @@ from dataclasses import field
 from orchestra.base.records import dataclass
 from orchestra.pb import routes_v1_pb2 as routes
 
-# (front, name, one_label)
+# (the front's name, the host name, whether a wildcard in it matches exactly one label)
 HostKey = tuple[str, str, bool]
 # (namespace, service, the Service's port)
 ServicePort = tuple[str, str, int]
@@ -15,8 +20,8 @@ Address = tuple[str, int]
 
 
 @dataclass(frozen=True)
-class Listener:
-    """A front, and where it listens on this node."""
+class FrontListener:
+    """A front, and the addresses on which it listens on this node."""
 
     front: routes.Front
     # "0.0.0.0" stands for all IPv4 addresses, and "::" for all IPv6 addresses and no others.
@@ -24,41 +29,43 @@ class Listener:
 
 
 @dataclass(frozen=True)
-class Wanted:
-    """A whole state. Its values are compared by identity first, so replace one and never change it."""
+class DesiredConfig:
+    """Everything that HAProxy should serve. Never mutate a value, because comparisons try identity first."""
 
     # By Front.name. Hosts of other fronts are not served.
-    listeners: Mapping[str, Listener] = field(default_factory=dict)
+    listeners: Mapping[str, FrontListener] = field(default_factory=dict)
     hosts: Mapping[HostKey, routes.Host] = field(default_factory=dict)
     # The PEM of each Certificate.name.
     certificates: Mapping[str, bytes] = field(default_factory=dict)
-    # Where new requests may go. A missing port has no endpoints. An ExternalName's address is its name.
+    # The endpoints that may get new requests. A missing port has none. For an ExternalName Service, the
+    # address is a DNS name.
     endpoints: Mapping[ServicePort, frozenset[Address]] = field(default_factory=dict)
-    # The addresses from which the proxy connects to endpoints, at most one of each family.
+    # The addresses from which the proxy connects to endpoints, at most one of each IP family.
     sources: tuple[str, ...] = ()
-    # The ports of Services that may sleep. While one has no endpoints, its requests go to the agent.
-    waking: frozenset[ServicePort] = frozenset()
+    # The ports of Services that can scale to zero. While such a port has no endpoints, the agent holds its
+    # requests.
+    scale_to_zero_ports: frozenset[ServicePort] = frozenset()
 
 
 @dataclass(frozen=True)
-class Counters:
-    """What HAProxy's workers say of their requests at one moment. Idle connections are not in it."""
+class RequestCounters:
+    """One reading of the request counters of HAProxy's worker processes. Idle connections are not counted."""
 
-    # It changes at each reload, when the other counters begin again.
+    # How often HAProxy has reloaded. Each reload starts a new worker, whose counters start at zero.
     reloads: int
-    # The newest worker's open requests and all its requests so far, for the ports that have been waking.
+    # The newest worker's open requests and total requests, for the ports that can or could scale to zero.
     requests: Mapping[ServicePort, tuple[int, int]]
-    # The endpoints at which old workers still have a request or a WebSocket.
-    busy_before: frozenset[Address] = frozenset()
+    # The endpoints to which workers from before a reload still have a request or a WebSocket open.
+    old_worker_endpoints: frozenset[Address] = frozenset()
 
 
 def host_key(host: routes.Host) -> HostKey:
-    """What names a host."""
+    """Returns the key that identifies a host."""
     return host.front, host.name, host.one_label
 
 
 def service_ports(host: routes.Host) -> set[ServicePort]:
-    """The ports whose endpoints a host needs."""
+    """Returns the Service ports to which a host's rules forward."""
     return {
         (backend.namespace, backend.service, backend.port)
         for rule in host.rules

@@ -1,4 +1,7 @@
-"""Users' texts in the forms that keep them text in HAProxy's configuration, maps and commands. Pure.
+"""Validates and escapes users' texts, so that they cannot inject syntax into HAProxy's configuration.
+
+The texts are the paths, headers and patterns of Ingresses and Gateway API routes. Every module of this
+package that puts such a text into the configuration passes it through these functions, which do no I/O.
 
 Source: HAProxy's configuration manual, 2.2 (quoting) and 8.2.4 (formats).
 """
@@ -11,65 +14,69 @@ from typing import Final
 TEXT_BYTES_MAX: Final = 4096
 # A match that takes more steps fails. Patterns are written for RE2, but HAProxy's PCRE backtracks.
 _PATTERN_STEPS_MAX: Final = 100_000
+# The bytes to escape: all except printable ASCII, and also space, both quotes, #, $ and the backslash.
 _SPECIAL: Final = re.compile(rb"[^!%&(-\[\]-~]")
 _TOKEN: Final = re.compile(r"[-!#$%&'*+.^_`|~0-9A-Za-z]+")
 _CONTROL: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
 
 
-class Unservable(Exception):
-    """Why a rule cannot be served as it is written."""
+class UnservableRule(Exception):
+    """A routing rule cannot be served as it is written. The message explains why, for users."""
 
 
 def digest(*parts: object) -> str:
-    """A name for these values, which is safe everywhere."""
+    """Returns a hexadecimal digest of these values, which is safe to use in any name."""
     return hashlib.blake2b(repr(parts).encode(), digest_size=10).hexdigest()
 
 
-def shown(text: str) -> str:
-    """A user's text for a message."""
+def quote_for_message(text: str) -> str:
+    """Returns a user's text, shortened and quoted for an error message."""
     return repr(text if len(text) <= 60 else text[:60] + "...")
 
 
-def bounded(text: str, what: str) -> str:
-    """Returns a text that HAProxy can hold. Raises: Unservable."""
+def checked_text(text: str, what: str) -> str:
+    """Returns `text` if HAProxy can store it. `what` describes it in the error. Raises: UnservableRule."""
     if len(text.encode()) > TEXT_BYTES_MAX:
-        raise Unservable(f"{what} {shown(text)} is longer than {TEXT_BYTES_MAX} bytes")
+        raise UnservableRule(f"{what} {quote_for_message(text)} is longer than {TEXT_BYTES_MAX} bytes")
     if "\0" in text:
-        raise Unservable(f"{what} {shown(text)} contains a null character")
+        raise UnservableRule(f"{what} {quote_for_message(text)} contains a null character")
     return text
 
 
-def word(text: str) -> str:
-    """One word of the configuration, of a text that is not empty."""
+def escape_word(text: str) -> str:
+    """Escapes a non-empty text so that HAProxy's configuration parser reads it as one word."""
     data = text.encode(errors="surrogateescape")
     return _SPECIAL.sub(lambda found: b"\\x%02x" % found[0][0], data).decode()
 
 
-def argument(text: str) -> str:
-    """One argument of a sample fetch or a converter, to be put into a `word`."""
+def quote_argument(text: str) -> str:
+    """Quotes one argument of a sample fetch or a converter. The result still needs `escape_word`."""
     return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
 
 
-def literal(text: str) -> str:
-    """A part of a format, to be put into a `word`."""
+def escape_format(text: str) -> str:
+    """Escapes literal text in a log-format string. The result still needs `escape_word`."""
     return text.replace("%", "%%")
 
 
-def token(text: str, what: str) -> str:
-    """Returns a method or the name of a header. Raises: Unservable."""
-    if not _TOKEN.fullmatch(bounded(text, what)):
-        raise Unservable(f"{what} {shown(text)} has characters that HTTP does not allow there")
+def checked_token(text: str, what: str) -> str:
+    """Returns `text` if it is an HTTP token, as methods and header names must be. Raises: UnservableRule."""
+    if not _TOKEN.fullmatch(checked_text(text, what)):
+        raise UnservableRule(
+            f"{what} {quote_for_message(text)} has characters that HTTP does not allow there"
+        )
     return text
 
 
 def header_value(text: str) -> str:
-    """A header's value as a word. Raises: Unservable."""
-    if _CONTROL.search(bounded(text, "the header value")):
-        raise Unservable(f"the header value {shown(text)} contains a control character")
-    return word(literal(text.strip(" \t")) or "%[str()]")
+    """Returns a header's value as one word in log-format syntax. Raises: UnservableRule."""
+    if _CONTROL.search(checked_text(text, "the header value")):
+        raise UnservableRule(f"the header value {quote_for_message(text)} contains a control character")
+    # A word cannot be empty, so an empty value becomes an expression that yields nothing.
+    return escape_word(escape_format(text.strip(" \t")) or "%[str()]")
 
 
-def whole_pattern(pattern: str) -> str:
-    """A pattern that has to match all of a text, within a bounded time. Raises: Unservable."""
+def anchored_pattern(pattern: str) -> str:
+    """Anchors a pattern at both ends, and limits its backtracking. Raises: UnservableRule."""
     # \E ends an open \Q, and means nothing otherwise.
-    return rf"(*LIMIT_MATCH={_PATTERN_STEPS_MAX})^(?:{bounded(pattern, 'the pattern')}\E)\z"
+    return rf"(*LIMIT_MATCH={_PATTERN_STEPS_MAX})^(?:{checked_text(pattern, 'the pattern')}\E)\z"

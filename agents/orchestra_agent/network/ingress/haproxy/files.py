@@ -1,7 +1,12 @@
-"""The files from which HAProxy starts: its configuration, the map and the crt-lists. Pure.
+"""Renders the files from which the ingress proxy's HAProxy starts: its configuration, map and crt-lists.
 
-All paths are relative to the folder of these files. A request for a plain route passes only the first few
-rules of its frontend, up to an `allow`. `hosts.py` explains the map.
+`folder.py` writes the result; this module does no I/O. All paths are relative to the folder of these files.
+
+There is one frontend for each front, which is a listening port of the routes. Routing is mostly done by
+look-ups in routes.map, which store their result in the variable txn.to. Hosts are searched in levels, from
+exact names through wildcards to the host that matches all names. A path with further conditions leads to a
+chain, a list of rules in the frontend. `hosts.py` explains the map's entries. A request for a plain route
+passes only the first few rules of its frontend, up to an `allow`.
 """
 
 from collections.abc import Iterator
@@ -15,56 +20,60 @@ from orchestra_agent.network.ingress.haproxy.backends import (
     LONGEST_TIMEOUT_MS,
     NOT_FOUND,
     RELEASED,
-    if_called_at,
-    refusing,
+    error_response_rule,
+    if_host_has_port,
     section,
 )
-from orchestra_agent.network.ingress.haproxy.escaping import word
+from orchestra_agent.network.ingress.haproxy.escaping import escape_word
 from orchestra_agent.network.ingress.haproxy.hosts import (
     ALL_NAMES,
     DEFINITIONS,
     EXACT,
     ONE_LABEL,
-    SHARES,
+    WEIGHT_RANGE,
     level_mark,
 )
 from orchestra_agent.network.ingress.haproxy.plan import RELEASED_MARK, Frontend
-from orchestra_agent.network.ingress.haproxy.state import State, server_options
+from orchestra_agent.network.ingress.haproxy.state import ProxyState, server_options
 
+# HAProxy's major and minor version.
 Version = tuple[int, int]
 
 CONFIGURATION: Final = "haproxy.cfg"
 ADMIN_SOCKET: Final = "unix@../sockets/admin"
 MASTER_SOCKET: Final = "unix@../sockets/master"
-# The entry of the map that says which files a running HAProxy agrees with.
+# The map entry with the stamp, a random id of the configuration. It shows whether a running HAProxy matches
+# the files.
 STAMP_KEY: Final = "/stamp"
+# The limit on worker processes from before a reload that are still finishing their requests.
 OLD_WORKERS_MAX: Final = 16
-# A backend that leads back to a proxy would use up all connections. So a request that comes from a proxy gets
-# one more of these headers at each passage. An old worker adds none, because for a moment after a reload it
-# may accept the requests that it passes on.
-_HOP = "x-orchestra-hop"
+# A backend that leads back to a proxy would use up all connections. So each time a request that comes from a
+# proxy passes, it gets one more of these headers. An old worker adds none, because for a moment after a
+# reload it may itself accept the requests that it passes on to the newest worker.
+_HOP_HEADER = "x-orchestra-hop"
 _HOPS_MAX = 10
-_NAME: Final = "var(txn.host),field(1,:/),rtrim(.),lower"
+# The request's host name, in lower case and without a port or a final dot.
+_HOST_NAME: Final = "var(txn.host),field(1,:/),rtrim(.),lower"
 _LOG_FORMAT: Final = (
     "%tr %ci %ST %ts %{+Q}[var(txn.host)] %{+Q}[var(txn.path)] endpoint=%si:%sp retries=%rc ms=%Ta"
 )
 
 
-def files(state: State, stamp: str, version: Version) -> dict[str, str]:
-    """The content of each file, by its name."""
+def render_files(state: ProxyState, stamp: str, version: Version) -> dict[str, str]:
+    """Returns the content of each file, by its name."""
     entries = {STAMP_KEY: stamp} | state.entries | state.leftovers
-    found = {
+    contents = {
         CONFIGURATION: "".join(_configuration(state, version)),
         "routes.map": "".join([f"{key} {value}\n" for key, value in entries.items()]),
     }
     for front, lines in state.crt_lists.items():
         default = state.frontends[front].default
-        found[f"{front}.list"] = "\n".join([f"{default} !*" if default else "", *lines, ""])
-    return found | error_files()
+        contents[f"{front}.list"] = "\n".join([f"{default} !*" if default else "", *lines, ""])
+    return contents | error_files()
 
 
 def error_files() -> dict[str, str]:
-    """The proxy's own errors for gRPC: responses that have only trailers."""
+    """Returns the error files for gRPC rules. Each is a trailers-only gRPC response."""
     return {
         f"grpc-{status}.http": "HTTP/1.1 200 OK\r\ncontent-type: application/grpc\r\ncontent-length: 0\r\n"
         f"grpc-status: {ERRORS[status][0]}\r\ngrpc-message: {ERRORS[status][1]}\r\n\r\n"
@@ -72,8 +81,8 @@ def error_files() -> dict[str, str]:
     }
 
 
-def head(version: Version) -> str:
-    """The sections `global` and `defaults`."""
+def global_sections(version: Version) -> str:
+    """Returns the sections `global` and `defaults`."""
     settings = [
         f"stats socket {ADMIN_SOCKET} mode 600 level admin expose-fd listeners",
         "stats timeout 1m",
@@ -89,7 +98,8 @@ def head(version: Version) -> str:
         "ssl-default-bind-ciphers ECDHE+AESGCM:ECDHE+CHACHA20",
     ]
     if version >= (2, 6):
-        # The limit of files decides maxconn. The unused HTTP client would load all of the system's roots.
+        # HAProxy derives maxconn from the limit on file descriptors. Its HTTP client is unused, but would
+        # load all of the system's root certificates.
         settings += ["fd-hard-limit 65536", "httpclient.ssl.verify none"]
     else:
         settings += ["maxconn 8000", "no strict-limits", f"mworker-max-reloads {OLD_WORKERS_MAX * 4}"]
@@ -97,7 +107,8 @@ def head(version: Version) -> str:
     defaults = [
         "mode http",
         "balance roundrobin",
-        # A client's first request gets a new connection, because it would not try again after a failure.
+        # The first request of a client's connection gets a new connection to the backend, because the client
+        # would not retry it after a failure.
         "http-reuse safe",
         "retries 3",
         "option redispatch 1",
@@ -114,20 +125,21 @@ def head(version: Version) -> str:
         *(["timeout client-hs 30s"] if version >= (2, 9) else []),
     ]
     for status, (_, text) in ERRORS.items():
-        page = word(f"{status}: {text}\n")
+        page = escape_word(f"{status}: {text}\n")
         defaults.append(f"http-error status {status} content-type text/plain string {page}")
     return f"global\n{section(settings)}defaults\n{section(defaults)}"
 
 
-def _configuration(state: State, version: Version) -> Iterator[str]:
-    yield head(version)
+def _configuration(state: ProxyState, version: Version) -> Iterator[str]:
+    yield global_sections(version)
+    # By frontend and level of hosts: the lines of the chains.
     steps: dict[str, dict[int, list[str]]] = {front: {} for front in state.frontends}
     for front, level, lines in sorted(state.steps):
         steps[front].setdefault(level, []).append(lines)
     for front, frontend in state.frontends.items():
         yield from _frontend(front, frontend, steps[front])
-        yield from _successor(front)
-    yield from _released()
+        yield from _newest_worker_backends(front)
+    yield from _released_frontend()
     for name, rules, enabled, disabled in state.slots.values():
         yield f"backend {name}\n{rules}"
         for server, arguments in enabled.items():
@@ -141,10 +153,15 @@ def _configuration(state: State, version: Version) -> Iterator[str]:
 
 
 def _frontend(front: str, frontend: Frontend, steps: dict[int, list[str]]) -> Iterator[str]:
+    """Yields one frontend section. `steps` has the lines of its chains by level, and its ACL definitions."""
     tls = f" ssl crt-list {front}.list alpn h2,http/1.1" if frontend.tls else ""
     tls += " strict-sni" if frontend.tls and not frontend.default else ""
     definitions = steps.pop(DEFINITIONS, [])
-    moved = frontend.moved
+    moved_port_rules = []
+    if frontend.moved:
+        moved_port_rules.append(
+            f"http-request set-header x-forwarded-port {frontend.moved}{if_host_has_port(frontend.moved)}"
+        )
     lookups = {level: _lookup(front, level) for level in steps}
     yield f"frontend {front}\n"
     yield section(
@@ -155,7 +172,7 @@ def _frontend(front: str, frontend: Frontend, steps: dict[int, list[str]]) -> It
             "option dontlog-normal",
             "option dontlognull",
             "option http-ignore-probes",
-            f"log-format {word(_LOG_FORMAT)}",
+            f"log-format {escape_word(_LOG_FORMAT)}",
             "acl found var(txn.to) -m found",
             "acl decided var(txn.to) -m beg b",
             "acl weighted var(txn.to) -m beg /w",
@@ -163,30 +180,32 @@ def _frontend(front: str, frontend: Frontend, steps: dict[int, list[str]]) -> It
             "tcp-request session set-var(sess.client) src,concat()",
             "http-request set-var(txn.host) req.fhdr(host)",
             "http-request set-var(txn.path) path",
-            f"http-request add-header {_HOP} 1 if {{ req.fhdr(x-real-ip) -m found }} !{{ stopping }}",
-            refusing(508, "the route's backend leads back to the proxy")
-            + f" if {{ req.hdr_cnt({_HOP}) gt {_HOPS_MAX} }}",
+            f"http-request add-header {_HOP_HEADER} 1 if {{ req.fhdr(x-real-ip) -m found }} !{{ stopping }}",
+            error_response_rule(508, "the route's backend leads back to the proxy")
+            + f" if {{ req.hdr_cnt({_HOP_HEADER}) gt {_HOPS_MAX} }}",
             "http-request set-header x-forwarded-for %[var(sess.client)]",
             "http-request set-header x-real-ip %[var(sess.client)]",
             "http-request set-header x-forwarded-host %[var(txn.host)]",
             f"http-request set-header x-forwarded-port {frontend.port}",
-            *[f"http-request set-header x-forwarded-port {moved}{if_called_at(moved)}"] * bool(moved),
+            *moved_port_rules,
             f"http-request set-header x-forwarded-proto {'https' if frontend.tls else 'http'}",
             "http-request del-header forwarded",
+            # The fast path: the path needs no normalization, and a look-up leads straight to a backend.
             lookups[EXACT].removesuffix(" if !found"),
             "http-request allow if decided !unusual !{ stopping }",
             *(lookup for level, lookup in lookups.items() if level != EXACT),
             "http-request allow if decided !unusual !{ stopping }",
+            # An old worker, which is `stopping`, passes every request on to the newest worker.
             f"http-request set-var(txn.to) str(b{front}) if {{ stopping }}",
             f"http-request set-var(txn.to) str(b{front}.h2)"
             " if { stopping } { req.fhdr(content-type) -m beg application/grpc }",
             "http-request allow if { stopping }",
-            *paths.NORMALIZING,
+            *paths.NORMALIZATION_RULES,
             *lookups.values(),
         ]
     )
     weights = [
-        f"http-request set-var(txn.random) rand({SHARES}),add({SHARES}) if weighted",
+        f"http-request set-var(txn.random) rand({WEIGHT_RANGE}),add({WEIGHT_RANGE}) if weighted",
         "http-request set-var(txn.to) var(txn.to),concat(:,txn.random),map_beg(routes.map) if weighted",
     ]
     yield section([*weights, "http-request allow if decided"])
@@ -194,36 +213,38 @@ def _frontend(front: str, frontend: Frontend, steps: dict[int, list[str]]) -> It
     for level, chains in steps.items():
         yield section([lookups[level]])
         yield from chains
-        # No rule of a chain has matched, so the search goes on.
+        # If no rule of a chain has matched, the search continues at the next level.
         if any(chains):
             yield section([f"http-request unset-var(txn.to) if {{ var(txn.to) -m beg /c{level}. }}"])
     yield section([*weights, "use_backend %[var(txn.to),field(1,:)]", f"default_backend {NOT_FOUND.key}"])
 
 
 def _bind_options(address: str) -> str:
-    """At a Unix socket the relay sends the client's address first."""
-    return " accept-proxy" if address.startswith("unix@") else " v6only" if "[" in address else ""
+    """Returns the options of a `bind` line. On a Unix socket, `relay.py` sends the PROXY protocol."""
+    if address.startswith("unix@"):
+        return " accept-proxy"
+    return " v6only" if "[" in address else ""
 
 
 def _lookup(front: str, level: int) -> str:
-    """The rule that looks for the request's host among those of one level."""
+    """Returns the rule that looks the request up in the map, among the hosts of one level."""
     condition = "if !found"
     if level == EXACT:
-        name = _NAME
+        name = _HOST_NAME
     elif level == ONE_LABEL:
-        name = f"{_NAME},field(2,.,0)"
+        name = f"{_HOST_NAME},field(2,.,0)"
     elif level == ALL_NAMES:
         name = "str()"
     else:
         labels = ALL_NAMES - level
-        name = f"{_NAME},field(-1,.,{labels})"
-        condition += f" {{ {_NAME},field({labels + 1},.) -m len 1: }}"
+        name = f"{_HOST_NAME},field(-1,.,{labels})"
+        condition += f" {{ {_HOST_NAME},field({labels + 1},.) -m len 1: }}"
     key = f"{name},concat({level_mark(front, level)},txn.path,?)"
     return f"http-request set-var(txn.to) {key},map_beg(routes.map) {condition}"
 
 
-def _released() -> Iterator[str]:
-    """The frontend to which the agent hands back the requests that it has held. See `request_holder.py`."""
+def _released_frontend() -> Iterator[str]:
+    """Yields the frontend to which the agent hands requests that it has held. See `request_holder.py`."""
     name = f"str({RELEASED_MARK}),concat(,sess.key),map(routes.map)"
     yield f"frontend {RELEASED}\n" + section(
         [
@@ -235,11 +256,12 @@ def _released() -> Iterator[str]:
     )
 
 
-def _successor(front: str) -> Iterator[str]:
-    """The backends by which an old worker passes requests to the newest one.
+def _newest_worker_backends(front: str) -> Iterator[str]:
+    """Yields the backends through which an old worker passes requests to the newest worker.
 
-    After a reload, an old worker still gets a request on each idle connection, and takes no more commands
-    for its servers. This way its outdated routes and endpoints are never used.
+    After a reload, an old worker may still get one more request on each idle connection, but it no longer
+    receives changes of its servers. Passing the requests on ensures that its outdated routes and endpoints
+    are never used.
     """
     for name, protocol in ((f"b{front}", ""), (f"b{front}.h2", " proto h2")):
         server = f"server newest unix@../sockets/{front} send-proxy-v2{protocol}"

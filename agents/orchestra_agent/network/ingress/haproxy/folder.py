@@ -1,7 +1,9 @@
-"""The folder from which HAProxy starts, also without an agent.
+"""Reads and writes the folder with the ingress proxy's HAProxy configuration. `proxy.py` calls it.
 
-Each state has a folder of its own, named by its stamp, and the link `current` leads to the newest. HAProxy
-enters it at its start, and so never reads a mix of two states.
+Each version of the configuration (a `ProxyState`) has a random id, its stamp, and a subfolder named after
+that stamp. The symbolic link `current` points to the newest subfolder. HAProxy changes into it when it starts
+or reloads, and so never reads a mix of two versions. The subfolder also has state.json, from which the next
+agent learns what the running HAProxy contains.
 """
 
 import os
@@ -13,9 +15,9 @@ from typing import Final
 from orchestra.base.log import get_logger
 from orchestra.base.system.portability import sync_data, sync_directory
 from orchestra_agent.network.ingress.haproxy.backends import RELEASED
-from orchestra_agent.network.ingress.haproxy.files import Version, files
+from orchestra_agent.network.ingress.haproxy.files import Version, render_files
 from orchestra_agent.network.ingress.haproxy.plan import Pem
-from orchestra_agent.network.ingress.haproxy.state import State
+from orchestra_agent.network.ingress.haproxy.state import ProxyState
 
 log = get_logger("proxy")
 
@@ -32,21 +34,23 @@ def write_private(path: Path, content: bytes, *, durably: bool = False) -> None:
             sync_data(file.fileno())
 
 
-class Folder:
-    """Reads and writes states. All methods block."""
+class ConfigFolder:
+    """The folder with HAProxy's configuration, certificates and sockets. All methods do blocking I/O."""
 
     def __init__(self, path: Path, version: Version) -> None:
         self.current = path / "current"
         self._path = path
         self._version = version
-        # What the current folder and that of the certificates have.
+        # The content of each file in `current`. Unchanged files are hard-linked and not written again.
         self._files: Mapping[str, str] = {}
+        # The digest of each certificate file.
         self._pems: Mapping[str, str] = {}
 
-    def load(self) -> tuple[str, State, dict[str, Pem]] | None:
+    def load(self) -> tuple[str, ProxyState, dict[str, Pem]] | None:
         """Creates the folder, and returns the stamp, state and certificates that an earlier agent has left.
 
-        Returns None if there are none, or if this release would write other files. Raises: OSError.
+        Returns None if there is no such state, or if this version of the agent would render different files
+        from it. Raises: OSError.
         """
         self._path.mkdir(mode=0o700, parents=True, exist_ok=True)
         for name in ("certificates", "sockets"):
@@ -55,11 +59,11 @@ class Folder:
             return None
         try:
             stamp = os.readlink(self.current).removeprefix(_PREFIX)
-            state = State.load((self.current / _STATE).read_bytes())
-            expected = files(state, stamp, self._version)
+            state = ProxyState.load((self.current / _STATE).read_bytes())
+            expected = render_files(state, stamp, self._version)
             if any((self.current / name).read_bytes() != _encoded(text) for name, text in expected.items()):
                 return None
-            pems = {file: Pem.of((self.current / file).read_bytes()) for file in state.pems}
+            pems = {file: Pem.from_content((self.current / file).read_bytes()) for file in state.pems}
             if any(pem.digest != state.pems[file] for file, pem in pems.items()):
                 return None
         except (OSError, ValueError, TypeError, KeyError, AttributeError) as error:
@@ -69,13 +73,13 @@ class Folder:
         self._pems = state.pems
         return stamp, state, pems
 
-    def write(self, stamp: str, state: State, pems: Mapping[str, Pem]) -> None:
+    def write(self, stamp: str, state: ProxyState, pems: Mapping[str, Pem]) -> None:
         """Makes a state the current one, atomically and durably. Raises: OSError."""
         new = self._path / (_PREFIX + stamp)
-        contents = files(state, stamp, self._version)
+        contents = render_files(state, stamp, self._version)
         earlier_files = self._files
         earlier_pems = self._pems
-        # After a failure nothing is known.
+        # If this write fails, the next one must not rely on any existing file.
         self._files = {}
         self._pems = {}
         shutil.rmtree(new, ignore_errors=True)
@@ -92,7 +96,7 @@ class Folder:
                     os.link(self.current / name, new / name)
                 else:
                     write_private(new / name, _encoded(text), durably=True)
-            # If a power cut loses it, the next agent writes all files again.
+            # This file is not synced. If a power cut loses it, the next agent writes all files again.
             write_private(new / _STATE, state.dump())
             sync_directory(new)
             previous = os.readlink(self.current) if self.current.is_symlink() else ""
@@ -113,7 +117,7 @@ class Folder:
 
     def _keep_only(self, folder: str, names: set[str]) -> None:
         for name in os.listdir(self._path / folder):
-            # HAProxy binds a socket under another name first.
+            # HAProxy binds a socket under a temporary name first.
             if name not in names and not name.endswith((".tmp", ".bak")):
                 (self._path / folder / name).unlink(missing_ok=True)
 

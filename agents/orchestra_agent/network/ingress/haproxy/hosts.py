@@ -1,12 +1,20 @@
-"""One host of the model as entries of the map, backends and rules of its frontend. Pure.
+"""Compiles the routing rules of one host name into HAProxy map entries, backends and frontend rules.
 
-A request's key is HOST:FRONT/PATH? and the longest entry that begins it wins. An entry's value is one of:
+A host is one host name on a front (a listening port), with its rules in order of precedence; see
+`routes_v1.proto`. `plan.py` calls `plan_host`. This module does no I/O.
 
-    bKEY[:TEXT]     a backend
-    /wKEY           weights: the entry that begins /wKEY:RANDOM has the backend
-    /cKEY:HOST      a chain of conditions in the frontend: the entry /cKEY:HOST:NUMBER. has the next value
+HAProxy routes by look-ups in one map, because a map can be changed without a reload. It searches the hosts
+level by level, from exact names to the shortest wildcard. At each level a request's key is
+`HOST:FRONT.LEVEL/PATH?`, and the longest entry that is a prefix of that key wins. An entry's value, its
+target, is one of:
 
-Only paths whose first rule has conditions lead to a chain. Hosts with the same conditions share one.
+    bKEY[:TEXT]     a backend, perhaps with the text of a fixed response
+    /wKEY           a weighted choice: the entry that is a prefix of /wKEY:RANDOM has the backend
+    /cKEY:HOST      a chain: the entry /cKEY:HOST:NUMBER. has the target of the chain's first matching rule
+
+A chain is a list of conditional rules in the frontend. It is needed for matches that a map cannot express:
+patterns, methods, headers and query parameters. Only paths whose first rule has such conditions lead to a
+chain. Hosts with the same conditions share one chain.
 """
 
 import re
@@ -18,30 +26,34 @@ from orchestra.base.records import dataclass
 from orchestra.objects.network.path_patterns import RuleOutline, literal_start, serving_order
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.haproxy import backends
-from orchestra_agent.network.ingress.haproxy.backends import Backend, section
+from orchestra_agent.network.ingress.haproxy.backends import BackendSpec, section
 from orchestra_agent.network.ingress.haproxy.conditions import (
     other_tests,
     path_tests,
     widened_prefix,
     widened_tests,
 )
-from orchestra_agent.network.ingress.haproxy.escaping import Unservable, digest, shown
-from orchestra_agent.network.ingress.haproxy.paths import compared_form
+from orchestra_agent.network.ingress.haproxy.escaping import UnservableRule, digest, quote_for_message
+from orchestra_agent.network.ingress.haproxy.paths import normalized_path
 
-# Levels, in the order in which they are searched. A wildcard's is ALL_NAMES less the labels of its suffix.
+# The levels of hosts, which are searched in ascending order: exact names, wildcards for one label, wildcards
+# for any number of labels, and the host that matches all names. The level of the third kind is ALL_NAMES
+# minus the number of labels in its suffix, so longer suffixes come first.
 EXACT: Final = 0
 ONE_LABEL: Final = 1
 ALL_NAMES: Final = 1000
-# The level of ACLs, which come before all that uses them.
+# The pseudo-level of ACL definitions, which must precede the rules that use them.
 DEFINITIONS: Final = -1
-# The random numbers for weights have four digits, after a leading 1.
-SHARES: Final = 10_000
-# PCRE does not count all its steps, so a pattern's time can grow with the square of a path's length. HAProxy
-# aborts when one request holds it for two seconds.
+# A weighted choice picks a random number from 10000 to 19999, so that all numbers have the same length.
+WEIGHT_RANGE: Final = 10_000
+# The longest path that is matched against patterns. PCRE does not count all its steps, so a pattern's time
+# can grow with the square of a path's length. HAProxy aborts when one request blocks it for two seconds.
 _MATCHED_BYTES_MAX: Final = 4096
-NAME: Final = re.compile(r"(\*\.)?[-a-z0-9_]{1,253}(\.[-a-z0-9_]{1,253}){0,126}|")
+# A valid host name, a wildcard, or the empty name.
+HOST_NAME_PATTERN: Final = re.compile(r"(\*\.)?[-a-z0-9_]{1,253}(\.[-a-z0-9_]{1,253}){0,126}|")
 
-# (front's id, level, lines of the frontend). A step without lines only asks for the level's look-up.
+# A part of a frontend: (the front's id, the level, the lines). A step without lines only requests the map
+# look-up for its level.
 Step = tuple[str, int, str]
 
 
@@ -49,78 +61,88 @@ Step = tuple[str, int, str]
 class HostPlan:
     """What one host adds to the configuration."""
 
+    # The entries of the map.
     entries: dict[str, str] = field(default_factory=dict)
-    backends: dict[str, Backend] = field(default_factory=dict)
+    # By their keys.
+    backends: dict[str, BackendSpec] = field(default_factory=dict)
     steps: set[Step] = field(default_factory=set)
-    # Lines with users' texts, which HAProxy may reject.
+    # The lines that contain users' texts. HAProxy has to validate them, and may reject them.
     snippets: set[str] = field(default_factory=set)
+    # Why a rule cannot be served, by the KIND/NAMESPACE/NAME of the object that it came from.
     refused: dict[str, str] = field(default_factory=dict)
 
 
 class _Rule(NamedTuple):
-    # The path's part of a key: PREFIX/ or EXACT? and / for a pattern.
+    """A compiled routing rule."""
+
+    # The path's part of a map key: "PATH/" for a prefix, "PATH?" for an exact path, and "/" for a pattern.
     key: str
+    # Whether the key alone does not decide a match, so that the rule needs a chain.
     is_conditional: bool
     # The lines that define its ACLs, by their names.
     acls: dict[str, str]
     target: str
     is_pattern: bool = False
-    # It answers 500 in place of an unservable rule, and matches more than that one may have.
+    # Whether it returns 500 in place of an unservable rule, and matches more requests than that rule would.
     is_widened: bool = False
 
 
 def front_id(name: str) -> str:
-    """What stands for a front in the configuration."""
+    """Returns the name of a front's frontend in the configuration."""
     return "f" + digest(name)[:12]
 
 
 def level_mark(front: str, level: int) -> str:
-    """What stands between the name and the path in a key. No name of a request has a colon."""
+    """Returns the part of a map key between the host name and the path. A host name has no colon."""
     return f":{front}.{level}"
 
 
 def plan_host(host: routes.Host, front: routes.Front, rejected: Mapping[str, str]) -> HostPlan:
-    """Compiles a host. `rejected` has the snippets that HAProxy does not take, with its reasons."""
+    """Compiles a host. `rejected` has HAProxy's reason for each snippet that it has rejected."""
     plan = HostPlan()
     rules = []
-    if not NAME.fullmatch(host.name):
-        plan.refused = {rule.source: f"{shown(host.name)} is no host name" for rule in host.rules}
+    if not HOST_NAME_PATTERN.fullmatch(host.name):
+        plan.refused = {rule.source: f"{quote_for_message(host.name)} is no host name" for rule in host.rules}
         return plan
     for rule in host.rules:
         try:
             rules.append(_compile(rule, front, rejected, plan))
-        except Unservable as why:
+        except UnservableRule as why:
             plan.refused.setdefault(rule.source, str(why))
-            rules.append(_failing(rule, rejected, plan))
+            rules.append(_error_rule(rule, rejected, plan))
     if any(each.is_widened for each in rules):
-        outlines = [_outline(given, compiled) for given, compiled in zip(host.rules, rules, strict=True)]
+        # Keep a widened rule from hiding the valid rules of other namespaces.
+        outlines = [
+            _outline(original, compiled) for original, compiled in zip(host.rules, rules, strict=True)
+        ]
         rules = [rules[index] for index in serving_order(outlines)]
     if host.ends_search:
         rules.append(_Rule("/", False, {}, backends.NOT_FOUND.key))
 
-    place = front_id(front.name)
+    frontend = front_id(front.name)
     level = _level(host)
-    start = host.name.removeprefix("*.") + level_mark(place, level)
-    direct, chained = _decide(rules)
+    start = host.name.removeprefix("*.") + level_mark(frontend, level)
+    direct, chained = _resolve_targets(rules)
     chain = f"/c{level}.{digest([list(rule.acls) for rule in chained])}"
     own_chain = f"{chain}:{digest(start)}"
     lines = []
     if any(rule.is_pattern for rule in chained):
         lines.append(
-            backends.refusing(414, "the path is too long for this host's patterns")
+            backends.error_response_rule(414, "the path is too long for this host's patterns")
             + f" if {{ var(txn.to) -m beg {chain} }} {{ var(txn.path),length gt {_MATCHED_BYTES_MAX} }}"
         )
-    for number, (_, _, acls, target, _, _) in enumerate(chained):
-        plan.entries[f"{own_chain}:{number}."] = target
-        plan.steps.update((place, DEFINITIONS, acl) for acl in acls.values())
+    for number, chained_rule in enumerate(chained):
+        plan.entries[f"{own_chain}:{number}."] = chained_rule.target
+        plan.steps.update((frontend, DEFINITIONS, acl) for acl in chained_rule.acls.values())
         lines.append(
             f"http-request set-var(txn.to) var(txn.to),concat(:{number}.),map_beg(routes.map)"
-            f" if {' '.join(['{ var(txn.to) -m beg', chain, '}', *acls])}"
+            f" if {' '.join(['{ var(txn.to) -m beg', chain, '}', *chained_rule.acls])}"
         )
-    plan.steps.add((place, level, section(lines)))
+    plan.steps.add((frontend, level, section(lines)))
     for key, target in direct.items():
         entry = start + key
         plan.entries[entry] = target or own_chain
+        # The prefix /a/ also matches the path /a, whose key ends with "/a?".
         if key.endswith("/") and key != "/":
             plan.entries.setdefault(entry[:-1] + "?", plan.entries[entry])
     return plan
@@ -132,8 +154,9 @@ def _level(host: routes.Host) -> int:
     return ONE_LABEL if host.one_label else ALL_NAMES - host.name.count(".")
 
 
-def _decide(rules: list[_Rule]) -> tuple[dict[str, str], list[_Rule]]:
-    """Returns the target of each key, or "" where conditions decide, and the rules that the chain needs."""
+def _resolve_targets(rules: list[_Rule]) -> tuple[dict[str, str], list[_Rule]]:
+    """Returns the target of each path key ("" for the chain), and the rules that the chain needs."""
+    # For each key, the index of its first rule, and of its first rule without conditions.
     first: dict[str, int] = {}
     first_certain: dict[str, int] = {}
     for number, rule in enumerate(rules):
@@ -141,10 +164,10 @@ def _decide(rules: list[_Rule]) -> tuple[dict[str, str], list[_Rule]]:
         if not rule.is_conditional:
             first_certain.setdefault(rule.key, number)
     direct: dict[str, str] = {}
-    # For each key, the last of its rules that a request may reach in the chain.
+    # For each key, the highest index at which a request can still reach one of its rules in the chain.
     reached: dict[str, int] = {}
     for key in first:
-        covering = [each for each in _covering(key) if each in first]
+        covering = [each for each in _covering_keys(key) if each in first]
         best = rules[min(first[each] for each in covering)]
         direct[key] = "" if best.is_conditional else best.target
         if best.is_conditional:
@@ -154,8 +177,8 @@ def _decide(rules: list[_Rule]) -> tuple[dict[str, str], list[_Rule]]:
     return direct, [rule for number, rule in enumerate(rules) if number <= reached.get(rule.key, -1)]
 
 
-def _covering(key: str) -> Iterator[str]:
-    """The keys of all rules that match the paths of this key."""
+def _covering_keys(key: str) -> Iterator[str]:
+    """Yields the keys of all rules that also match the paths of this key: itself and its parent prefixes."""
     yield key
     path = key[:-1] + "/"
     yield from (path[: slash.end()] for slash in re.finditer("/", path))
@@ -167,77 +190,82 @@ def _acl(test: str) -> tuple[str, str]:
     return name, section([f"acl {name} {test}"])
 
 
-def _failing(rule: routes.Rule, rejected: Mapping[str, str], plan: HostPlan) -> _Rule:
-    """Returns the rule that answers 500 in place of an unservable one, and adds its backend to the plan.
+def _error_rule(rule: routes.Rule, rejected: Mapping[str, str], plan: HostPlan) -> _Rule:
+    """Returns a rule that responds with 500 in place of an unservable rule, and adds its backend to the plan.
 
-    Without it the requests would go to the next rule, which may lead to another application, or to the same
-    one without the headers that protect it.
+    Otherwise the requests would go to the next rule, which may lead to another application, or to the same
+    application without the headers that protect it.
     """
     tests = widened_tests(rule, lambda test: _acl(test)[1] in rejected)
     try:
         is_widened = tests != path_tests(rule.path) + other_tests(rule)
-    except Unservable:
+    except UnservableRule:
         is_widened = True
     acls = dict(map(_acl, tests))
-    backend = backends.unservable(rule)
+    backend = backends.unservable_backend(rule)
     plan.snippets.update(acls.values())
     plan.backends[backend.key] = backend
-    # The key "/" puts it into the chain of every later rule, whatever its own path is.
+    # The key "/" makes the chain check this rule before every later rule, whatever that rule's path is.
     return _Rule("/", bool(acls), acls, backend.key, rule.path.type == routes.Match.PATTERN, is_widened)
 
 
-def _outline(given: routes.Rule, compiled: _Rule) -> RuleOutline:
+def _outline(original: routes.Rule, compiled: _Rule) -> RuleOutline:
     if compiled.is_widened:
-        return RuleOutline(given.source, widened_prefix(given.path), is_widened=True)
-    path = given.path.value
-    return RuleOutline(given.source, literal_start(path) if compiled.is_pattern else path)
+        return RuleOutline(original.source, widened_prefix(original.path), is_widened=True)
+    path = original.path.value
+    return RuleOutline(original.source, literal_start(path) if compiled.is_pattern else path)
 
 
 def _compile(rule: routes.Rule, front: routes.Front, rejected: Mapping[str, str], plan: HostPlan) -> _Rule:
-    """Adds a rule's backends to the plan. Raises: Unservable, before it adds anything."""
+    """Compiles a rule, and adds its backends to the plan. Raises: UnservableRule, before adding anything."""
     others = other_tests(rule)
     is_pattern = rule.path.type == routes.Match.PATTERN
     acls = dict(map(_acl, path_tests(rule.path) + others))
     key = "/"
     if not is_pattern:
-        key = compared_form(rule.path) + ("?" if rule.path.type == routes.Match.EXACT else "/")
+        key = normalized_path(rule.path) + ("?" if rule.path.type == routes.Match.EXACT else "/")
 
     text = ""
-    weights = dict[Backend, int]()
+    weights = dict[BackendSpec, int]()
     if rule.HasField("redirect"):
-        weights[backends.redirecting(rule, front)] = 1
+        weights[backends.redirect_backend(rule, front)] = 1
     elif rule.HasField("answer"):
-        backend, text = backends.answering(rule)
+        backend, text = backends.fixed_response_backend(rule)
         weights[backend] = 1
     elif not rule.backends:
-        weights[backends.invalid(rule)] = 1
+        weights[backends.invalid_backend(rule)] = 1
     else:
         for reference in rule.backends:
-            backend = backends.forwarding(rule, reference)
+            backend = backends.forwarding_backend(rule, reference)
             weights[backend] = weights.get(backend, 0) + max(reference.weight, 1)
 
     is_conditional = is_pattern or bool(others)
     snippets = {backend.rules for backend in weights} | set(acls.values() if is_conditional else ())
-    for snippet in sorted(snippets & rejected.keys()):
-        raise Unservable(f"HAProxy rejects a rule: {rejected[snippet]}")
+    rejected_snippets = snippets & rejected.keys()
+    if rejected_snippets:
+        raise UnservableRule(f"HAProxy rejects a rule: {rejected[min(rejected_snippets)]}")
     plan.snippets |= snippets
     plan.backends |= {backend.key: backend for backend in weights}
     return _Rule(key, is_conditional, acls, _target(weights, plan.entries) + text, is_pattern)
 
 
-def _target(weights: Mapping[Backend, int], entries: dict[str, str]) -> str:
-    """The key of the one backend, or that of entries which share the random numbers among several."""
+def _target(weights: Mapping[BackendSpec, int], entries: dict[str, str]) -> str:
+    """Returns the key of the only backend, or else that of a weighted choice, whose entries it adds.
+
+    Each backend gets a range of the random numbers in proportion to its weight. A range is written as few
+    decimal prefixes: the entry "12" covers 12000 to 12999.
+    """
     shares = [(backend.key, weight) for backend, weight in weights.items()]
     if len(shares) == 1:
         return shares[0][0]
     target = f"/w{digest(shares)}"
     total = sum(weights.values())
-    passed = 0
-    low = SHARES
+    cumulative_weight = 0
+    low = WEIGHT_RANGE
     for count, (key, weight) in enumerate(shares, 1):
-        passed += weight
+        cumulative_weight += weight
         # Each backend gets one number at least.
-        high = SHARES + count + max(SHARES - len(shares), 0) * passed // total
+        high = WEIGHT_RANGE + count + max(WEIGHT_RANGE - len(shares), 0) * cumulative_weight // total
         while low < high:
             block = next(size for size in (1000, 100, 10, 1) if low % size == 0 and low + size <= high)
             entries[f"{target}:{low // block}"] = key

@@ -1,8 +1,10 @@
-"""The one form in which the paths of requests and of rules are compared, and changes of paths. Pure.
+"""Normalizes URL paths for matching in the ingress proxy, and compiles path rewrites into HAProxy rules.
 
-A path is compared as a server may read it: decoded, without dot segments, with one slash for any run of
-slashes and backslashes. Only the bytes that a map cannot hold stay encoded. The backend gets the path as it
-was sent, except that dot segments are resolved.
+HAProxy normalizes the path of a request by `NORMALIZATION_RULES`, and `normalized_path` does the same for the
+path of an Ingress or a Gateway API route. A path is compared as a backend might interpret it:
+percent-decoded, without dot segments, and with one slash for any run of slashes and backslashes. Only the
+bytes that a HAProxy map cannot hold stay encoded. The backend gets the path as it was sent, except that dot
+segments are resolved. This module does no I/O.
 """
 
 import re
@@ -11,13 +13,13 @@ from urllib.parse import quote, unquote_to_bytes
 
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.haproxy.escaping import (
-    Unservable,
-    argument,
-    bounded,
-    literal,
-    shown,
-    whole_pattern,
-    word,
+    UnservableRule,
+    anchored_pattern,
+    checked_text,
+    escape_format,
+    escape_word,
+    quote_argument,
+    quote_for_message,
 )
 
 # HAProxy's maps confuse keys that share more than 2,047 bytes. A key also has the host and the front.
@@ -26,81 +28,98 @@ _KEPT_ENCODED: Final = re.compile(rb"[\x00-\x20#%?\x7f]")
 _SLASH: Final = r"(?:[/\\]|%2[fF]|%5[cC])"
 _DOT: Final = r"(?:\.|%2[eE])"
 # Some servers read `..;` as `..`.
-_DOT_SEGMENT: Final = word(rf"{_SLASH}{_DOT}{{1,2}}(?:{_SLASH}|;|$)")
+_DOT_SEGMENT: Final = escape_word(rf"{_SLASH}{_DOT}{{1,2}}(?:{_SLASH}|;|$)")
 
 
-def _replacing(pattern: str, replacement: str, flags: str = "") -> str:
-    return f"regsub({argument(pattern)},{argument(replacement)}{',' if flags else ''}{flags})"
+def _regsub(pattern: str, replacement: str, flags: str = "") -> str:
+    """Returns HAProxy's converter that replaces matches of a regular expression."""
+    return f"regsub({quote_argument(pattern)},{quote_argument(replacement)}{',' if flags else ''}{flags})"
 
 
-_MERGED: Final = "path," + _replacing(f"{_SLASH}++", "/", "g")
-_COMPARED: Final = ",".join(
-    (_MERGED, _replacing("%(?=[01].|2[035]|[37]f)", "%25", "gi"), "url_dec", _replacing("%3f", "%3F", "g"))
+# A sample expression for the request's path with each run of slashes merged.
+_MERGED_PATH: Final = "path," + _regsub(f"{_SLASH}++", "/", "g")
+# A sample expression for the normalized path. The bytes of _KEPT_ENCODED are encoded twice before decoding.
+_NORMALIZED_PATH: Final = ",".join(
+    (_MERGED_PATH, _regsub("%(?=[01].|2[035]|[37]f)", "%25", "gi"), "url_dec", _regsub("%3f", "%3F", "g"))
 )
 
-# Any other path is in the compared form already.
-UNUSUAL_ACL: Final = "acl unusual var(txn.path) -m sub " + " ".join(map(word, ("%", "//", "/.", "\\", "#")))
-_ENCODED_DOTS: Final = word(rf"/(?:%2[eE]{_DOT}?|\.%2[eE])(?:/|$)")
-# Rules of a frontend, which leave the compared form in txn.path.
-NORMALIZING: Final = (
-    f"http-request deny deny_status 400 if unusual {{ path -m reg {word('#|%00|%(?![0-9a-fA-F]{2})')} }}",
+# Matches the paths that may need normalization. All other paths are already normalized.
+UNUSUAL_ACL: Final = "acl unusual var(txn.path) -m sub " + " ".join(
+    map(escape_word, ("%", "//", "/.", "\\", "#"))
+)
+# A fragment, an encoded null byte, or a percent sign that starts no valid escape.
+_MALFORMED: Final = escape_word("#|%00|%(?![0-9a-fA-F]{2})")
+_ENCODED_DOTS: Final = escape_word(rf"/(?:%2[eE]{_DOT}?|\.%2[eE])(?:/|$)")
+# The frontend rules that reject ambiguous paths, and store the normalized path in txn.path. They also discard
+# txn.to, the result of the route look-up with the raw path.
+NORMALIZATION_RULES: Final = (
+    f"http-request deny deny_status 400 if unusual {{ path -m reg {_MALFORMED} }}",
     f"http-request set-path %[path,regsub(%2e,.,gi)] if unusual {{ path -m reg {_ENCODED_DOTS} }}",
     "http-request normalize-uri path-strip-dot if unusual",
     "http-request normalize-uri path-strip-dotdot full if unusual",
     f"http-request deny deny_status 400 if unusual {{ path -m reg {_DOT_SEGMENT} }}",
     "http-request unset-var(txn.to) if unusual",
-    f"http-request set-var(txn.path) {word(_COMPARED)} if unusual",
+    f"http-request set-var(txn.path) {escape_word(_NORMALIZED_PATH)} if unusual",
 )
 
 
-def compared_form(match: routes.Match) -> str:
-    """The exact path or the prefix of a rule. Bytes that are not UTF-8 are surrogates. Raises: Unservable."""
-    path = re.sub(rb"[/\\]+", b"/", unquote_to_bytes(bounded(match.value, "the path")))
+def normalized_path(match: routes.Match) -> str:
+    """Returns a rule's exact path or prefix in normalized form. Raises: UnservableRule.
+
+    Bytes that are not valid UTF-8 are returned as surrogates.
+    """
+    path = re.sub(rb"[/\\]+", b"/", unquote_to_bytes(checked_text(match.value, "the path")))
     if path[:1] not in (b"", b"/"):
-        raise Unservable(f"the path {shown(match.value)} does not begin with a slash")
+        raise UnservableRule(f"the path {quote_for_message(match.value)} does not begin with a slash")
     path = _KEPT_ENCODED.sub(lambda found: b"%%%02X" % found[0][0], path)
     if len(path) > _PATH_BYTES_MAX:
-        raise Unservable(f"the path {shown(match.value)} is longer than {_PATH_BYTES_MAX} bytes")
+        raise UnservableRule(
+            f"the path {quote_for_message(match.value)} is longer than {_PATH_BYTES_MAX} bytes"
+        )
     if match.type == routes.Match.PREFIX:
         path = path.rstrip(b"/")
     return path.decode(errors="surrogateescape")
 
 
-def changing(change: routes.PathChange, match: routes.Match) -> list[str]:
-    """The rules of a backend that change a path which `match` has matched. Raises: Unservable."""
+def path_rewrite_rules(change: routes.PathChange, match: routes.Match) -> list[str]:
+    """Returns the backend rules that rewrite a path which `match` has matched. Raises: UnservableRule."""
     how = change.WhichOneof("change")
     if how is None:
         return []
-    path = quote(bounded(getattr(change, how), "the new path"), safe="/%:@!$&'()*+,;=")
+    path = quote(checked_text(getattr(change, how), "the new path"), safe="/%:@!$&'()*+,;=")
     is_pattern = match.type == routes.Match.PATTERN
     if how == "template" and is_pattern:
-        return _by_template(path, match.value)
+        return _template_rules(path, match.value)
     if how == "template":
         path = re.sub(r"\$[1-9]", "", path)
     path = path if path.startswith("/") else "/" + path
     if how != "prefix":
-        return [f"http-request set-path {word(literal(path))}"]
-    segments = 0 if is_pattern else compared_form(match).rstrip("/").count("/")
+        return [f"http-request set-path {escape_word(escape_format(path))}"]
+    segments = 0 if is_pattern else normalized_path(match).rstrip("/").count("/")
     prefix = path.rstrip("/")
+    # The converters that remove the matched segments, and leave the rest with a leading slash.
     rest = (
-        _replacing(f"^(?>{_SLASH}++.+?(?={_SLASH}|$)){{{segments}}}", ""),
-        _replacing(f"^{_SLASH}" if prefix else f"^{_SLASH}*", "/"),
+        _regsub(f"^(?>{_SLASH}++.+?(?={_SLASH}|$)){{{segments}}}", ""),
+        _regsub(f"^{_SLASH}" if prefix else f"^{_SLASH}*", "/"),
     )
     return [
-        f"http-request set-var(txn.new) {word(','.join(('path', *rest)))}",
-        f"http-request set-path {word(literal(prefix))}%[var(txn.new)]",
+        f"http-request set-var(txn.new) {escape_word(','.join(('path', *rest)))}",
+        f"http-request set-path {escape_word(escape_format(prefix))}%[var(txn.new)]",
     ]
 
 
-def _by_template(template: str, pattern: str) -> list[str]:
-    """The groups keep the client's encoding, unless the pattern matches only the decoded path."""
-    whole = whole_pattern(pattern)
-    filled = _replacing(whole, re.sub(r"\$([1-9])", r"\\\1", template))
+def _template_rules(template: str, pattern: str) -> list[str]:
+    """Returns the rules that replace the path by a template, in which $1 to $9 are the pattern's groups.
+
+    The groups keep the client's encoding, unless the pattern matches only the decoded path.
+    """
+    whole = anchored_pattern(pattern)
+    filled = _regsub(whole, re.sub(r"\$([1-9])", r"\\\1", template))
     encoded_again = f"var(txn.path),url_dec,{filled},url_enc,regsub(%2F,/,g)"
     return [
-        f"acl as_sent {word(_MERGED)} -m reg -- {word(whole)}",
-        f"http-request set-var(txn.new) {word(f'{_MERGED},{filled}')} if as_sent",
-        f"http-request set-var(txn.new) {word(encoded_again)} unless as_sent",
+        f"acl as_sent {escape_word(_MERGED_PATH)} -m reg -- {escape_word(whole)}",
+        f"http-request set-var(txn.new) {escape_word(f'{_MERGED_PATH},{filled}')} if as_sent",
+        f"http-request set-var(txn.new) {escape_word(encoded_again)} unless as_sent",
         "http-request set-path %[var(txn.new),regsub(^/*,/)]",
         f"http-request deny deny_status 400 if {{ path -m reg {_DOT_SEGMENT} }}",
     ]

@@ -1,4 +1,12 @@
-"""All that a wanted state needs of HAProxy, whatever runs now. Pure."""
+"""Compiles the ingress proxy's desired routes into a plan: all parts of a HAProxy configuration.
+
+The plan does not depend on what HAProxy runs now; `state.py` compares the two. `proxy.py` calls this module,
+which does no I/O. In the routes (`routes_v1.proto`), a front is a listening port, and a host is a host name
+on a front with its rules. `hosts.py` compiles each host, and explains map entries and steps.
+
+For a Service that is scaled to zero, HAProxy sends requests to a socket of the agent. The agent holds them,
+and later releases them to a second backend for the same Service (see `request_holder.py`).
+"""
 
 import hashlib
 import ipaddress
@@ -11,8 +19,15 @@ from orchestra.base.addresses import host_port
 from orchestra.base.records import dataclass
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.haproxy import certificates, tenancy
-from orchestra_agent.network.ingress.haproxy.backends import HELD, Backend, always, is_grpc, released, section
-from orchestra_agent.network.ingress.haproxy.desired import Address, HostKey, ServicePort, Wanted
+from orchestra_agent.network.ingress.haproxy.backends import (
+    HELD,
+    BackendSpec,
+    is_grpc,
+    permanent_backends,
+    released_backend,
+    section,
+)
+from orchestra_agent.network.ingress.haproxy.desired import Address, DesiredConfig, HostKey, ServicePort
 from orchestra_agent.network.ingress.haproxy.hosts import (
     ALL_NAMES,
     EXACT,
@@ -28,28 +43,30 @@ _PROTOCOLS: Final[Mapping[int, str]] = {
     routes.Backend.HTTPS: " ssl verify none alpn h2,http/1.1 sni req.fhdr(host),field(1,:)",
 }
 _DNS_NAME: Final = re.compile(r"[-\w.]{1,254}", re.ASCII)
-# An ExternalName must not publish what only the node can reach.
-_NODES_OWN: Final = "0.0.0.0/8 127.0.0.0/8 169.254.0.0/16"
-# The beginning of the map's entry that leads from the key of a backend for released requests to its name.
+# An ExternalName Service must not expose the addresses that only the node itself can reach.
+_NODE_LOCAL_RANGES: Final = "0.0.0.0/8 127.0.0.0/8 169.254.0.0/16"
+# The prefix of the map entries that translate the key of a backend for released requests to its name in
+# HAProxy.
 RELEASED_MARK: Final = "/r"
 
 
 class Frontend(NamedTuple):
-    """What only a reload changes about a front."""
+    """The settings of a front that only a reload can change."""
 
     port: int
     tls: bool
-    # Each as ADDRESS:PORT, with a space between.
+    # The listening addresses as ADDRESS:PORT, separated by spaces.
     addresses: str
     # The file of the default certificate, or "".
     default: str
-    # The port of the node that stands for `port`, or 0 if that is the same.
+    # The substitute port on which the node serves this front, or 0 if it uses `port` itself.
     moved: int = 0
 
 
 class Pool(NamedTuple):
     """A backend with its endpoints."""
 
+    # The lines of the backend's section, without its servers.
     rules: str
     # The arguments of each server, by its name. A backend that answers by itself has None.
     servers: Mapping[str, str] | None
@@ -62,65 +79,71 @@ class Pem(NamedTuple):
     digest: str
 
     @classmethod
-    def of(cls, content: bytes) -> "Pem":
-        """Adds the digest."""
+    def from_content(cls, content: bytes) -> "Pem":
+        """Creates a Pem and computes its digest."""
         return cls(content, hashlib.sha256(content).hexdigest()[:32])
 
 
 @dataclass
-class Plan:
+class ProxyPlan:
     """The parts of a configuration."""
 
-    # By the ids of fronts.
+    # All keyed by the frontend's name. A crt-list is given as its lines.
     frontends: dict[str, Frontend] = field(default_factory=dict)
     crt_lists: dict[str, list[str]] = field(default_factory=dict)
+    # The frontends' map look-ups, conditional rules and ACLs.
     steps: set[Step] = field(default_factory=set)
-    # By the keys of backends.
+    # By backend key.
     pools: dict[str, Pool] = field(default_factory=dict)
+    # The entries of routes.map.
     entries: dict[str, str] = field(default_factory=dict)
-    # The port of each backend whose Service may sleep.
-    waking: dict[str, ServicePort] = field(default_factory=dict)
-    # By their files.
+    # By backend key: the port of each backend whose Service can scale to zero.
+    scale_to_zero_ports: dict[str, ServicePort] = field(default_factory=dict)
+    # The certificates, by file name.
     pems: dict[str, Pem] = field(default_factory=dict)
-    # What HAProxy has to check before it gets the configuration.
+    # The lines with users' texts, which HAProxy has to validate before it gets the configuration.
     snippets: set[str] = field(default_factory=set)
+    # Why a rule or a certificate is left out, by the name of the Kubernetes object that it came from.
     refused: dict[str, str] = field(default_factory=dict)
 
 
-class Planner:
-    """Makes plans, and compiles only what has changed since the last one."""
+class ProxyPlanner:
+    """Makes plans, and compiles only what has changed since the previous plan."""
 
     def __init__(self) -> None:
+        # These cache the previous plan's parts. Each tuple has the inputs, and then the result.
         self._hosts: dict[HostKey, tuple[routes.Host, routes.Front, HostPlan]] = {}
         self._pools: dict[str, tuple[object, Pool]] = {}
         self._pems: dict[str, Pem] = {}
 
-    def plan(self, wanted: Wanted, rejected: Mapping[str, str]) -> Plan:
-        """`rejected` has HAProxy's reason for each snippet and each certificate's digest that it refuses."""
-        plan = Plan()
-        backends = self._add_hosts(wanted, rejected, plan)
-        for backend in always(listener.front for listener in wanted.listeners.values()):
+    def plan(self, desired: DesiredConfig, rejected: Mapping[str, str]) -> ProxyPlan:
+        """Compiles a plan. `rejected` has the reason for each rejected snippet and certificate digest."""
+        plan = ProxyPlan()
+        backends = self._add_hosts(desired, rejected, plan)
+        for backend in permanent_backends(listener.front for listener in desired.listeners.values()):
             backends[backend.key] = backend
             plan.snippets.discard(backend.rules)
-        self._add_pools(wanted, backends, plan)
-        self._add_fronts(wanted, rejected, plan)
+        self._add_pools(desired, backends, plan)
+        self._add_fronts(desired, rejected, plan)
         return plan
 
-    def _add_hosts(self, wanted: Wanted, rejected: Mapping[str, str], plan: Plan) -> dict[str, Backend]:
+    def _add_hosts(
+        self, desired: DesiredConfig, rejected: Mapping[str, str], plan: ProxyPlan
+    ) -> dict[str, BackendSpec]:
         earlier, self._hosts = self._hosts, {}
-        backends: dict[str, Backend] = {}
-        for key, host in tenancy.isolated(wanted.hosts).items():
-            if (listener := wanted.listeners.get(key[0])) is None:
+        backends: dict[str, BackendSpec] = {}
+        for key, host in tenancy.isolate_hosts(desired.hosts).items():
+            if (listener := desired.listeners.get(key[0])) is None:
                 continue
-            known = earlier.get(key)
+            cached = earlier.get(key)
             if (
-                known is None
-                or known[:2] != (host, listener.front)
-                or not rejected.keys().isdisjoint(known[2].snippets)
+                cached is None
+                or cached[:2] != (host, listener.front)
+                or not rejected.keys().isdisjoint(cached[2].snippets)
             ):
                 compiled = plan_host(host, listener.front, rejected)
             else:
-                compiled = known[2]
+                compiled = cached[2]
             self._hosts[key] = host, listener.front, compiled
             backends |= compiled.backends
             plan.entries |= compiled.entries
@@ -129,62 +152,68 @@ class Planner:
             plan.refused |= compiled.refused
         return backends
 
-    def _add_pools(self, wanted: Wanted, backends: Mapping[str, Backend], plan: Plan) -> None:
+    def _add_pools(
+        self, desired: DesiredConfig, backends: Mapping[str, BackendSpec], plan: ProxyPlan
+    ) -> None:
         earlier, self._pools = self._pools, {}
         backends = dict(backends)
+        # For each backend that can scale to zero: the key of its backend for released requests, which is also
+        # the name of the agent's socket.
         holders = {}
-        for key, backend in list(backends.items()) if wanted.waking else ():
-            if backend.service is not None and backend.service in wanted.waking:
-                second = released(backend.service, backend.protocol)
-                holder = holders[key] = second.key
-                backends[holder], plan.waking[key] = second, backend.service
-                plan.entries[RELEASED_MARK + holder] = holder
+        if desired.scale_to_zero_ports:
+            for key, backend in list(backends.items()):
+                if backend.service is not None and backend.service in desired.scale_to_zero_ports:
+                    for_released = released_backend(backend.service, backend.protocol)
+                    holder = holders[key] = for_released.key
+                    backends[holder] = for_released
+                    plan.scale_to_zero_ports[key] = backend.service
+                    plan.entries[RELEASED_MARK + holder] = holder
         for key, backend in backends.items():
-            endpoints = wanted.endpoints.get(backend.service, frozenset()) if backend.service else None
-            known = earlier.get(key)
-            given = (endpoints, wanted.sources, holders.get(key, ""))
-            if known is None or known[0] != given:
-                known = given, _pool(backend, *given)
-            self._pools[key] = known
-            plan.pools[key] = known[1]
+            endpoints = desired.endpoints.get(backend.service, frozenset()) if backend.service else None
+            cached = earlier.get(key)
+            inputs = (endpoints, desired.sources, holders.get(key, ""))
+            if cached is None or cached[0] != inputs:
+                cached = inputs, _pool(backend, *inputs)
+            self._pools[key] = cached
+            plan.pools[key] = cached[1]
 
-    def _add_fronts(self, wanted: Wanted, rejected: Mapping[str, str], plan: Plan) -> None:
+    def _add_fronts(self, desired: DesiredConfig, rejected: Mapping[str, str], plan: ProxyPlan) -> None:
         earlier, self._pems = self._pems, {}
         usable = {}
-        for name, content in wanted.certificates.items():
+        for name, content in desired.certificates.items():
             pem = earlier.get(name)
             if pem is None or pem.content != content:
-                pem = Pem.of(content)
+                pem = Pem.from_content(content)
             self._pems[name] = pem
             if pem.digest in rejected:
                 plan.refused[name] = f"HAProxy rejects the certificate: {rejected[pem.digest]}"
             else:
                 usable[name] = content
-        hosts: dict[str, list[routes.Host]] = {name: [] for name in wanted.listeners}
+        hosts: dict[str, list[routes.Host]] = {name: [] for name in desired.listeners}
         for key, (host, _, _) in self._hosts.items():
             hosts[key[0]].append(host)
-        for name, listener in wanted.listeners.items():
+        for name, listener in desired.listeners.items():
             front = listener.front
-            place = front_id(name)
+            frontend_name = front_id(name)
             default = ""
             if front.tls:
-                chosen = certificates.choose(front, hosts[name], usable)
-                plan.crt_lists[place] = certificates.list_lines(chosen)
+                chosen = certificates.choose_certificates(front, hosts[name], usable)
+                plan.crt_lists[frontend_name] = certificates.list_lines(chosen)
                 plan.pems |= {
                     certificates.certificate_file(each): self._pems[each] for each in chosen.values()
                 }
                 default = certificates.certificate_file(chosen[""]) if "" in chosen else ""
             addresses = " ".join(sorted(host_port(*address) for address in listener.addresses))
-            plan.frontends[place] = Frontend(
+            plan.frontends[frontend_name] = Frontend(
                 front.port, front.tls, addresses, default, front.moved_ports.get(front.port, 0)
             )
-            plan.steps.update((place, level, "") for level in (EXACT, ONE_LABEL, ALL_NAMES))
+            plan.steps.update((frontend_name, level, "") for level in (EXACT, ONE_LABEL, ALL_NAMES))
 
 
 def _pool(
-    backend: Backend, endpoints: frozenset[Address] | None, sources: tuple[str, ...], holder: str
+    backend: BackendSpec, endpoints: frozenset[Address] | None, sources: tuple[str, ...], holder: str
 ) -> Pool:
-    """`holder` names the agent's socket that takes the requests while there is no endpoint, or is empty."""
+    """Adds servers to a backend. `holder` names the agent's socket for held requests, or is ""."""
     if endpoints is None:
         return Pool(backend.rules, None)
     rules = backend.rules
@@ -195,8 +224,9 @@ def _pool(
         except ValueError:
             if len(endpoints) > 1 or not _DNS_NAME.fullmatch(address):
                 continue
-            # A server without an address connects to the request's destination.
-            rules += _resolving(address, port)
+            # This is the DNS name of an ExternalName Service. The added rules set the request's destination,
+            # to which a server with the address 0.0.0.0 connects.
+            rules += _dns_rules(address, port)
             ip = ipaddress.ip_address(0)
             port = 0
         arguments = host_port(str(ip).partition("%")[0], port).removesuffix(":0")
@@ -208,18 +238,20 @@ def _pool(
         name = re.sub(r"[^\w.:]", "", arguments.partition(" ")[0])
         servers[f"{name}-{hashlib.sha256(arguments.encode()).hexdigest()[:6]}"] = arguments
     if holder:
-        # The second passage speaks TLS to the pod, since a handshake could wait only for `timeout connect`.
+        # TLS to the pod is left to the backend for released requests, since a handshake with the agent's
+        # socket could wait only for `timeout connect`.
         is_http2 = backend.protocol == routes.Backend.H2C or is_grpc(backend)
-        servers[HELD] = f"unix@../{HELD}/{holder} backup{' proto h2' * is_http2}"
+        servers[HELD] = f"unix@../{HELD}/{holder} backup{' proto h2' if is_http2 else ''}"
     return Pool(rules, servers)
 
 
-def _resolving(name: str, port: int) -> str:
+def _dns_rules(name: str, port: int) -> str:
+    """Returns the backend rules that resolve a DNS name for each request, and make it the destination."""
     return section(
         [
             f"http-request do-resolve(txn.ip,dns,ipv4) str({name})",
             "http-request deny deny_status 503 unless { var(txn.ip) -m found }",
-            f"http-request deny deny_status 503 if {{ var(txn.ip) -m ip {_NODES_OWN} }}",
+            f"http-request deny deny_status 503 if {{ var(txn.ip) -m ip {_NODE_LOCAL_RANGES} }}",
             "http-request set-dst var(txn.ip)",
             f"http-request set-dst-port int({port})",
         ]

@@ -1,4 +1,10 @@
-"""Brings a HAProxy and its folder to a wanted state."""
+"""Applies a desired configuration to the ingress proxy's HAProxy, without a reload whenever possible.
+
+This is the entry point of the package, and `pod.py` in the package above calls it. It compiles the routes
+into a plan, and has HAProxy validate the snippets (the lines that contain users' texts) and the certificates.
+It then updates the running HAProxy through its runtime API, or reloads it. In both cases it writes the files
+from which HAProxy would start again.
+"""
 
 import asyncio
 import os
@@ -7,84 +13,103 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.log import get_logger
-from orchestra_agent.network.ingress.haproxy.backends import SPARES
-from orchestra_agent.network.ingress.haproxy.checks import Checker
-from orchestra_agent.network.ingress.haproxy.desired import Address, Counters, ServicePort, Wanted
+from orchestra_agent.network.ingress.haproxy.backends import MIN_SPARE_BACKENDS
+from orchestra_agent.network.ingress.haproxy.checks import ConfigChecker
+from orchestra_agent.network.ingress.haproxy.desired import (
+    Address,
+    DesiredConfig,
+    RequestCounters,
+    ServicePort,
+)
 from orchestra_agent.network.ingress.haproxy.files import CONFIGURATION, MASTER_SOCKET, Version
-from orchestra_agent.network.ingress.haproxy.folder import Folder
-from orchestra_agent.network.ingress.haproxy.plan import Pem, Plan, Planner
-from orchestra_agent.network.ingress.haproxy.sockets import ProxyError, Sockets
-from orchestra_agent.network.ingress.haproxy.state import State, advance, fresh
+from orchestra_agent.network.ingress.haproxy.folder import ConfigFolder
+from orchestra_agent.network.ingress.haproxy.plan import Pem, ProxyPlan, ProxyPlanner
+from orchestra_agent.network.ingress.haproxy.sockets import ProxyError, RuntimeApiClient
+from orchestra_agent.network.ingress.haproxy.state import ProxyState, advance_state, fresh_state
 
-__all__ = ["HAProxy", "ProxyError"]
+__all__ = ["HAProxyController", "ProxyError"]
 
 log = get_logger("proxy")
 
-# Beyond it they are forgotten, and those still wanted are found again.
+# Above this number of rejected snippets and certificates, all are forgotten. Those still in use are checked
+# again.
 _REJECTED_MAX: Final = 5000
 
 
-class HAProxy:
-    """One HAProxy, which the caller starts with `command`, and the folder that it starts from.
+class HAProxyController:
+    """Configures one HAProxy, which the caller starts with `command`, and the folder that it starts from.
 
-    Each state has a random stamp, in its files and in the running worker. If the two differ, something has
-    come between, such as an agent's death in the middle of a change, and a reload mends it.
+    Each version of the configuration has a random id, its stamp, which is both in the files and in the
+    running worker process. If the two differ, a change was interrupted, for example by the agent's death, and
+    a reload repairs that.
     """
 
     def __init__(self, folder: Path, program: Sequence[str], version: Version) -> None:
-        """`program` runs HAProxy, here too for checks. HAProxy needs the folder writable, at this path."""
+        """`program` is HAProxy's command, also for validation. HAProxy must see `folder` at the same path."""
         self._program = program
-        self._folder = Folder(folder.absolute(), version)
-        self._sockets = Sockets(folder.absolute(), version)
-        self._checker = Checker(folder.absolute(), program, version)
-        self._planner = Planner()
+        self._folder = ConfigFolder(folder.absolute(), version)
+        self._sockets = RuntimeApiClient(folder.absolute(), version)
+        self._checker = ConfigChecker(folder.absolute(), program, version)
+        self._planner = ProxyPlanner()
         self._lock = asyncio.Lock()
         self._is_loaded = False
-        # What the folder has.
+        # The stamp, state and certificates that are in the folder.
         self._stamp = ""
-        self._state: State | None = None
+        self._state: ProxyState | None = None
         self._pems: dict[str, Pem] = {}
-        # Snippets and digests of certificates that have been checked.
+        # The snippets and certificate digests that HAProxy has validated. Rejected ones have HAProxy's
+        # reason.
         self._accepted: set[str] = set()
         self._rejected: dict[str, str] = {}
-        # The port of each backend whose Service may sleep, also of those that have lost their routes.
-        self._waking: dict[str, ServicePort] = {}
+        # By backend key: the port of each backend whose Service can scale to zero, including backends that
+        # have lost their routes.
+        self._scale_to_zero_ports: dict[str, ServicePort] = {}
 
     def command(self) -> list[str]:
-        """The command line. HAProxy stays in the foreground and logs to stdout. SIGUSR1 stops it gently."""
+        """Returns the command line. HAProxy runs in the foreground, logs to stdout, drains on SIGUSR1."""
         return command_line(self._program, self._folder.current)
 
-    async def apply(self, wanted: Wanted) -> dict[str, str]:
-        """Writes the folder, and changes the HAProxy that runs from it, if one does.
+    async def apply(self, desired: DesiredConfig) -> dict[str, str]:
+        """Writes the folder, and updates the HAProxy that runs from it, if there is one.
 
-        On return new requests follow `wanted`. Call it before the first start. Returns why each Rule.source
-        or Certificate.name is refused. Raises: ProxyError, OSError.
+        When it returns, new requests are routed by the new configuration. It must also be called before
+        HAProxy's first start. Returns why each Rule.source or Certificate.name was left out. Raises:
+        ProxyError, OSError.
         """
-        # Threads read it, while the caller may go on changing its own tables.
-        tables = dict(wanted.listeners), dict(wanted.hosts), dict(wanted.certificates), dict(wanted.endpoints)
-        wanted = Wanted(*tables, wanted.sources, wanted.waking)
+        # Copy the mappings, because threads read them while the caller may change its own.
+        tables = (
+            dict(desired.listeners),
+            dict(desired.hosts),
+            dict(desired.certificates),
+            dict(desired.endpoints),
+        )
+        desired = DesiredConfig(*tables, desired.sources, desired.scale_to_zero_ports)
         async with self._lock:
             await self._load()
             if len(self._rejected) > _REJECTED_MAX:
                 self._rejected.clear()
-            plan = await self._checked_plan(wanted, certificates_too=False)
-            if not await self._change(plan):
-                plan = await self._checked_plan(wanted, certificates_too=True)
-                await self._replace(plan)
+            plan = await self._checked_plan(desired, check_certificates=False)
+            if not await self._update_in_place(plan):
+                plan = await self._checked_plan(desired, check_certificates=True)
+                await self._update_by_reload(plan)
             self._accepted = plan.snippets.union(pem.digest for pem in plan.pems.values())
             slots = self._state.slots if self._state else {}
-            self._waking = {key: port for key, port in (self._waking | plan.waking).items() if key in slots}
+            self._scale_to_zero_ports = {
+                key: port
+                for key, port in (self._scale_to_zero_ports | plan.scale_to_zero_ports).items()
+                if key in slots
+            }
             return plan.refused
 
     async def serves(self) -> bool:
-        """Whether a HAProxy runs and agrees with the folder. Ask after each start, until it does.
+        """Returns whether a HAProxy runs with the folder's configuration. Poll this after each start.
 
-        A HAProxy that has read its files just before a change is reloaded here. Raises: OSError.
+        A HAProxy that read its files just before a change is reloaded here. Raises: OSError.
         """
         async with self._lock:
             await self._load()
             try:
-                return await self._catch_up()
+                return await self._reload_if_stale()
             except ProxyError as error:
                 log.warning("the proxy does not serve its configuration", why=error)
                 return False
@@ -93,21 +118,22 @@ class HAProxy:
         """Whether the newest worker has a request at one of these endpoints. Raises: ProxyError, OSError."""
         return not endpoints.isdisjoint(await self._sockets.busy_endpoints())
 
-    async def counters(self) -> Counters | None:
-        """The requests for waking Services, or None if no HAProxy runs. Raises: ProxyError, OSError."""
+    async def counters(self) -> RequestCounters | None:
+        """Returns the counters for scale to zero, or None if no HAProxy runs. Raises: ProxyError, OSError."""
         if await self._sockets.stamp() is None:
             return None
         slots = self._state.slots if self._state else {}
-        names = {slots[key].name: port for key, port in self._waking.items() if key in slots}
+        names = {slots[key].name: port for key, port in self._scale_to_zero_ports.items() if key in slots}
         counted = await self._sockets.requests()
-        # A reload in between makes the counts wrong, but it also counts as use.
+        # A reload between the two queries makes the counts wrong. That is harmless, because a reload counts
+        # as use of every Service.
         reloads, busy = await self._sockets.old_workers()
         requests: dict[ServicePort, tuple[int, int]] = {}
         for name, port in names.items():
-            before = requests.get(port, (0, 0))
-            more = counted.get(name, (0, 0))
-            requests[port] = before[0] + more[0], before[1] + more[1]
-        return Counters(reloads, requests, frozenset(busy))
+            open_so_far, total_so_far = requests.get(port, (0, 0))
+            open_requests, total_requests = counted.get(name, (0, 0))
+            requests[port] = open_so_far + open_requests, total_so_far + total_requests
+        return RequestCounters(reloads, requests, frozenset(busy))
 
     async def _load(self) -> None:
         if not self._is_loaded:
@@ -116,13 +142,16 @@ class HAProxy:
                 self._accepted = {pem.digest for pem in self._pems.values()}
             self._is_loaded = True
 
-    async def _checked_plan(self, wanted: Wanted, *, certificates_too: bool) -> Plan:
-        """A plan without what HAProxy rejects. Leaving out one certificate can bring in another."""
+    async def _checked_plan(self, desired: DesiredConfig, *, check_certificates: bool) -> ProxyPlan:
+        """Returns a plan without the snippets, and optionally the certificates, that HAProxy rejects.
+
+        It repeats the check, because leaving out one certificate can bring another into use.
+        """
         while True:
-            plan = await asyncio.to_thread(self._planner.plan, wanted, self._rejected)
-            snippets = plan.snippets - self._accepted - SPARES.keys()
+            plan = await asyncio.to_thread(self._planner.plan, desired, self._rejected)
+            snippets = plan.snippets - self._accepted - MIN_SPARE_BACKENDS.keys()
             pems = [
-                pem for pem in plan.pems.values() if certificates_too and pem.digest not in self._accepted
+                pem for pem in plan.pems.values() if check_certificates and pem.digest not in self._accepted
             ]
             rejected = await self._checker.rejected(snippets, pems)
             self._accepted |= snippets.union(pem.digest for pem in pems) - rejected.keys()
@@ -130,12 +159,15 @@ class HAProxy:
             if not rejected:
                 return plan
 
-    async def _change(self, plan: Plan) -> bool:
-        """Tries to get by without a reload. The running HAProxy then checks new certificates itself."""
+    async def _update_in_place(self, plan: ProxyPlan) -> bool:
+        """Tries to apply a plan through the runtime API, and returns False if a reload is needed.
+
+        New certificates need no earlier check here, because the running HAProxy validates them.
+        """
         running = await self._sockets.stamp()
         if self._state is None or running not in (None, self._stamp):
             return False
-        if (advanced := await asyncio.to_thread(advance, self._state, plan)) is None:
+        if (advanced := await asyncio.to_thread(advance_state, self._state, plan)) is None:
             return False
         state, change = advanced
         if not change:
@@ -149,29 +181,30 @@ class HAProxy:
             log.info("the proxy needs a reload", why=error)
             return False
         await self._write(stamp, state, plan.pems)
-        await self._catch_up()
+        await self._reload_if_stale()
         return True
 
-    async def _replace(self, plan: Plan) -> None:
-        """Writes a fresh state and reloads. After a failure the files are those of what still runs."""
+    async def _update_by_reload(self, plan: ProxyPlan) -> None:
+        """Writes a fresh state and reloads. If that fails, it restores the files of the running state."""
         stamp = self._stamp
         state = self._state
         pems = self._pems
-        await self._write(_new_stamp(), fresh(plan), plan.pems)
+        await self._write(_new_stamp(), fresh_state(plan), plan.pems)
         try:
-            await self._catch_up()
+            await self._reload_if_stale()
         except ProxyError:
+            # "changing" is the stamp of a worker whose update through the runtime API was interrupted.
             if state is not None and await self._sockets.stamp() in (stamp, "changing"):
                 await self._write(stamp, state, pems)
             raise
 
-    async def _write(self, stamp: str, state: State, pems: dict[str, Pem]) -> None:
+    async def _write(self, stamp: str, state: ProxyState, pems: dict[str, Pem]) -> None:
         await asyncio.to_thread(self._folder.write, stamp, state, pems)
         self._stamp = stamp
         self._state = state
         self._pems = pems
 
-    async def _catch_up(self) -> bool:
+    async def _reload_if_stale(self) -> bool:
         """Reloads a HAProxy that differs from the folder. Returns whether one runs. Raises: ProxyError."""
         running = await self._sockets.stamp()
         if running is not None and self._state is not None and running != self._stamp:
@@ -180,7 +213,7 @@ class HAProxy:
 
 
 def command_line(program: Sequence[str], current: Path) -> list[str]:
-    """The command line of a HAProxy whose files are in the folder `current`."""
+    """Returns the command line of a HAProxy in master-worker mode whose files are in the folder `current`."""
     master = f"{MASTER_SOCKET},mode,600"
     return [*program, "-W", "-db", "-C", str(current), "-S", master, "-f", CONFIGURATION]
 

@@ -1,4 +1,9 @@
-"""Talks to a running HAProxy: to its newest worker and to its master.
+"""A client for the runtime API of the ingress proxy's HAProxy, and for the socket of its master process.
+
+HAProxy runs in master-worker mode, and "master" here always means HAProxy's master process. Each reload
+starts a new worker, while old workers finish their requests. The admin socket reaches the newest worker. The
+stamp is the id of a configuration, which a worker keeps in an entry of its map. `proxy.py` and `relay.py` use
+this module.
 
 Source: HAProxy's management manual, 9.3 and 9.4.
 """
@@ -19,7 +24,7 @@ from orchestra_agent.network.ingress.haproxy.files import (
     STAMP_KEY,
     Version,
 )
-from orchestra_agent.network.ingress.haproxy.state import Change, Command
+from orchestra_agent.network.ingress.haproxy.state import RuntimeChange, RuntimeCommand
 
 _REPLY_SECONDS: Final = 10
 # A small machine needs that long for thousands of certificates.
@@ -31,25 +36,28 @@ _PROMPT: Final = b"\n> "
 
 
 class ProxyError(OrchestraError):
-    """HAProxy has not taken a change, for example because a port is in use. A later `apply` tries again."""
+    """HAProxy has not applied a change, for example because a port is in use. The caller may retry later."""
 
 
 class _Processes(NamedTuple):
+    """The reply to `show proc`: the number of reloads so far, and the pids of the workers."""
+
     reloads: int
+    # The current worker, if there is one.
     newest: list[str]
-    # From the oldest on.
+    # The workers from before a reload, oldest first.
     old: list[str]
 
 
-class Sockets:
-    """The sockets of the HAProxy that runs from a folder."""
+class RuntimeApiClient:
+    """Sends commands to the HAProxy whose files are in `folder`."""
 
     def __init__(self, folder: Path, version: Version) -> None:
         self._folder = folder / "sockets"
         self._version = version
 
     async def stamp(self) -> str | None:
-        """The stamp of what the newest worker holds, or None if none runs. Raises: ProxyError."""
+        """Returns the newest worker's stamp, or None if no HAProxy runs. Raises: ProxyError."""
         try:
             reply = await self._ask(ADMIN_SOCKET, f"get map routes.map {STAMP_KEY}", _REPLY_SECONDS)
         except (FileNotFoundError, ConnectionError):
@@ -60,82 +68,90 @@ class Sockets:
         return found[1] if found else ""
 
     async def busy_endpoints(self) -> set[tuple[str, int]]:
-        """The servers to which the newest worker has a connection in use. Raises: ProxyError, OSError."""
+        """Returns the endpoints at which the newest worker has a request. Raises: ProxyError, OSError."""
         return _busy(await self._ask(ADMIN_SOCKET, "show servers conn", _REPLY_SECONDS))
 
     async def requests(self) -> dict[str, tuple[int, int]]:
-        """The open requests and all requests of the newest worker's backends. Raises: ProxyError, OSError."""
+        """Returns the newest worker's open and total requests, by backend. Raises: ProxyError, OSError."""
         listed = await self._ask(ADMIN_SOCKET, "show stat -1 2 -1", _REPLY_SECONDS)
-        # The columns are the name, BACKEND, two of the queue, `scur`, its maximum and limit, and `stot`.
+        # The columns are the name, BACKEND, two for the queue, `scur` (open), its maximum and limit, and
+        # `stot` (total).
         found = re.findall(r"^([^,\n]+),BACKEND,\d*,\d*,(\d+),\d*,\d*,(\d+),", listed, re.MULTILINE)
         if not found:
             raise ProxyError(f"HAProxy's statistics have no backend: {listed[:200]!r}")
         return {name: (int(current), int(total)) for name, current, total in found}
 
     async def old_workers(self) -> tuple[int, set[tuple[str, int]]]:
-        """The number of reloads, and the servers that old workers use. Raises: ProxyError, OSError."""
+        """Returns the number of reloads, and the old workers' endpoints. Raises: ProxyError, OSError."""
         async with _answered_within(_REPLY_SECONDS):
             processes = await self._processes()
             listings = [await self._ask(MASTER_SOCKET, f"@!{pid} show servers conn") for pid in processes.old]
         return processes.reloads, _busy("\n".join(listings))
 
-    async def change(self, change: Change, stamp: str) -> None:
-        """Runs the commands of a change. Meanwhile the worker has a stamp that no files have.
+    async def change(self, change: RuntimeChange, stamp: str) -> None:
+        """Runs the commands of a change, and then gives the worker the new stamp.
 
+        Meanwhile the stamp is "changing", which matches no files, so an interrupted change leads to a reload.
         Raises: ProxyError, OSError.
         """
         async with self._connected(ADMIN_SOCKET) as streams:
             # Before 2.6, `add server` is experimental.
             modes = ["prompt", *(["experimental-mode on"] if self._version < (2, 6) else [])]
             await _exchange(streams, modes)
-            await _run(streams, [Command(f"set map routes.map {STAMP_KEY} changing"), *change.preparing])
+            await _run(
+                streams, [RuntimeCommand(f"set map routes.map {STAMP_KEY} changing"), *change.preparing]
+            )
             await _run(streams, change.switching)
             last = list(change.clearing)
             for front, lines in change.old_lines.items():
                 (listed,) = await _exchange(streams, [f"show ssl crt-list -n {front}.list"])
                 for file, number, names in re.findall(r"^(\S+):(\d+) (.*)$", listed, re.MULTILINE):
                     if f"{file} {names}" in lines:
-                        last.append(Command(f"del ssl crt-list {front}.list {file}:{number}", "deleted"))
-            last += (Command(f"del ssl cert {file}", "deleted") for file in change.old_pems)
+                        last.append(
+                            RuntimeCommand(f"del ssl crt-list {front}.list {file}:{number}", "deleted")
+                        )
+            last += (RuntimeCommand(f"del ssl cert {file}", "deleted") for file in change.old_pems)
             await _run(streams, last)
-            await _run(streams, [Command(f"set map routes.map {STAMP_KEY} {stamp}")])
+            await _run(streams, [RuntimeCommand(f"set map routes.map {STAMP_KEY} {stamp}")])
 
     async def reload(self) -> None:
-        """Replaces the newest worker, and returns once no other one routes requests. Raises: ProxyError."""
+        """Starts a new worker, and returns once no older worker routes requests. Raises: ProxyError."""
         try:
             async with asyncio.timeout(_RELOAD_SECONDS):
                 before = await self._processes()
                 with contextlib.suppress(ConnectionResetError, BrokenPipeError):
                     await self._ask(MASTER_SOCKET, "reload")
-                while (after := await self._processes()).reloads == before.reloads:  # noqa: ASYNC110
+                after = await self._processes()
+                while after.reloads == before.reloads:
                     await asyncio.sleep(_PAUSE_SECONDS)
+                    after = await self._processes()
                 if after.newest in ([], before.newest):
                     raise ProxyError("HAProxy has not taken the new configuration: its log says why")
                 for pid in before.newest:
                     while "Stopping: 0" in await self._ask_master(f"@!{pid} show info"):  # noqa: ASYNC110
                         await asyncio.sleep(_PAUSE_SECONDS)
                 if len(after.old) > OLD_WORKERS_MAX and self._version >= (2, 6):
-                    await self._end_surplus((await self._processes()).old)
+                    await self._stop_surplus_workers((await self._processes()).old)
         except TimeoutError:
             raise ProxyError(f"HAProxy has not reloaded within {_RELOAD_SECONDS} s") from None
 
-    async def _end_surplus(self, old: list[str]) -> None:
-        """Ends the old workers with the fewest requests and WebSockets, until few enough are left."""
+    async def _stop_surplus_workers(self, old: list[str]) -> None:
+        """Stops the old workers with the fewest requests and WebSockets, until few enough are left."""
         streams = {pid: (await self._ask_master(f"@!{pid} show sess")).count("\n") for pid in old}
         for pid in sorted(old, key=streams.__getitem__)[:-OLD_WORKERS_MAX]:
-            # The master's numbers of processes mean nothing outside its pod.
+            # A signal cannot be used, because these pids are valid only inside the pod's PID namespace.
             await self._ask(MASTER_SOCKET, f"expert-mode on; @!{pid} debug dev exit 0")
 
     async def _processes(self) -> _Processes:
         current, _, old = (await self._ask_master("show proc")).partition("# old workers")
-        # 2.4 has a column with relative numbers before that of the reloads.
+        # Version 2.4 has a column with relative pids before the column of reloads.
         master = re.search(r"^\d+ +master +(?:\d+ +(?=\d+ ))?(\d+)", current, re.MULTILINE)
         if master is None:
             raise ProxyError(f"HAProxy's list of its processes has no master: {current[:200]!r}")
         return _Processes(int(master[1]), _workers(current), _workers(old))
 
     async def _ask_master(self, command: str) -> str:
-        """Asks until the master answers. It takes no connections while it executes itself again."""
+        """Retries a command until the master answers. It refuses connections while it re-executes."""
         while True:
             with contextlib.suppress(ConnectionError, FileNotFoundError):
                 if reply := await self._ask(MASTER_SOCKET, command):
@@ -165,7 +181,7 @@ _Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 @contextlib.contextmanager
 def short_path(folder: Path, name: str) -> Iterator[str]:
-    """A path to a socket in a folder, within the 107 bytes that such a path may have. Raises: OSError."""
+    """Yields a path to a socket in a folder that fits the limit of 107 bytes. Raises: OSError."""
     opened = os.open(folder, os.O_PATH | os.O_DIRECTORY)
     try:
         yield f"/proc/self/fd/{opened}/{name}"
@@ -174,14 +190,14 @@ def short_path(folder: Path, name: str) -> Iterator[str]:
 
 
 def _busy(listed: str) -> set[tuple[str, int]]:
-    """The servers in a reply to `show servers conn` that have a connection in use."""
+    """Returns the servers in a reply to `show servers conn` that have a connection in use."""
     # The columns are the name, the ids, the address, the port, a dash, the purge delay and `used_cur`.
     found = re.findall(r"^\S+ \S+ (\S+) (\d+) - \d+ [1-9]", listed, re.MULTILINE)
     return {(address, int(port)) for address, port in found}
 
 
 def _workers(listing: str) -> list[str]:
-    """The workers in a part of `show proc`, from the oldest on."""
+    """Returns the pids in a part of `show proc`, oldest first, which is by the number of reloads survived."""
     found = re.findall(r"^(\d+) +worker +(?:\[was: \d+\] +)?(\d+)", listing, re.MULTILINE)
     return [pid for pid, _ in sorted(found, key=lambda each: -int(each[1]))]
 
@@ -196,6 +212,7 @@ async def _answered_within(seconds: float | None) -> AsyncIterator[None]:
 
 
 async def _exchange(streams: _Streams, commands: Sequence[str]) -> list[str]:
+    """Sends commands on a connection in interactive mode, and returns the reply to each."""
     reader, writer = streams
     writer.write("".join(f"{command}\n" for command in commands).encode(errors="surrogateescape"))
     replies = []
@@ -205,16 +222,20 @@ async def _exchange(streams: _Streams, commands: Sequence[str]) -> list[str]:
                 replies.append((await reader.readuntil(_PROMPT))[: -len(_PROMPT)].decode(errors="replace"))
     except asyncio.IncompleteReadError:
         raise ProxyError("HAProxy has closed its socket") from None
-    # Each line of a payload is prompted for with a plus.
+    # HAProxy prompts for each line of a payload with a plus sign.
     return [reply.lstrip("+ \n").rstrip() for reply in replies]
 
 
-async def _run(streams: _Streams, commands: Sequence[Command]) -> None:
+async def _run(streams: _Streams, commands: Sequence[RuntimeCommand]) -> None:
+    """Sends commands in batches, and raises ProxyError for the first that fails."""
     for start in range(0, len(commands), _COMMANDS_AT_ONCE):
-        some = commands[start : start + _COMMANDS_AT_ONCE]
-        for command, reply in zip(some, await _exchange(streams, [each.text for each in some]), strict=True):
-            if command.success not in reply if command.success else reply:
-                # The payload may be a key.
+        batch = commands[start : start + _COMMANDS_AT_ONCE]
+        for command, reply in zip(
+            batch, await _exchange(streams, [each.text for each in batch]), strict=True
+        ):
+            has_succeeded = command.success in reply if command.success else not reply
+            if not has_succeeded:
+                # Omit the command's payload from the message, because it may be a private key.
                 raise ProxyError(
                     f"HAProxy has refused `{command.text.partition(' <<')[0][:200]}`: {reply[:300]}"
                 )

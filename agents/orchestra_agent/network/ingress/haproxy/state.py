@@ -1,8 +1,11 @@
-"""What a HAProxy holds, and the commands that bring it to a plan without a reload. Pure.
+"""Models the contents of the ingress proxy's running HAProxy, and computes the commands that update it.
 
-A running HAProxy cannot get new backends, so each configuration has spare ones. A backend serves one Service
-until the next reload, and its servers are disabled and never deleted: before 3.0, a deleted server can leave
-connections behind that still point to it.
+`proxy.py` calls `advance_state` with a plan (the compiled routes, see `plan.py`) to avoid a reload, and
+`fresh_state` if a reload is needed. This module does no I/O. `hosts.py` explains the entries of the map.
+
+A running HAProxy cannot get new backends, so each configuration has spare ones. Once used, a backend serves
+one Service until the next reload. Its servers are disabled and never deleted, because before HAProxy 3.0 a
+deleted server can leave connections behind that still point to it.
 """
 
 import json
@@ -12,47 +15,57 @@ from dataclasses import field
 from typing import Final, NamedTuple
 
 from orchestra.base.records import dataclass
-from orchestra_agent.network.ingress.haproxy.backends import HELD, SPARES
+from orchestra_agent.network.ingress.haproxy.backends import HELD, MIN_SPARE_BACKENDS
 from orchestra_agent.network.ingress.haproxy.hosts import Step
-from orchestra_agent.network.ingress.haproxy.plan import Frontend, Plan
+from orchestra_agent.network.ingress.haproxy.plan import Frontend, ProxyPlan
 
-# A reload frees them. Each takes about 5 kB.
+# Above this number of disabled servers, HAProxy is reloaded to free them. Each takes about 5 kB.
 _DISABLED_SERVERS_MAX: Final = 2000
 _COMMAND_BYTES_MAX: Final = 30_000
 
 
 def server_options(name: str) -> str:
-    """The options that follow a server's arguments. Servers that are added at run time inherit nothing."""
-    # Idle connections end before applications end them. One to the agent is not kept: it has been released,
-    # and would not hold the next request.
+    """Returns the options that follow a server's arguments. Servers added at run time inherit no defaults."""
+    # Close idle connections early, before applications close them. A connection to the agent's socket for
+    # held requests (scale to zero) is never reused, because after its release the agent would not hold the
+    # next request.
     return "weight 1 pool-max-conn 0" if name == HELD else "weight 1 pool-max-conn -1 pool-purge-delay 1s"
 
 
-class Slot(NamedTuple):
-    """A backend in HAProxy."""
+class BackendSlot(NamedTuple):
+    """A backend section that exists in HAProxy."""
 
+    # The backend's key, or the name of the spare backend that it has taken.
     name: str
+    # The lines of the section, without its servers.
     rules: str
-    # The arguments of servers, by their names.
+    # The arguments of the servers, by their names.
     enabled: Mapping[str, str]
     disabled: Mapping[str, str]
 
 
 @dataclass(frozen=True)
-class State:
-    """What the files say and a running HAProxy holds. It may have more steps and backends than its plan."""
+class ProxyState:
+    """The contents of the files and the running HAProxy. It may have more steps and backends than its plan.
+
+    It is stored as JSON for the next agent, so the names of the fields must not change.
+    """
 
     frontends: dict[str, Frontend]
+    # The frontends' map look-ups, conditional rules and ACLs.
     steps: set[Step]
-    # By the keys of backends.
-    slots: dict[str, Slot]
-    # The names of free backends, by their rules.
+    # By backend key.
+    slots: dict[str, BackendSlot]
+    # The names of the unused backends, by the lines of their section.
     spares: dict[str, list[str]]
+    # The entries of routes.map.
     entries: dict[str, str]
-    # Entries that nothing leads to. They stay for one more change, because a request may be on its way.
+    # Entries that no other entry refers to any more. They stay for one more change, because a request may be
+    # between two look-ups.
     leftovers: dict[str, str]
+    # The lines of each frontend's crt-list.
     crt_lists: dict[str, list[str]]
-    # The digest of each certificate's file.
+    # The digest of each certificate, by its file name.
     pems: dict[str, str]
 
     def dump(self) -> bytes:
@@ -60,46 +73,56 @@ class State:
         return json.dumps(vars(self) | {"steps": list(self.steps)}).encode()
 
     @classmethod
-    def load(cls, content: bytes) -> "State":
+    def load(cls, content: bytes) -> "ProxyState":
         """Decodes what `dump` has made. Raises: ValueError, TypeError, KeyError."""
-        found = json.loads(content)
-        found["frontends"] = {key: Frontend(*values) for key, values in found["frontends"].items()}
-        found["slots"] = {key: Slot(*values) for key, values in found["slots"].items()}
-        found["steps"] = set(map(tuple, found["steps"]))
-        return cls(**found)
+        fields = json.loads(content)
+        fields["frontends"] = {key: Frontend(*values) for key, values in fields["frontends"].items()}
+        fields["slots"] = {key: BackendSlot(*values) for key, values in fields["slots"].items()}
+        fields["steps"] = set(map(tuple, fields["steps"]))
+        return cls(**fields)
 
 
-class Command(NamedTuple):
-    """A command of HAProxy's socket."""
+class RuntimeCommand(NamedTuple):
+    """A command of HAProxy's runtime API."""
 
     text: str
-    # What the reply contains after a success. With "" the reply is empty.
+    # A text that the reply contains after a success. "" means that the reply must be empty.
     success: str = ""
 
 
 @dataclass
-class Change:
-    """Commands in three stages, so that every request finds all of its old route or all of its new one."""
+class RuntimeChange:
+    """Commands in three stages, so that a request sees either all of its old route or all of its new one."""
 
-    preparing: list[Command] = field(default_factory=list)
-    switching: list[Command] = field(default_factory=list)
-    clearing: list[Command] = field(default_factory=list)
-    # The lines to delete from each front's crt-list, whose numbers only HAProxy knows.
+    # Add the certificates and servers that the new routes need.
+    preparing: list[RuntimeCommand] = field(default_factory=list)
+    # Change the map's entries.
+    switching: list[RuntimeCommand] = field(default_factory=list)
+    # Disable the servers that only the old routes needed.
+    clearing: list[RuntimeCommand] = field(default_factory=list)
+    # The lines to delete from each frontend's crt-list. They are not commands yet, because only HAProxy knows
+    # their line numbers.
     old_lines: dict[str, set[str]] = field(default_factory=dict)
+    # The certificate files to delete.
     old_pems: list[str] = field(default_factory=list)
 
     def __bool__(self) -> bool:
         return any(vars(self).values())
 
 
-def fresh(plan: Plan) -> State:
-    """The state for a start or a reload. It has as many spare backends as used ones, so reloads get rarer."""
+def fresh_state(plan: ProxyPlan) -> ProxyState:
+    """Returns the state for a start or a reload.
+
+    It has as many spare backends as used ones, so reloads become rarer as the routes grow.
+    """
     used = Counter(pool.rules for pool in plan.pools.values() if pool.servers is not None)
-    counts = Counter({rules: count for rules, count in used.items() if count > 1}) | Counter(SPARES)
-    return State(
+    counts = Counter({rules: count for rules, count in used.items() if count > 1}) | Counter(
+        MIN_SPARE_BACKENDS
+    )
+    return ProxyState(
         plan.frontends,
         plan.steps,
-        {key: Slot(key, pool.rules, pool.servers or {}, {}) for key, pool in plan.pools.items()},
+        {key: BackendSlot(key, pool.rules, pool.servers or {}, {}) for key, pool in plan.pools.items()},
         {
             rules: [f"b{kind}.{number}" for number in range(count)]
             for kind, (rules, count) in enumerate(counts.items())
@@ -111,19 +134,20 @@ def fresh(plan: Plan) -> State:
     )
 
 
-def advance(state: State, plan: Plan) -> tuple[State, Change] | None:
-    """Returns the next state with the way there, or None if the plan needs a reload."""
+def advance_state(state: ProxyState, plan: ProxyPlan) -> tuple[ProxyState, RuntimeChange] | None:
+    """Returns the next state and the commands that lead to it, or None if the plan needs a reload."""
     if plan.frontends != state.frontends or not plan.steps <= state.steps:
         return None
-    change = Change()
+    change = RuntimeChange()
     slots = dict(state.slots)
     spares = {rules: list(names) for rules, names in state.spares.items()}
     _change_certificates(state, plan, change)
+    # The backends to which the map leads now. It is computed only if needed.
     routed: set[str] | None = None
     for key, pool in plan.pools.items():
         slot = slots.get(key)
         if slot is None and spares.get(pool.rules):
-            slot = slots[key] = Slot(spares[pool.rules].pop(), pool.rules, {}, {})
+            slot = slots[key] = BackendSlot(spares[pool.rules].pop(), pool.rules, {}, {})
         if slot is None or slot.rules != pool.rules:
             return None
         if pool.servers is not None and pool.servers != slot.enabled:
@@ -136,64 +160,77 @@ def advance(state: State, plan: Plan) -> tuple[State, Change] | None:
     entries = {key: slots[value].name if value in slots else value for key, value in plan.entries.items()}
     leftovers = _change_entries(state, entries, change)
     pems = {file: pem.digest for file, pem in plan.pems.items()}
-    return State(
+    next_state = ProxyState(
         state.frontends, state.steps, slots, spares, entries, leftovers, plan.crt_lists, pems
-    ), change
+    )
+    return next_state, change
 
 
-def _change_certificates(state: State, plan: Plan, change: Change) -> None:
+def _change_certificates(state: ProxyState, plan: ProxyPlan, change: RuntimeChange) -> None:
     for file, pem in plan.pems.items():
         if file not in state.pems:
-            change.preparing.append(Command(f"new ssl cert {file}", "New empty"))
+            change.preparing.append(RuntimeCommand(f"new ssl cert {file}", "New empty"))
         if state.pems.get(file) != pem.digest:
             # An empty line would end the payload.
             lines = b"\n".join(filter(None, map(bytes.strip, pem.content.splitlines())))
             payload = lines.decode(errors="surrogateescape")
-            change.preparing.append(Command(f"set ssl cert {file} <<\n{payload}\n", "Transaction created"))
-            change.preparing.append(Command(f"commit ssl cert {file}", "Success!"))
+            change.preparing.append(
+                RuntimeCommand(f"set ssl cert {file} <<\n{payload}\n", "Transaction created")
+            )
+            change.preparing.append(RuntimeCommand(f"commit ssl cert {file}", "Success!"))
     for front, new in plan.crt_lists.items():
         if new != state.crt_lists[front]:
             old = set(state.crt_lists[front])
             for line in new:
                 if line not in old:
                     change.preparing.append(
-                        Command(f"add ssl crt-list {front}.list <<\n{line}\n", "Success!")
+                        RuntimeCommand(f"add ssl crt-list {front}.list <<\n{line}\n", "Success!")
                     )
             if gone := old.difference(new):
                 change.old_lines[front] = gone
     change.old_pems = [file for file in state.pems if file not in plan.pems]
 
 
-def _change_servers(slot: Slot, servers: Mapping[str, str], is_routed: bool, change: Change) -> Slot:
+def _change_servers(
+    slot: BackendSlot, servers: Mapping[str, str], is_routed: bool, change: RuntimeChange
+) -> BackendSlot:
+    """Adds the commands that give a backend these servers. `is_routed` says whether it gets requests now."""
     for name, arguments in servers.items():
         if name not in slot.enabled:
             if name not in slot.disabled:
                 adding = f"add server {slot.name}/{name} {arguments} {server_options(name)}"
-                change.preparing.append(Command(adding, "New server registered"))
-            change.preparing.append(Command(f"enable server {slot.name}/{name}"))
-    # A backend that has lost its routes keeps its servers. They must go before it gets a route again.
+                change.preparing.append(RuntimeCommand(adding, "New server registered"))
+            change.preparing.append(RuntimeCommand(f"enable server {slot.name}/{name}"))
+    # A backend that has lost its routes keeps its old servers. They must be disabled before it gets a route
+    # again.
     stage = change.clearing if is_routed else change.preparing
-    stage += (Command(f"disable server {slot.name}/{name}") for name in slot.enabled if name not in servers)
+    stage += (
+        RuntimeCommand(f"disable server {slot.name}/{name}") for name in slot.enabled if name not in servers
+    )
     disabled = {name: each for name, each in {**slot.disabled, **slot.enabled}.items() if name not in servers}
-    return Slot(slot.name, slot.rules, servers, disabled)
+    return BackendSlot(slot.name, slot.rules, servers, disabled)
 
 
-def _change_entries(state: State, entries: Mapping[str, str], change: Change) -> dict[str, str]:
-    """Writes longer keys first and deletes them last, so that no request meets a third route."""
-    held = state.entries | state.leftovers
-    changed = [key for key, value in entries.items() if held.get(key) != value]
-    # Paths lead to chains, and both lead to weights.
+def _change_entries(state: ProxyState, entries: Mapping[str, str], change: RuntimeChange) -> dict[str, str]:
+    """Adds the commands that change the map, and returns the new leftovers.
+
+    Longer keys are written first and deleted last, so that no request falls to a route that is neither its
+    old nor its new one.
+    """
+    current = state.entries | state.leftovers
+    changed = [key for key, value in entries.items() if current.get(key) != value]
+    # Write an entry before those that refer to it: first weighted choices (/w), then chains (/c), then paths.
     for key in sorted(changed, key=lambda key: (key[:2] != "/w", key[:2] != "/c", -len(key))):
-        change.switching.append(_map_command("set" if key in held else "add", key, entries[key]))
+        change.switching.append(_map_command("set" if key in current else "add", key, entries[key]))
     gone = state.entries.keys() - entries.keys()
     if not change and not gone:
         return state.leftovers
-    leftovers = {key: held[key] for key in gone if key.startswith("/")}
-    for key in sorted(held.keys() - entries.keys() - leftovers.keys(), key=len):
+    leftovers = {key: current[key] for key in gone if key.startswith("/")}
+    for key in sorted(current.keys() - entries.keys() - leftovers.keys(), key=len):
         change.switching.append(_map_command("del", key))
     return leftovers
 
 
-def _map_command(verb: str, *words: str) -> Command:
-    """Keys and values have neither white space nor backslashes."""
-    return Command(" ".join((verb, "map routes.map", *words)).replace(";", "\\;"))
+def _map_command(verb: str, *words: str) -> RuntimeCommand:
+    """Returns a command for routes.map. Only ";" is escaped: entries have no white space or backslashes."""
+    return RuntimeCommand(" ".join((verb, "map routes.map", *words)).replace(";", "\\;"))

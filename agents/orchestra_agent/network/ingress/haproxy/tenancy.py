@@ -1,8 +1,9 @@
-"""Keeps one namespace's wildcard away from the hosts of another namespace's Ingresses. Pure.
+"""Keeps one namespace's wildcard host from taking over the hosts of another namespace's Ingresses.
 
-The proxy searches a request's hosts from the most specific one, both for a rule and for a certificate. All
-namespaces share the nodes' ports, so a wildcard would otherwise get the requests that another namespace's
-host does not match, and would supply that host's certificate. `plan.py` and `certificates.py` call this.
+A host is a host name with its routing rules (see `routes_v1.proto`). The ingress proxy searches the hosts
+that match a request from the most specific one, both for a rule and for a certificate. All namespaces share
+the nodes' ports. So a wildcard would otherwise get the requests that another namespace's host does not match,
+and would supply that host's certificate. `plan.py` and `certificates.py` call this module, which does no I/O.
 """
 
 from collections.abc import Iterator, Mapping
@@ -11,12 +12,15 @@ from typing import Final
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.haproxy.desired import HostKey
 
-# Only administrators write there, so its wildcards may serve the hosts of every namespace.
+# Only administrators write to this namespace, so its wildcards may serve the hosts of every namespace.
 ADMIN_NAMESPACE: Final = "kube-system"
 
 
-def wildcards_over(name: str) -> Iterator[tuple[str, bool]]:
-    """Yields the name and `one_label` of each wildcard host that matches a name, the most specific first."""
+def matching_wildcards(name: str) -> Iterator[tuple[str, bool]]:
+    """Yields each wildcard that matches a name, the most specific first.
+
+    Each comes with the host's `one_label`: whether its star matches exactly one label, as in an Ingress.
+    """
     labels = name.split(".")
     for cut in range(1, len(labels)):
         wildcard = ".".join(("*", *labels[cut:]))
@@ -26,13 +30,15 @@ def wildcards_over(name: str) -> Iterator[tuple[str, bool]]:
 
 
 def _namespace_of(rule: routes.Rule) -> str:
+    # `source` is KIND/NAMESPACE/NAME.
     return rule.source.partition("/")[2].partition("/")[0]
 
 
 def trusted_namespaces(host: routes.Host) -> set[str] | None:
-    """Returns the namespaces whose wildcards may serve a host that only Ingresses have rules for.
+    """Returns the namespaces whose wildcards may serve a host whose rules all come from Ingresses.
 
-    For any other host it returns None: the Gateway API says itself which namespaces share a listener.
+    For any other host it returns None, because the Gateway API itself defines which namespaces share a
+    listener.
     """
     namespaces = set()
     for rule in host.rules:
@@ -49,10 +55,11 @@ def _matches_everything(rule: routes.Rule) -> bool:
     return rule.path.type == routes.Match.PREFIX and not rule.path.value and not has_conditions
 
 
-def isolated(hosts: Mapping[HostKey, routes.Host]) -> Mapping[HostKey, routes.Host]:
-    """Returns the hosts, with an end of the search in each one that lies below another namespace's wildcard.
+def isolate_hosts(hosts: Mapping[HostKey, routes.Host]) -> Mapping[HostKey, routes.Host]:
+    """Returns the hosts, with `ends_search` set on each host that another namespace's wildcard also matches.
 
-    As in ingress-nginx, the requests that such a host does not match go to the default backend.
+    The proxy then searches no less specific host. As in ingress-nginx, the requests that such a host does not
+    match go to the default backend.
     """
     wildcards = {
         key: set(map(_namespace_of, host.rules))
@@ -70,7 +77,7 @@ def isolated(hosts: Mapping[HostKey, routes.Host]) -> Mapping[HostKey, routes.Ho
     for key, host in hosts.items():
         if host.name.startswith("*.") or host.ends_search:
             continue
-        above = [wildcards.get((host.front, *each), set()) for each in wildcards_over(host.name)]
+        above = [wildcards.get((host.front, *each), set()) for each in matching_wildcards(host.name)]
         if not any(above) or any(map(_matches_everything, host.rules)):
             continue
         trusted = trusted_namespaces(host)

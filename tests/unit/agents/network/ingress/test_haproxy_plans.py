@@ -7,24 +7,24 @@ from dataclasses import replace
 import pytest
 
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.haproxy.desired import Listener, Wanted, host_key
-from orchestra_agent.network.ingress.haproxy.files import files
-from orchestra_agent.network.ingress.haproxy.hosts import SHARES
-from orchestra_agent.network.ingress.haproxy.plan import Plan, Planner
-from orchestra_agent.network.ingress.haproxy.state import State, advance, fresh
+from orchestra_agent.network.ingress.haproxy.desired import DesiredConfig, FrontListener, host_key
+from orchestra_agent.network.ingress.haproxy.files import render_files
+from orchestra_agent.network.ingress.haproxy.hosts import WEIGHT_RANGE
+from orchestra_agent.network.ingress.haproxy.plan import ProxyPlan, ProxyPlanner
+from orchestra_agent.network.ingress.haproxy.state import ProxyState, advance_state, fresh_state
 from tests.integration.haproxy.rig import EXACT, PATTERN, PLAIN, backend, host, rule
 
 
-def planned(*hosts: routes.Host, **endpoints: list[str]) -> Plan:
-    wanted = Wanted(
-        {PLAIN.name: Listener(PLAIN, (("0.0.0.0", 80),))},
+def planned(*hosts: routes.Host, **endpoints: list[str]) -> ProxyPlan:
+    wanted = DesiredConfig(
+        {PLAIN.name: FrontListener(PLAIN, (("0.0.0.0", 80),))},
         {host_key(each): each for each in hosts},
         endpoints={
             ("default", name, 80): frozenset((ip, 80) for ip in ips) for name, ips in endpoints.items()
         },
         sources=("10.0.0.254", "fd00::fe"),
     )
-    return Planner().plan(wanted, {})
+    return ProxyPlanner().plan(wanted, {})
 
 
 def looked_up(entries: dict[str, str], key: str) -> str | None:
@@ -39,14 +39,16 @@ def many(count: int) -> list[routes.Host]:
 def test_weights_get_their_share_of_the_random_numbers(weights: tuple[int, ...]) -> None:
     plan = planned(host("", rule(backends=[backend(f"s{at}", each) for at, each in enumerate(weights)])))
     (target,) = {value for value in plan.entries.values() if value.startswith("/w")}
-    counts = Counter(looked_up(plan.entries, f"{target}:{SHARES + number}") for number in range(SHARES))
+    counts = Counter(
+        looked_up(plan.entries, f"{target}:{WEIGHT_RANGE + number}") for number in range(WEIGHT_RANGE)
+    )
     assert None not in counts
     for count, weight in zip(counts.values(), weights, strict=True):
-        assert count == pytest.approx(SHARES * weight / sum(weights), abs=len(weights))
+        assert count == pytest.approx(WEIGHT_RANGE * weight / sum(weights), abs=len(weights))
 
 
 def test_the_commands_for_a_new_route_do_not_grow_with_the_others() -> None:
-    _, change = advance(fresh(planned(*many(300))), planned(*many(301), s300=["10.0.0.1"]))
+    _, change = advance_state(fresh_state(planned(*many(300))), planned(*many(301), s300=["10.0.0.1"]))
     commands = [
         " ".join(each.text.split()[:2]) for each in change.preparing + change.switching + change.clearing
     ]
@@ -54,10 +56,10 @@ def test_the_commands_for_a_new_route_do_not_grow_with_the_others() -> None:
 
 
 def test_reloads_get_rarer_as_routes_are_added() -> None:
-    state, reloads = fresh(planned()), []
+    state, reloads = fresh_state(planned()), []
     for count in range(20, 400, 20):
         plan = planned(*many(count))
-        state, change = advance(state, plan) or (fresh(plan), None)
+        state, change = advance_state(state, plan) or (fresh_state(plan), None)
         reloads += [count] if change is None else []
     assert reloads == [80, 180, 380]
 
@@ -68,7 +70,7 @@ def test_hosts_with_the_same_conditions_share_them_and_need_no_reload() -> None:
             f"{name}.test", rule("", f"{name}2", headers=[{"name": "canary", "value": "1"}]), rule("", name)
         )
 
-    assert advance(fresh(planned(canary("a"))), planned(canary("a"), canary("b"))) is not None
+    assert advance_state(fresh_state(planned(canary("a"))), planned(canary("a"), canary("b"))) is not None
 
 
 def test_a_path_that_comes_before_all_conditions_leads_to_no_chain() -> None:
@@ -84,16 +86,16 @@ def test_between_any_two_commands_a_request_has_its_old_route_or_its_new_one() -
     chance = random.Random(1)
     paths = ["", "/a", "/a/b", "/a/b/c", "/b"]
 
-    def some_plan() -> Plan:
+    def some_plan() -> ProxyPlan:
         chosen = sorted(chance.sample(paths, chance.randint(0, 4)), key=len, reverse=True)
         rules = [rule(path, f"s{chance.randrange(9)}", chance.choice([0, 0, EXACT])) for path in chosen]
         return planned(host("a.test", *rules))
 
-    state = fresh(some_plan())
+    state = fresh_state(some_plan())
     start = next(iter(planned(host("a.test", rule("", "a"))).entries)).removesuffix("/")
     keys = [f"{start}{path}{end}?" for path in paths for end in ("/", "", "/x")]
     for _ in range(200):
-        after, change = advance(state, some_plan())
+        after, change = advance_state(state, some_plan())
         entries = dict(state.entries)
         for command in change.switching:
             verb, _, _, key, *value = command.text.split()
@@ -112,17 +114,17 @@ def test_between_any_two_commands_a_request_has_its_old_route_or_its_new_one() -
 
 def test_a_backend_that_gets_a_route_again_loses_its_old_endpoints_first() -> None:
     web = host("a.test", rule("", "web"))
-    state, change = advance(fresh(planned(web, web=["10.0.0.1"])), planned())
+    state, change = advance_state(fresh_state(planned(web, web=["10.0.0.1"])), planned())
     assert not change.clearing
-    _, change = advance(state, planned(web, web=["10.0.0.2"]))
+    _, change = advance_state(state, planned(web, web=["10.0.0.2"]))
     assert [each.text.split()[0] for each in change.preparing] == ["add", "enable", "disable"]
 
 
 def test_a_reload_frees_thousands_of_disabled_servers() -> None:
     web = host("a.test", rule("", "web"))
-    state = fresh(planned(web, web=[f"10.0.{number // 250}.{number % 250}" for number in range(2001)]))
-    assert advance(state, planned(web, web=["10.0.0.1"])) is not None
-    assert advance(state, planned(web, web=[])) is None
+    state = fresh_state(planned(web, web=[f"10.0.{number // 250}.{number % 250}" for number in range(2001)]))
+    assert advance_state(state, planned(web, web=["10.0.0.1"])) is not None
+    assert advance_state(state, planned(web, web=[])) is None
 
 
 def test_each_family_has_its_source_address() -> None:
@@ -136,7 +138,7 @@ def test_each_family_has_its_source_address() -> None:
 
 def test_a_stored_state_gives_the_same_files_and_no_change() -> None:
     plan = planned(host("*.test", rule("/%ff", "web"), rule("/x.*", "web", PATTERN)), web=["10.0.0.1"])
-    loaded = State.load(fresh(plan).dump())
-    assert files(loaded, "stamp", (2, 6)) == files(fresh(plan), "stamp", (2, 6))
-    assert not advance(loaded, plan)[1]
-    assert advance(replace(loaded, steps=set()), plan) is None
+    loaded = ProxyState.load(fresh_state(plan).dump())
+    assert render_files(loaded, "stamp", (2, 6)) == render_files(fresh_state(plan), "stamp", (2, 6))
+    assert not advance_state(loaded, plan)[1]
+    assert advance_state(replace(loaded, steps=set()), plan) is None

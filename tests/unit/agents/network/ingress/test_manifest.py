@@ -9,10 +9,11 @@ from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.pods.critical import is_critical
 from orchestra.objects.pods.static_pods import PROXY, RELAY, is_proxy, is_static, mirror_of
-from orchestra_agent.network.ingress.manifest import Setting, manifest
+from orchestra_agent.network.ingress.manifest import manifest
 from orchestra_agent.pod_model.spec.admission import unsupported_pod_failure
+from orchestra_agent.network.ingress.manifest import ProxyEnvironment
 
-ROOT = Setting("n1", HAProxyProgram(("/usr/sbin/haproxy",), (2, 6)), (), True, True, True)
+ROOT = ProxyEnvironment("n1", HAProxyProgram(("/usr/sbin/haproxy",), (2, 6)), (), True, True, True)
 ROOTLESS = replace(ROOT, is_root=False, shown=("/opt/orchestra",), sockets="/data/proxy/sockets")
 
 
@@ -21,7 +22,7 @@ ROOTLESS = replace(ROOT, is_root=False, shown=("/opt/orchestra",), sockets="/dat
     [
         (PROXY, ROOT, 0, 0),
         (PROXY, replace(ROOT, node=".".join(["n" * 58] * 4 + ["a" * 17]), is_isolated=False), 0, 0),
-        (PROXY, replace(ROOT, has_user=False, is_root=False), 1000, 0),
+        (PROXY, replace(ROOT, can_use_own_user=False, is_root=False), 1000, 0),
         (PROXY, ROOTLESS, 1000, 65537),
         (RELAY, ROOTLESS, 1000, 65537),
     ],

@@ -8,14 +8,14 @@ import pytest
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.acknowledgements import Progress
-from orchestra_agent.network.ingress.endpoints import Endpoints, Standpoint, endpoints
-from orchestra_agent.network.ingress.route_pieces import Pieces
+from orchestra_agent.network.ingress.acknowledgements import ProxyProgress
+from orchestra_agent.network.ingress.endpoints import EndpointCache, NodeView, endpoints
+from orchestra_agent.network.ingress.route_pieces import RoutePieces
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from tests.unit.agents.network.samples import LAYOUT
 
 WEB = ("default", "web", 80)
-HERE = Standpoint("n1", "192.168.7.1", LAYOUT)
+HERE = NodeView("n1", "192.168.7.1", LAYOUT)
 FRONT = routes.Piece(front={"name": "nodes/80", "port": 80})
 
 
@@ -31,7 +31,7 @@ def orders(*pieces, removed=False, synced=False):
 
 
 def test_the_list_of_a_new_leader_changes_nothing_that_is_the_same():
-    pieces = Pieces()
+    pieces = RoutePieces()
     assert pieces.handle(orders(FRONT, host("a"), host("b")))
     before = pieces.hosts["nodes/80", "a", False]
     pieces.start_list()
@@ -41,7 +41,7 @@ def test_the_list_of_a_new_leader_changes_nothing_that_is_the_same():
 
 
 def test_a_list_takes_effect_only_as_a_whole():
-    pieces = Pieces()
+    pieces = RoutePieces()
     pieces.handle(orders(FRONT, host("a"), host("b")))
     pieces.start_list()
     pieces.handle(orders(host("broken-off")))
@@ -55,7 +55,7 @@ def test_a_list_takes_effect_only_as_a_whole():
 
 
 def test_a_list_waits_for_the_routes_that_a_new_leader_is_still_making():
-    pieces = Pieces()
+    pieces = RoutePieces()
     pieces.handle(orders(FRONT, host("a"), host("b")))
     pieces.start_list()
     assert not pieces.handle(wire.Orders(orders=[{"object": {"routes_pending": True}}], synced=True))
@@ -65,7 +65,7 @@ def test_a_list_waits_for_the_routes_that_a_new_leader_is_still_making():
 
 
 def test_a_backend_stays_until_its_last_host_is_removed():
-    pieces = Pieces()
+    pieces = RoutePieces()
     pieces.handle(orders(host("a"), host("b")))
     pieces.handle(orders(routes.Piece(host={"front": "nodes/80", "name": "a"}), removed=True))
     assert list(pieces.backends) == [WEB]
@@ -75,7 +75,7 @@ def test_a_backend_stays_until_its_last_host_is_removed():
 
 
 def test_the_next_agent_gets_all_pieces_but_those_of_a_newer_release():
-    pieces, loaded = Pieces(), Pieces()
+    pieces, loaded = RoutePieces(), RoutePieces()
     pieces.handle(orders(FRONT, host("a"), routes.Piece(certificate={"name": "a/b", "pem": b"key"})))
     assert not pieces.handle(orders(b"\x7a\x00", b"\xff"))
     loaded.handle(wire.Orders.FromString(pieces.dump()))
@@ -119,8 +119,8 @@ NODES = (wire.NodeNetwork(name="n2", address="192.168.7.2", pod_cidrs=["10.244.2
         ([FAR | {"conditions": {"ready": False, "serving": False, "terminating": True}}], HERE, set()),
         (["fd01::2", "10.244.1.2"], HERE, {("10.244.1.2", 8001)}),
         (["fd01::2"], HERE, {("fd01::2", 8000)}),
-        (["10.244.1.2", FAR], replace(HERE, avoided=frozenset(["n2"])), {("10.244.1.2", 8000)}),
-        ([FAR], replace(HERE, avoided=frozenset(["n2"])), {("10.244.2.2", 8000)}),
+        (["10.244.1.2", FAR], replace(HERE, unreachable_nodes=frozenset(["n2"])), {("10.244.1.2", 8000)}),
+        ([FAR], replace(HERE, unreachable_nodes=frozenset(["n2"])), {("10.244.2.2", 8000)}),
         (["127.0.0.1", "169.254.0.9", "no address"], HERE, set()),
         (["127.77.0.12"], replace(HERE, address="127.77.0.11"), {("127.77.0.12", 8000)}),
         ([FAR], replace(HERE, layout=None, nodes=NODES), {("192.168.7.2", 30080)}),
@@ -149,50 +149,50 @@ def test_a_headless_service_has_endpoints_and_a_missing_port_has_none():
 def test_an_external_name(name, expected):
     catalog, spec = catalog_of("10.244.1.2"), {"type": "ExternalName", "externalName": name}
     catalog.set_service(core.Service(metadata={"namespace": "shop", "name": "alias"}, spec=spec))
-    known, alias = Endpoints(catalog), ("shop", "alias", 80)
-    assert known.of([alias], HERE) == {alias: expected}
+    known, alias = EndpointCache(catalog), ("shop", "alias", 80)
+    assert known.refresh([alias], HERE) == {alias: expected}
     assert known.forget(alias[:2])
     assert known.forget(WEB[:2]) == name.startswith("web")
 
 
 def test_only_changes_of_backends_count():
     catalog = catalog_of("10.244.1.2", FAR)
-    known = Endpoints(catalog)
-    first = known.of([WEB], HERE)[WEB]
+    known = EndpointCache(catalog)
+    first = known.refresh([WEB], HERE)[WEB]
     assert not known.forget(("default", "other"))
-    assert known.of([WEB], HERE)[WEB] is first
+    assert known.refresh([WEB], HERE)[WEB] is first
     catalog.remove_slice("default", "web-1")
     assert known.forget(WEB[:2])
-    assert known.of([WEB], HERE) == {WEB: {("10.244.1.2", 8000)}}
+    assert known.refresh([WEB], HERE) == {WEB: {("10.244.1.2", 8000)}}
 
 
 async def test_orders_wait_for_the_proxy_to_follow_them():
-    progress = Progress()
-    assert progress.after(None) is None
-    progress.asked += 2
-    waiting = progress.after(None)
-    progress.reach(1)
+    progress = ProxyProgress()
+    assert progress.task_until_applied(None) is None
+    progress.requested_changes += 2
+    waiting = progress.task_until_applied(None)
+    progress.mark_applied(1)
     await asyncio.sleep(1)
     assert not waiting.done()
-    progress.reach(2)
+    progress.mark_applied(2)
     await asyncio.sleep(0.01)
     assert waiting.done()
 
 
 async def test_orders_wait_only_once_for_a_proxy_that_hangs():
-    progress = Progress()
-    progress.asked += 1
-    await progress.after(None)
-    progress.asked += 1
-    assert progress.after(None) is None
-    progress.reach(1)
-    await progress.after(None)
+    progress = ProxyProgress()
+    progress.requested_changes += 1
+    await progress.task_until_applied(None)
+    progress.requested_changes += 1
+    assert progress.task_until_applied(None) is None
+    progress.mark_applied(1)
+    await progress.task_until_applied(None)
 
 
 async def test_orders_wait_for_the_last_answers_of_a_stopping_pod():
-    progress, answered = Progress(), asyncio.Event()
-    progress.hold(answered.wait())
-    waiting = progress.after(None)
+    progress, answered = ProxyProgress(), asyncio.Event()
+    progress.finish_in_background(answered.wait())
+    waiting = progress.task_until_applied(None)
     await asyncio.sleep(1)
     assert not waiting.done()
     answered.set()

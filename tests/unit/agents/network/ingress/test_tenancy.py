@@ -3,9 +3,9 @@
 import pytest
 
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.haproxy.certificates import choose
+from orchestra_agent.network.ingress.haproxy.certificates import choose_certificates
 from orchestra_agent.network.ingress.haproxy.desired import host_key
-from orchestra_agent.network.ingress.haproxy.tenancy import isolated
+from orchestra_agent.network.ingress.haproxy.tenancy import isolate_hosts
 from tests.unit.control.edge.tls import pair
 
 DEFAULT = "kube-system/default"
@@ -27,7 +27,7 @@ def host(name, namespace, *, has_tls=False, kind="Ingress", path=""):
 
 def test_a_certificate_without_hosts_serves_its_own_names_and_is_not_the_default():
     hosts = [host("", "blog", has_tls=True), host("own.test", "blog"), host("bank.apps.test", "bank")]
-    chosen = choose(FRONT, hosts, USABLE)
+    chosen = choose_certificates(FRONT, hosts, USABLE)
     assert {chosen[name] for name in ("blog.test", "*.more.test", "own.test")} == {"blog/tls"}
     assert chosen[""] == chosen["bank.apps.test"] == DEFAULT
 
@@ -38,7 +38,7 @@ def test_a_certificate_without_hosts_serves_its_own_names_and_is_not_the_default
 )
 def test_whose_wildcard_certificate_an_ingress_inherits(kind, namespace, shown):
     hosts = [host("*.apps.test", namespace, has_tls=True, kind=kind), host("bank.apps.test", "bank")]
-    assert choose(FRONT, hosts, USABLE)["bank.apps.test"] == shown
+    assert choose_certificates(FRONT, hosts, USABLE)["bank.apps.test"] == shown
 
 
 @pytest.mark.parametrize("listener", ["*.apps.test", ""])
@@ -48,7 +48,7 @@ def test_a_route_keeps_the_certificate_of_its_listener(listener):
         host("shop.apps.test", "bank", kind="HTTPRoute"),
         host("*.apps.test", "blog", has_tls=True),
     ]
-    assert choose(FRONT, hosts, USABLE)["shop.apps.test"] == "infra/tls"
+    assert choose_certificates(FRONT, hosts, USABLE)["shop.apps.test"] == "infra/tls"
 
 
 @pytest.mark.parametrize("kind", ["Ingress", "HTTPRoute"])
@@ -58,7 +58,7 @@ def test_a_route_keeps_the_certificate_of_its_listener(listener):
 def test_unmatched_paths_pass_over_another_namespaces_wildcard(kind, namespace, is_closed):
     bank = host("bank.apps.test", "bank", path="/api")
     hosts = [bank, host("*.apps.test", namespace, kind=kind), host("", "fallback")]
-    served = isolated({host_key(each): each for each in hosts})[host_key(bank)]
+    served = isolate_hosts({host_key(each): each for each in hosts})[host_key(bank)]
     assert served.ends_search == is_closed
     fallback = ["Ingress/fallback/web"] if is_closed else []
     assert [rule.source for rule in served.rules] == ["Ingress/bank/web", *fallback]
