@@ -275,16 +275,20 @@ class SessionStream:
             # Spreads the heartbeats of many agents that register together.
             next_heartbeat += self._interval_s * (0.5 + context.rng.random() / 2)
         while True:
+            heartbeat_at = min(next_heartbeat, receipt_heartbeat_at or next_heartbeat)
             try:
-                async with asyncio.timeout_at(min(next_heartbeat, receipt_heartbeat_at or next_heartbeat)):
+                async with asyncio.timeout_at(heartbeat_at):
                     await requests.wake.wait()
+                # The timeout never fires while `wake` is set, which it always is while reports keep coming.
+                is_heartbeat_due = loop.time() >= heartbeat_at
             except TimeoutError:
+                is_heartbeat_due = True
+            if is_heartbeat_due:
                 next_heartbeat = loop.time() + context.registration.heartbeat_interval_s(self._interval_s)
                 receipt_heartbeat_at = None
                 await self._write(wire.AgentMessage(heartbeat=self._heartbeat()))
-                if context.outbox.has_events:
-                    requests.wake.set()
-                continue
+                if not (requests.wake.is_set() or context.outbox.has_events):
+                    continue
             requests.wake.clear()
             if requests.reconnect:
                 raise ConnectionResetError("this machine's address has changed")

@@ -118,3 +118,17 @@ async def test_reconnect_replaces_the_stream_once() -> None:
         await second.hear("status_report")
         assert streams.empty()
         first.cancel()
+
+
+async def test_heartbeats_are_sent_while_reports_keep_coming() -> None:
+    """Heartbeats renew the node's lease, so a busy node must not postpone them."""
+    async with asyncio.timeout(30), _session() as (session, streams):
+        stream = await streams.get()
+        await stream.hear("register")
+        session.request_lease()
+        for _ in range(50):
+            session.outbox.report(wire.PodReport(uid="a"))
+            await asyncio.sleep(0)
+        sent = {stream.heard.get_nowait().WhichOneof("message") for _ in range(stream.heard.qsize())}
+        assert sent == {"status_report", "heartbeat"}
+        stream.cancel()
