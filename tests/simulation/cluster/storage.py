@@ -32,8 +32,8 @@ class Disk:
         self._world, self._node, self._given_up = world, node, given_up
         self._catalog = VolumeCatalog()
         self._agent: Any = None
-        self._node_register, self._node_orders = node.register, node.orders
-        vars(node).update(register=self._register, orders=self._orders)
+        self._node_register, self._node_orders = node.register, node.apply_updates
+        vars(node).update(register=self._register, apply_updates=self._orders)
         assert node.session is not None
         node.session.replace_stream()
 

@@ -250,7 +250,10 @@ class ProxyPod:
             readiness_failure = liveness_failure
             if serves and self._applied is not None and not self._applied.listeners:
                 readiness_failure = "HAProxy can listen on none of its ports"
-            for probe, why in ((ProbeType.READINESS, readiness_failure), (ProbeType.LIVENESS, liveness_failure)):
+            for probe, why in (
+                (ProbeType.READINESS, readiness_failure),
+                (ProbeType.LIVENESS, liveness_failure),
+            ):
                 result = events.ProbeResult(manifest.CONTAINER, run[1], probe, not why, why)
                 await self._registry.tell_by_uid(worker.uid, result)
         return serves

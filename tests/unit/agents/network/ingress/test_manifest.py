@@ -9,12 +9,11 @@ from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.pods.critical import is_critical
 from orchestra.objects.pods.static_pods import PROXY, RELAY, is_proxy, is_static, mirror_of
-from orchestra_agent.network.ingress.manifest import manifest
+from orchestra_agent.network.ingress.manifest import ProxyEnvironment, manifest
 from orchestra_agent.pod_model.spec.admission import unsupported_pod_failure
-from orchestra_agent.network.ingress.manifest import ProxyEnvironment
 
 ROOT = ProxyEnvironment("n1", HAProxyProgram(("/usr/sbin/haproxy",), (2, 6)), (), True, True, True)
-ROOTLESS = replace(ROOT, is_root=False, shown=("/opt/orchestra",), sockets="/data/proxy/sockets")
+ROOTLESS = replace(ROOT, is_root=False, program_folders=("/opt/orchestra",), sockets="/data/proxy/sockets")
 
 
 @pytest.mark.parametrize(
