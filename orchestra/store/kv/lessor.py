@@ -118,7 +118,9 @@ class Lessor:
             self._deadlines.mark_due_again(leases)
             raise
         for lease in leases:
-            self._deadlines.forget(lease)
+            # If the id exists, a client has granted it again since the expiry, and it has a new deadline.
+            if lease not in self._machine.leases:
+                self._deadlines.forget(lease)
 
     async def checkpoint(self) -> None:
         """Writes the remaining time of leases whose record is off by CHECKPOINT_SECONDS or more."""

@@ -165,3 +165,25 @@ async def test_a_renewal_replaces_a_checkpoint_that_is_being_written() -> None:
     await noting
     assert await renewal == 3600
     assert Lessor(machine, clock, propose).remaining_seconds(7) == 3600
+
+
+async def test_a_lease_id_that_is_granted_again_right_after_its_expiry_expires_again() -> None:
+    machine, clock = KvStateMachine(), ManualClock()
+    machine.apply(1, LeaseGrant(7, 10))
+    log = Log(machine)
+
+    async def propose(command: bytes) -> CommandResult:
+        result = await log.propose(command)
+        if len(log.commands) == 1:
+            # A client's grant is applied in the same batch of entries, before the lessor's task resumes.
+            machine.apply(machine.applied_index + 1, LeaseGrant(7, 10))
+            owner.granted(machine.leases[7])
+        return result
+
+    owner = Lessor(machine, clock, propose)
+    clock.advance(10)
+    assert await owner.expire_due() == 1
+    assert await owner.keep_alive(7) == 10
+    clock.advance(10)
+    assert await owner.expire_due() == 1
+    assert not machine.leases
