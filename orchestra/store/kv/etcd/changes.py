@@ -105,7 +105,6 @@ class ChangeStream:
         watch: Any = endpoint.watch.Watch
         call: Call = watch(metadata=endpoint.login.metadata_requiring_leader)
         self._call = call
-        self._is_cancelled = False
         create = rpc.WatchCreateRequest(
             key=b"\0", range_end=b"\0", start_revision=self._next, prev_kv=True, fragment=True
         )
@@ -176,6 +175,7 @@ class ChangeStream:
         if self._call is not None:
             self._call.cancel()
         self._call = None
+        self._is_cancelled = False
         self._incomplete = []
 
     def restart(self) -> None:
