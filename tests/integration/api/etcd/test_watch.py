@@ -181,7 +181,7 @@ async def test_a_client_that_does_not_read_uses_no_memory(stub: rpc.WatchStub, m
         if number % 50 == 0:
             await asyncio.sleep(0)
     hub = member.store._watches
-    (watch,) = hub._all()
+    (watch,) = hub._all_watches()
     assert not hasattr(watch, "__dict__")
     found = 0
     while found < 2000:
