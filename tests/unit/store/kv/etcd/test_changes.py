@@ -42,7 +42,7 @@ class FakeEtcd:
         if self.logins > 1:
             raise CallError(Code.UNAVAILABLE, "connection refused", sent=False)
 
-    def Watch(self, metadata: object) -> "FakeEtcd":  # noqa: N802
+    def Watch(self, metadata: object) -> "FakeEtcd":
         return self
 
     async def write(self, request: object) -> None:
