@@ -1,48 +1,53 @@
-"""What `explain` says of webhooks and admission policies."""
+"""Field documentation for admission webhooks, ValidatingAdmissionPolicies and their bindings.
+
+`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
+name. The field name "" describes the message itself.
+"""
 
 _RULE = {
-    "operations": "CREATE, UPDATE, DELETE and CONNECT, or `*` alone.",
-    "apiGroups": "The API groups, or `*` alone.",
-    "apiVersions": "The versions, or `*` alone.",
+    "operations": "Any of CREATE, UPDATE, DELETE and CONNECT, or only `*` for all.",
+    "apiGroups": "The API groups, or only `*` for all.",
+    "apiVersions": "The API versions, or only `*` for all.",
     "resources": "The resources, such as pods or pods/log. `*` stands for every resource or every "
     "subresource.",
     "scope": "Cluster, Namespaced, or `*` (the default).",
 }
 _WEBHOOK = {
-    "admissionReviewVersions": "The versions of AdmissionReview that the server reads, the preferred "
-    "one first.",
+    "admissionReviewVersions": "The versions of AdmissionReview that the webhook accepts, in order of "
+    "preference.",
     "clientConfig": "How to reach the server.",
-    "failurePolicy": "What happens to a write if the call fails: Fail (the default) or Ignore.",
-    "matchConditions": "Only writes for which all of these hold; at most 64.",
+    "failurePolicy": "What happens to a request if the webhook call fails: Fail (the default) or Ignore.",
+    "matchConditions": "CEL conditions that a request must all satisfy in order to match. At most 64.",
     "matchPolicy": "Equivalent (the default) also matches other versions of a resource; Exact does not.",
-    "name": "A name with at least three labels, such as check.example.com.",
-    "namespaceSelector": "Only writes in namespaces with these labels.",
-    "objectSelector": "Only writes of objects with these labels.",
-    "rules": "The writes that it sees.",
-    "sideEffects": "Whether a call changes anything else: None, or NoneOnDryRun.",
-    "timeoutSeconds": "How long a call may take, from 1 to 30. The default is 10.",
+    "name": "A DNS name with at least three segments, such as check.example.com.",
+    "namespaceSelector": "Matches only requests in namespaces with these labels.",
+    "objectSelector": "Matches only requests for objects with these labels.",
+    "rules": "The operations and resources for which the webhook is called.",
+    "sideEffects": "Whether a call to the webhook has side effects: None, or NoneOnDryRun.",
+    "timeoutSeconds": "The timeout of a call, from 1 to 30 seconds. The default is 10.",
 }
 ADMISSION_DOCS = {
     "MutatingWebhookConfiguration": {
-        "": "Servers that are asked to change objects before they are stored.",
-        "webhooks": "The servers, which are called in turn.",
+        "": "Admission webhooks that may change objects before they are stored.",
+        "webhooks": "The webhooks, which are called in order.",
     },
     "ValidatingWebhookConfiguration": {
-        "": "Servers that are asked whether a write is allowed.",
-        "webhooks": "The servers. Each of them can refuse.",
+        "": "Admission webhooks that decide whether a request is allowed.",
+        "webhooks": "The webhooks. Each of them can reject a request.",
     },
     "MutatingWebhook": {
-        "": "A server that changes objects, and the writes that it sees.",
+        "": "A webhook that changes objects, and the requests for which it is called.",
         **_WEBHOOK,
-        "reinvocationPolicy": "IfNeeded calls it again after later changes by others. The default is Never.",
+        "reinvocationPolicy": "IfNeeded calls the webhook again if later admission steps change the object. "
+        "The default is Never.",
     },
     "ValidatingWebhook": {
-        "": "A server that checks writes, and the writes that it sees.",
+        "": "A webhook that validates requests, and the requests for which it is called.",
         **_WEBHOOK,
     },
     "WebhookClientConfig": {
         "": "How to reach a webhook: by a URL or through a Service.",
-        "caBundle": "The authorities that may have signed the server's certificate, in PEM.",
+        "caBundle": "The CA certificates that verify the server's certificate, in PEM.",
         "service": "A Service of the cluster.",
         "url": "An https URL without a user, a query or a fragment.",
     },
@@ -54,27 +59,27 @@ ADMISSION_DOCS = {
         "port": "The Service's port. The default is 443.",
     },
     "RuleWithOperations": {
-        "": "Matches some operations on some resources.",
+        "": "Matches a set of operations on a set of resources.",
         **_RULE,
     },
     "MatchCondition": {
-        "": "A condition that a write has to meet.",
+        "": "A condition that a request must satisfy in order to match.",
         "expression": "The condition, in CEL.",
-        "name": "A name for messages.",
+        "name": "The condition's name, which appears in error messages.",
     },
     "ValidatingAdmissionPolicy": {
-        "": "Rules in CEL that writes have to meet. A binding puts them into force.",
+        "": "CEL rules that requests must satisfy. The policy takes effect only through a binding.",
     },
     "ValidatingAdmissionPolicySpec": {
-        "": "The rules of a policy, and the writes that they are for.",
-        "auditAnnotations": "What is added to a write's entry in the audit log; at most 20.",
-        "failurePolicy": "What happens to a write if a rule cannot be evaluated: Fail (the default) or "
+        "": "The rules of a policy, and the requests to which they apply.",
+        "auditAnnotations": "Annotations to add to the request's entry in the audit log. At most 20.",
+        "failurePolicy": "What happens to a request if a rule cannot be evaluated: Fail (the default) or "
         "Ignore.",
-        "matchConditions": "Only writes for which all of these hold; at most 64.",
-        "matchConstraints": "The writes that the policy can check.",
+        "matchConditions": "CEL conditions that a request must all satisfy in order to match. At most 64.",
+        "matchConstraints": "The requests to which the policy applies.",
         "paramKind": "The kind of the objects that hold the policy's parameters.",
         "validations": "The rules.",
-        "variables": "Named expressions that later ones can use.",
+        "variables": "Named expressions that later expressions can refer to.",
     },
     "ParamKind": {
         "": "The kind of a policy's parameters.",
@@ -82,64 +87,66 @@ ADMISSION_DOCS = {
         "kind": "The kind's name.",
     },
     "MatchResources": {
-        "": "Selects writes.",
-        "excludeResourceRules": "The writes that do not match, whatever the other rules say.",
+        "": "Selects requests.",
+        "excludeResourceRules": "Requests that never match, even if resourceRules matches them.",
         "matchPolicy": "Equivalent (the default) also matches other versions of a resource; Exact does not.",
-        "namespaceSelector": "Only writes in namespaces with these labels.",
-        "objectSelector": "Only writes of objects with these labels.",
-        "resourceRules": "The writes that match.",
+        "namespaceSelector": "Matches only requests in namespaces with these labels.",
+        "objectSelector": "Matches only requests for objects with these labels.",
+        "resourceRules": "The requests that match.",
     },
     "NamedRuleWithOperations": {
-        "": "Matches some operations on some objects.",
-        "resourceNames": "The objects' names. None means all.",
+        "": "Matches a set of operations on a set of resources, optionally by object name.",
+        "resourceNames": "The objects' names. An empty list means all.",
         **_RULE,
     },
     "Validation": {
         "": "One rule of a policy.",
-        "expression": "What has to hold, in CEL.",
-        "message": "What the writer is told if it does not.",
-        "messageExpression": "Makes the message, in CEL.",
-        "reason": "The reason of the refusal: Invalid (the default), Forbidden or RequestEntityTooLarge.",
+        "expression": "A CEL expression that must be true.",
+        "message": "The error message for the client if the expression is false.",
+        "messageExpression": "A CEL expression that computes the error message.",
+        "reason": "The reason for the rejection: Invalid (the default), Forbidden or RequestEntityTooLarge.",
     },
     "AuditAnnotation": {
         "": "A value for the audit log.",
-        "key": "Its name, which follows the policy's name and a slash.",
-        "valueExpression": "Makes the value, in CEL.",
+        "key": "The annotation's key. It is prefixed with the policy's name and a slash.",
+        "valueExpression": "A CEL expression that computes the value.",
     },
     "Variable": {
         "": "A named expression.",
         "expression": "The value, in CEL.",
-        "name": "The name under `variables`.",
+        "name": "The variable's name. Expressions refer to it as `variables.NAME`.",
     },
     "ValidatingAdmissionPolicyStatus": {
-        "": "What was found out about a policy.",
+        "": "The observed state of a policy.",
         "observedGeneration": "The generation that this status describes.",
         "typeChecking": "The result of checking the rules against the types of the resources.",
     },
     "TypeChecking": {
         "": "The result of checking a policy's types.",
-        "expressionWarnings": "The expressions that do not fit.",
+        "expressionWarnings": "The expressions that have type errors.",
     },
     "ExpressionWarning": {
-        "": "An expression that does not fit the type of a resource.",
+        "": "A type error that an expression has for a matched resource.",
         "fieldRef": "The expression's path in the policy.",
-        "warning": "What is wrong with it.",
+        "warning": "The error message.",
     },
     "ValidatingAdmissionPolicyBinding": {
-        "": "Puts a ValidatingAdmissionPolicy into force, with parameters, for some writes.",
+        "": "Activates a ValidatingAdmissionPolicy for a set of requests, and supplies its parameters.",
     },
     "ValidatingAdmissionPolicyBindingSpec": {
-        "": "Which policy holds where.",
-        "matchResources": "Narrows the writes that the policy checks.",
-        "paramRef": "The objects with its parameters.",
-        "policyName": "The policy.",
-        "validationActions": "What a broken rule leads to: Deny or Warn, and Audit.",
+        "": "The policy to activate, and the requests to which it applies.",
+        "matchResources": "Further restricts the requests to which the policy applies.",
+        "paramRef": "The objects that hold the policy's parameters.",
+        "policyName": "The name of the policy.",
+        "validationActions": "What happens if a validation fails: Deny, Warn or Audit. Deny and Warn cannot "
+        "be combined.",
     },
     "ParamRef": {
         "": "Finds the parameters of a policy, by name or by labels.",
         "name": "The name of one object.",
-        "namespace": "Its namespace. Empty for that of the write.",
-        "parameterNotFoundAction": "What happens to a write if there is none: Allow or Deny.",
-        "selector": "The labels of any number of objects.",
+        "namespace": "The namespace of the parameter objects. Default: the request's namespace.",
+        "parameterNotFoundAction": "What happens to a request if no parameter object is found: Allow or "
+        "Deny.",
+        "selector": "Selects any number of parameter objects by their labels.",
     },
 }

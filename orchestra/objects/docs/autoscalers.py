@@ -1,17 +1,21 @@
-"""What `explain` says of autoscalers, in both versions."""
+"""Field documentation for HorizontalPodAutoscalers, in autoscaling/v2 and autoscaling/v1.
+
+`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
+name. The field name "" describes the message itself.
+"""
 
 AUTOSCALER_DOCS = {
     "HorizontalPodAutoscaler": {
-        "": "Keeps the replicas of a workload at the number that its metrics call for.",
+        "": "Scales a workload automatically, according to metrics.",
     },
     "HorizontalPodAutoscalerSpec": {
         "": "What to scale, within which bounds, and by which metrics.",
-        "behavior": "How quickly the number may rise and fall.",
-        "maxReplicas": "The most replicas.",
-        "metrics": "The targets. The one that needs the most replicas decides. The default is 80% of the "
-        "requested cpu.",
-        "minReplicas": "The fewest replicas. The default is 1.",
-        "scaleTargetRef": "The workload. It needs the subresource scale.",
+        "behavior": "How quickly the number of replicas may rise and fall.",
+        "maxReplicas": "The maximum number of replicas.",
+        "metrics": "The metrics and their targets. The metric that needs the most replicas wins. The default "
+        "is a CPU utilization of 80%.",
+        "minReplicas": "The minimum number of replicas. The default is 1.",
+        "scaleTargetRef": "The workload to scale. It must have the `scale` subresource.",
     },
     "CrossVersionObjectReference": {
         "": "Names an object in the autoscaler's namespace.",
@@ -31,100 +35,103 @@ AUTOSCALER_DOCS = {
     "ObjectMetricSource": {
         "": "A target for a metric of one object.",
         "describedObject": "The object that is measured.",
-        "metric": "Which metric.",
-        "target": "The value to aim at.",
+        "metric": "The metric's name and selector.",
+        "target": "The target value.",
     },
     "PodsMetricSource": {
         "": "A target for the average of a metric over the pods.",
-        "metric": "Which metric.",
-        "target": "The value to aim at.",
+        "metric": "The metric's name and selector.",
+        "target": "The target value.",
     },
     "ResourceMetricSource": {
-        "": "A target for what the pods use of a resource.",
+        "": "A target for the pods' usage of a resource.",
         "name": "The resource, such as cpu.",
-        "target": "The value to aim at.",
+        "target": "The target value.",
     },
     "ContainerResourceMetricSource": {
-        "": "A target for what one container of each pod uses of a resource.",
+        "": "A target for the usage of a resource by one container of each pod.",
         "container": "The container's name.",
         "name": "The resource, such as cpu.",
-        "target": "The value to aim at.",
+        "target": "The target value.",
     },
     "ExternalMetricSource": {
         "": "A target for a metric that belongs to no object.",
-        "metric": "Which metric.",
-        "target": "The value to aim at.",
+        "metric": "The metric's name and selector.",
+        "target": "The target value.",
     },
     "MetricIdentifier": {
         "": "Names a metric.",
         "name": "The metric's name.",
-        "selector": "Selects among the series of that name by their labels.",
+        "selector": "Selects among the metric's time series by their labels.",
     },
     "MetricTarget": {
-        "": "The value of a metric to aim at.",
-        "averageUtilization": "The use for each pod, in percent of what it requests.",
-        "averageValue": "The value for each pod.",
+        "": "The target value of a metric.",
+        "averageUtilization": "The average usage per pod, in percent of its request.",
+        "averageValue": "The average value per pod.",
         "type": "Utilization, Value or AverageValue.",
-        "value": "The total.",
+        "value": "The total value, not divided by the number of pods.",
     },
     "HorizontalPodAutoscalerBehavior": {
         "": "Limits how quickly the number of replicas changes.",
-        "scaleDown": "For fewer replicas. By default they follow the highest need of the last 5 minutes.",
-        "scaleUp": "For more replicas. By default they double, or grow by 4, in 15 seconds.",
+        "scaleDown": "The limits for scaling down. By default, the highest recommendation of the last 5 "
+        "minutes is used.",
+        "scaleUp": "The limits for scaling up. By default, the replicas may double or grow by 4 every 15 "
+        "seconds.",
     },
     "HPAScalingRules": {
-        "": "The limits in one direction.",
+        "": "The limits for scaling in one direction.",
         "policies": "The changes that are allowed.",
-        "selectPolicy": "Max (the default) takes the policy that allows the most, Min the least; Disabled "
-        "allows nothing.",
-        "stabilizationWindowSeconds": "How far back earlier needs count, up to 3600.",
+        "selectPolicy": "Max (the default) selects the policy that allows the largest change, and Min the "
+        "smallest. Disabled turns off scaling in this direction.",
+        "stabilizationWindowSeconds": "How long earlier recommendations are still taken into account, up to "
+        "3600 seconds.",
         "tolerance": "How far a metric may be from its target before anything changes, such as 0.05.",
     },
     "HPAScalingPolicy": {
         "": "The largest change within a period.",
-        "periodSeconds": "The period, up to 1800.",
+        "periodSeconds": "The period, up to 1800 seconds.",
         "type": "The unit of the value: Pods or Percent.",
         "value": "The size of the change.",
     },
     "HorizontalPodAutoscalerStatus": {
-        "": "What the autoscaler last saw and decided.",
+        "": "The autoscaler's latest observation and decision.",
         "currentMetrics": "The last value of each metric.",
-        "currentReplicas": "The replicas that it saw.",
-        "desiredReplicas": "The replicas that it wants.",
-        "lastScaleTime": "When it last changed the number of replicas.",
+        "currentReplicas": "The number of replicas that the autoscaler last observed.",
+        "desiredReplicas": "The number of replicas that the autoscaler last computed.",
+        "lastScaleTime": "When the autoscaler last changed the number of replicas.",
         "observedGeneration": "The generation that this status describes.",
     },
     "HorizontalPodAutoscalerCondition": {
-        "": "One aspect of an autoscaler's state.",
+        "": "A condition that describes an autoscaler's state.",
         "type": "AbleToScale, ScalingActive or ScalingLimited.",
     },
     "MetricStatus": {
         "": "The last value of one metric.",
-        "containerResource": "For a resource of one container.",
-        "external": "For a metric from outside the cluster.",
-        "object": "For a metric of one object.",
-        "pods": "For a metric of each pod.",
-        "resource": "For a resource of the pods.",
+        "containerResource": "The value of a resource metric of one container.",
+        "external": "The value of a metric from outside the cluster.",
+        "object": "The value of a metric of one object.",
+        "pods": "The value of a metric that is averaged over the pods.",
+        "resource": "The value of a resource metric of the pods.",
         "type": "ContainerResource, External, Object, Pods or Resource.",
     },
     "ObjectMetricStatus": {
         "": "The last value of a metric of one object.",
         "current": "The value.",
         "describedObject": "The object that is measured.",
-        "metric": "Which metric.",
+        "metric": "The metric's name and selector.",
     },
     "PodsMetricStatus": {
         "": "The last average of a metric over the pods.",
         "current": "The value.",
-        "metric": "Which metric.",
+        "metric": "The metric's name and selector.",
     },
     "ResourceMetricStatus": {
-        "": "What the pods last used of a resource.",
+        "": "The pods' latest usage of a resource.",
         "current": "The value.",
         "name": "The resource, such as cpu.",
     },
     "ContainerResourceMetricStatus": {
-        "": "What one container of each pod last used of a resource.",
+        "": "The latest usage of a resource by one container of each pod.",
         "container": "The container's name.",
         "current": "The value.",
         "name": "The resource, such as cpu.",
@@ -132,28 +139,28 @@ AUTOSCALER_DOCS = {
     "ExternalMetricStatus": {
         "": "The last value of a metric from outside the cluster.",
         "current": "The value.",
-        "metric": "Which metric.",
+        "metric": "The metric's name and selector.",
     },
     "MetricValueStatus": {
         "": "A measured value.",
-        "averageUtilization": "The use for each pod, in percent of what it requests.",
-        "averageValue": "The value for each pod.",
-        "value": "The total.",
+        "averageUtilization": "The average usage per pod, in percent of its request.",
+        "averageValue": "The average value per pod.",
+        "value": "The total value, not divided by the number of pods.",
     },
 }
 
 AUTOSCALER_V1_DOCS = {
     "HorizontalPodAutoscaler": {
-        "": "Keeps the replicas of a workload at the number that its cpu calls for. Other metrics are in "
-        "annotations.",
+        "": "Scales a workload automatically, according to its CPU usage. In this version, other metrics are "
+        "represented as annotations.",
     },
     "HorizontalPodAutoscalerSpec": {
         "": "What to scale, and within which bounds.",
-        "maxReplicas": "The most replicas.",
-        "minReplicas": "The fewest replicas. The default is 1.",
-        "scaleTargetRef": "The workload. It needs the subresource scale.",
-        "targetCPUUtilizationPercentage": "The cpu for each pod to aim at, in percent of what it requests. "
-        "The default is 80.",
+        "maxReplicas": "The maximum number of replicas.",
+        "minReplicas": "The minimum number of replicas. The default is 1.",
+        "scaleTargetRef": "The workload to scale. It must have the `scale` subresource.",
+        "targetCPUUtilizationPercentage": "The target for the average CPU usage per pod, in percent of its "
+        "request. The default is 80.",
     },
     "CrossVersionObjectReference": {
         "": "Names an object in the autoscaler's namespace.",
@@ -162,11 +169,12 @@ AUTOSCALER_V1_DOCS = {
         "name": "The object's name.",
     },
     "HorizontalPodAutoscalerStatus": {
-        "": "What the autoscaler last saw and decided.",
-        "currentCPUUtilizationPercentage": "The cpu that each pod uses, in percent of what it requests.",
-        "currentReplicas": "The replicas that it saw.",
-        "desiredReplicas": "The replicas that it wants.",
-        "lastScaleTime": "When it last changed the number of replicas.",
+        "": "The autoscaler's latest observation and decision.",
+        "currentCPUUtilizationPercentage": "The current average CPU usage per pod, in percent of its "
+        "request.",
+        "currentReplicas": "The number of replicas that the autoscaler last observed.",
+        "desiredReplicas": "The number of replicas that the autoscaler last computed.",
+        "lastScaleTime": "When the autoscaler last changed the number of replicas.",
         "observedGeneration": "The generation that this status describes.",
     },
 }

@@ -1,28 +1,33 @@
-"""Documents the parts of namespaces, events and workloads that their strategies leave out."""
+"""Field documentation for minor messages of Namespaces, Events, workloads and certificate requests.
+
+`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
+name. The field name "" describes the message itself. The main texts for these kinds are in their modules in
+`orchestra.objects.strategies`.
+"""
 
 from collections.abc import Mapping
 
 CLUSTER_DOCS: Mapping[str, Mapping[str, str]] = {
     "NamespaceSpec": {
         "": "What must happen before the namespace is removed.",
-        "finalizers": "Tasks that must finish before the namespace is removed. The subresource finalize "
-        "changes them.",
+        "finalizers": "Tasks that must finish before the namespace is removed. Only the `finalize` "
+        "subresource can change them.",
     },
     "NamespaceCondition": {
         "": "A step in the deletion of a namespace.",
     },
     "EventSource": {
-        "": "The program that reported an event.",
-        "component": "The program's name.",
-        "host": "The node that the program runs on.",
+        "": "The component that reported an event.",
+        "component": "The component's name.",
+        "host": "The node that the component runs on.",
     },
     "EventSeries": {
         "": "The repetitions of an event.",
         "count": "How often the event has happened.",
-        "lastObservedTime": "When it last happened.",
+        "lastObservedTime": "When the event last happened.",
     },
     "ReplicationControllerStatus": {
-        "": "The numbers of the controller's pods.",
+        "": "The counts of the controller's pods.",
         "availableReplicas": "Pods that have been ready for minReadySeconds.",
         "fullyLabeledReplicas": "Pods that have all labels of the template.",
         "observedGeneration": "The generation that these numbers are based on.",
@@ -30,37 +35,37 @@ CLUSTER_DOCS: Mapping[str, Mapping[str, str]] = {
         "replicas": "Pods that exist and are not being deleted.",
     },
     "ReplicationControllerCondition": {
-        "": "An aspect of a replication controller's state.",
+        "": "A condition that describes a replication controller's state.",
     },
     "ReplicaSetCondition": {
-        "": "An aspect of a replica set's state.",
+        "": "A condition that describes a replica set's state.",
     },
     "DeploymentCondition": {
-        "": "An aspect of a deployment's state: Available, Progressing or ReplicaFailure.",
+        "": "A condition that describes a deployment's state: Available, Progressing or ReplicaFailure.",
     },
     "StatefulSetStatus": {
-        "collisionCount": "How often the name of a new revision was taken. It is part of the next name's "
-        "hash.",
+        "collisionCount": "How often the generated name of a new revision was already in use. The count is "
+        "mixed into the hash for the next name.",
     },
     "StatefulSetCondition": {
-        "": "An aspect of a stateful set's state.",
+        "": "A condition that describes a stateful set's state.",
     },
     "DaemonSetCondition": {
-        "": "An aspect of a daemon set's state.",
+        "": "A condition that describes a daemon set's state.",
     },
     "JobCondition": {
-        "": "An aspect of a job's state, such as Complete, Failed or Suspended.",
+        "": "A condition that describes a job's state, such as Complete, Failed or Suspended.",
     },
     "UncountedTerminatedPods": {
-        "": "Pods that have ended and are not yet in the job's counts.",
-        "failed": "The uids of those that failed.",
-        "succeeded": "The uids of those that succeeded.",
+        "": "Pods that have finished, but are not yet included in the job's counts.",
+        "failed": "The UIDs of the pods that failed.",
+        "succeeded": "The UIDs of the pods that succeeded.",
     },
     "JobTemplateSpec": {
-        "": "What each job is made from.",
+        "": "The template from which each job is created.",
     },
     "CertificateSigningRequestSpec": {
-        "extra": "Further attributes of the user who asked. Set by the server.",
+        "extra": "Additional attributes of the user who created the request. Set by the server.",
     },
     "CertificateSigningRequestCondition": {
         "": "Whether the request was Approved or Denied, or has Failed.",

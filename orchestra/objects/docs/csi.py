@@ -1,18 +1,23 @@
-"""What `explain` says of the kinds of CSI drivers."""
+"""Field documentation for CSIDrivers, CSINodes, CSIStorageCapacities and VolumeAttachments.
+
+`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
+name. The field name "" describes the message itself.
+"""
 
 CSI_DOCS = {
     "CSIDriver": {
-        "": "Says what a CSI driver can do and needs. Its name is the driver's.",
+        "": "Declares the capabilities and requirements of a CSI driver. The object has the name of the "
+        "driver.",
     },
     "CSIDriverSpec": {
-        "": "The traits of a driver.",
+        "": "The capabilities and requirements of a driver.",
         "attachRequired": "Whether a volume is attached to a node before it is mounted. The default is true.",
         "fsGroupPolicy": "When files get a pod's fsGroup: File (always), None, or ReadWriteOnceWithFSType "
         "(the default).",
-        "nodeAllocatableUpdatePeriodSeconds": "How often a node asks how many volumes it can have; at least "
-        "10.",
-        "podInfoOnMount": "Whether the driver is told which pod a mount is for.",
-        "requiresRepublish": "Whether the driver is called again and again for a mounted volume.",
+        "nodeAllocatableUpdatePeriodSeconds": "How often a node refreshes the number of volumes that it can "
+        "have. At least 10 seconds.",
+        "podInfoOnMount": "Whether mount calls pass information about the pod to the driver.",
+        "requiresRepublish": "Whether the driver is called periodically for a mounted volume.",
         "seLinuxMount": "Whether volumes can be mounted with an SELinux context.",
         "storageCapacity": "Whether the driver reports its free space in CSIStorageCapacity objects.",
         "tokenRequests": "The tokens of the pod's service account that the driver gets.",
@@ -20,11 +25,11 @@ CSI_DOCS = {
     },
     "TokenRequest": {
         "": "A token that a driver needs.",
-        "audience": "Whom the token is for. Empty for the API.",
-        "expirationSeconds": "How long it is valid; at least 600.",
+        "audience": "The audience of the token. Empty means the API server.",
+        "expirationSeconds": "How long the token is valid. At least 600 seconds.",
     },
     "CSINode": {
-        "": "The CSI drivers of a node. Its name is the node's.",
+        "": "The CSI drivers of a node. The object has the name of the node.",
     },
     "CSINodeSpec": {
         "": "The drivers of a node.",
@@ -32,46 +37,47 @@ CSI_DOCS = {
     },
     "CSINodeDriver": {
         "": "One driver on one node.",
-        "allocatable": "What the driver can give the node.",
+        "allocatable": "The driver's volume limits on this node.",
         "name": "The driver's name.",
         "nodeID": "The storage system's name for the node.",
-        "topologyKeys": "The node's labels that say where it is.",
+        "topologyKeys": "The keys of the node labels that describe the node's topology.",
     },
     "VolumeNodeResources": {
-        "": "What a driver can give a node.",
-        "count": "The most volumes at once. Absent for no limit.",
+        "": "A driver's volume limits on a node.",
+        "count": "The maximum number of volumes in use at the same time. Unset means no limit.",
     },
     "CSIStorageCapacity": {
         "": "The free space of a StorageClass for some nodes.",
         "capacity": "The free space.",
-        "maximumVolumeSize": "The largest volume that can be made.",
-        "nodeTopology": "The nodes that reach the space. Absent for none, empty for all.",
-        "storageClassName": "The class.",
+        "maximumVolumeSize": "The size of the largest volume that can be created.",
+        "nodeTopology": "Selects the nodes that can access the storage. Unset selects no node, and an empty "
+        "selector all nodes.",
+        "storageClassName": "The name of the StorageClass.",
     },
     "VolumeAttachment": {
         "": "Asks a CSI driver to attach a volume to a node.",
     },
     "VolumeAttachmentSpec": {
-        "": "What to attach where. It cannot change.",
+        "": "The volume to attach, and the node. It cannot change.",
         "attacher": "The driver's name.",
         "nodeName": "The node.",
         "source": "The volume.",
     },
     "VolumeAttachmentSource": {
-        "": "The volume to attach, by one of two fields.",
-        "inlineVolumeSpec": "A volume that only a pod's spec describes.",
+        "": "The volume to attach. Exactly one field must be set.",
+        "inlineVolumeSpec": "The spec of a volume that is defined inline in a pod.",
         "persistentVolumeName": "The name of a PersistentVolume.",
     },
     "VolumeAttachmentStatus": {
-        "": "What the driver reports of an attachment.",
-        "attachError": "The last failure to attach it.",
+        "": "The state of the attachment, as reported by the driver.",
+        "attachError": "The last error from attaching the volume.",
         "attached": "Whether the volume is attached.",
-        "attachmentMetadata": "What the node needs to know to mount it.",
-        "detachError": "The last failure to detach it.",
+        "attachmentMetadata": "Information from the driver that the node needs to mount the volume.",
+        "detachError": "The last error from detaching the volume.",
     },
     "VolumeError": {
         "": "A failure of a driver.",
         "errorCode": "The gRPC code of the failed call.",
-        "time": "When it happened.",
+        "time": "When the error occurred.",
     },
 }

@@ -1,4 +1,8 @@
-"""The values that Kubernetes' schema lists for a field, or for each item of a list, by `Message.field`."""
+"""The enum values that Kubernetes' OpenAPI schema lists for each field.
+
+`orchestra explain` and our OpenAPI documents show them. A key has the form `Message.field`. For a list, the
+values apply to each item.
+"""
 
 from collections.abc import Mapping
 

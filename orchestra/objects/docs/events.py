@@ -1,16 +1,20 @@
-"""What `explain` says of Events in the form of events.k8s.io."""
+"""Field documentation for Events in the API group events.k8s.io.
+
+`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
+name. The field name "" describes the message itself.
+"""
 
 EVENT_DOCS = {
     "Event": {
         "": "A report of something that happened to an object. Events are deleted after an hour.",
-        "action": "The action that was taken or has failed.",
-        "deprecatedCount": "The field `count` of the core group's form.",
-        "deprecatedFirstTimestamp": "The field `firstTimestamp` of the core group's form.",
-        "deprecatedLastTimestamp": "The field `lastTimestamp` of the core group's form.",
-        "deprecatedSource": "The field `source` of the core group's form.",
+        "action": "The action that was taken, or that failed.",
+        "deprecatedCount": "The field `count` of an Event in the core API group.",
+        "deprecatedFirstTimestamp": "The field `firstTimestamp` of an Event in the core API group.",
+        "deprecatedLastTimestamp": "The field `lastTimestamp` of an Event in the core API group.",
+        "deprecatedSource": "The field `source` of an Event in the core API group.",
         "eventTime": "When the event first occurred, with microseconds.",
-        "note": "A description for humans.",
-        "reason": "The reason, in one word for programs.",
+        "note": "A human-readable description.",
+        "reason": "A machine-readable reason in CamelCase.",
         "regarding": "The object that the event is about.",
         "related": "A second object that the event is about.",
         "reportingController": "The component that reports the event.",

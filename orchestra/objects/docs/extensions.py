@@ -1,22 +1,26 @@
-"""What `explain` says of CustomResourceDefinitions and APIServices."""
+"""Field documentation for CustomResourceDefinitions and APIServices.
+
+`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
+name. The field name "" describes the message itself.
+"""
 
 DEFINITION_DOCS = {
     "CustomResourceDefinition": {
-        "": "Defines a kind of its own for the API. Its name is PLURAL.GROUP.",
+        "": "Adds a custom kind to the API. Its name must be PLURAL.GROUP.",
     },
     "CustomResourceDefinitionSpec": {
         "": "The names, versions and fields of a kind.",
         "conversion": "How objects are converted between the versions.",
         "group": "The API group, a domain with at least one dot.",
         "names": "The kind's names.",
-        "preserveUnknownFields": "Has to be false. Schemas have x-kubernetes-preserve-unknown-fields for "
-        "this.",
+        "preserveUnknownFields": "Must be false. Use x-kubernetes-preserve-unknown-fields in the schemas "
+        "instead.",
         "scope": "Namespaced or Cluster.",
-        "versions": "The forms of the kind. Exactly one is stored.",
+        "versions": "The API versions of the kind. Exactly one is the storage version.",
     },
     "CustomResourceDefinitionNames": {
         "": "The names of a kind.",
-        "categories": "The groups of resources that include it, such as all.",
+        "categories": "The categories that include the resource, such as `all` in `get all`.",
         "kind": "The name in manifests.",
         "listKind": "The kind of lists. The default is the kind followed by List.",
         "plural": "The resource's name in paths, in lower case.",
@@ -24,34 +28,35 @@ DEFINITION_DOCS = {
         "singular": "The name of one object. The default is the kind in lower case.",
     },
     "CustomResourceDefinitionVersion": {
-        "": "One form of a kind.",
+        "": "One API version of a kind.",
         "additionalPrinterColumns": "The columns of `get` after the name.",
         "deprecated": "Whether requests for this version get a warning.",
         "deprecationWarning": "The text of that warning.",
         "name": "The version, such as v1.",
         "schema": "The fields of the objects.",
-        "selectableFields": "The fields that selectors can name; at most 8.",
-        "served": "Whether the API has this version.",
+        "selectableFields": "The fields that field selectors can use. At most 8.",
+        "served": "Whether the API serves this version.",
         "storage": "Whether objects are stored in this version.",
-        "subresources": "The parts that are written on their own.",
+        "subresources": "The `status` and `scale` subresources.",
     },
     "CustomResourceValidation": {
         "": "The fields of a kind's objects.",
         "openAPIV3Schema": "A structural schema in OpenAPI 3.0, with Kubernetes' extensions.",
     },
     "CustomResourceSubresources": {
-        "": "The parts of an object that are written on their own.",
+        "": "The `status` and `scale` subresources.",
         "scale": "If set, the kind can be scaled.",
         "status": "If set, the status is written only through the subresource.",
     },
     "CustomResourceSubresourceStatus": {
-        "": "Switches the subresource status on. It has no settings.",
+        "": "Enables the `status` subresource. It has no settings.",
     },
     "CustomResourceSubresourceScale": {
-        "": "Says where the fields of a Scale are in an object.",
-        "labelSelectorPath": "The selector of the pods as text, below .spec or .status.",
-        "specReplicasPath": "The wanted replicas, below .spec.",
-        "statusReplicasPath": "The present replicas, below .status.",
+        "": "Maps the fields of a Scale to fields of the custom object.",
+        "labelSelectorPath": "The JSON path of the pods' label selector, as a string, under .spec or "
+        ".status.",
+        "specReplicasPath": "The JSON path of the desired number of replicas, under .spec.",
+        "statusReplicasPath": "The JSON path of the current number of replicas, under .status.",
     },
     "CustomResourceColumnDefinition": {
         "": "A column of `get`.",
@@ -59,27 +64,27 @@ DEFINITION_DOCS = {
         "format": "A format of OpenAPI, such as int32.",
         "jsonPath": "The field that is shown, such as .spec.size.",
         "name": "The header.",
-        "priority": "Columns above 0 are only shown with -o wide.",
+        "priority": "Columns with a priority above 0 are shown only with -o wide.",
         "type": "integer, number, string, boolean or date.",
     },
     "SelectableField": {
-        "": "A field that selectors can name.",
+        "": "A field that field selectors can use.",
         "jsonPath": "The path of a string, a boolean or an integer, such as .spec.color.",
     },
     "CustomResourceConversion": {
         "": "How objects are converted between versions.",
-        "strategy": "None (the default) changes only apiVersion; Webhook asks a server.",
-        "webhook": "For the strategy Webhook.",
+        "strategy": "None (the default) changes only apiVersion. Webhook calls a conversion webhook.",
+        "webhook": "The conversion webhook, if the strategy is Webhook.",
     },
     "WebhookConversion": {
         "": "A server that converts objects.",
         "clientConfig": "How to reach the server.",
-        "conversionReviewVersions": "The versions of ConversionReview that it reads, the preferred one "
-        "first.",
+        "conversionReviewVersions": "The versions of ConversionReview that the webhook accepts, in order of "
+        "preference.",
     },
     "WebhookClientConfig": {
         "": "How to reach a webhook: by a URL or through a Service.",
-        "caBundle": "The authorities that may have signed the server's certificate, in PEM.",
+        "caBundle": "The CA certificates that verify the server's certificate, in PEM.",
         "service": "A Service of the cluster.",
         "url": "An https URL without a user, a query or a fragment.",
     },
@@ -96,22 +101,22 @@ DEFINITION_DOCS = {
         "storedVersions": "Every version in which objects may be stored.",
     },
     "CustomResourceDefinitionCondition": {
-        "": "One aspect of a definition's state.",
-        "type": "The aspect, such as Established or NamesAccepted.",
+        "": "A condition that describes a definition's state.",
+        "type": "The condition's type, such as Established or NamesAccepted.",
     },
 }
 
 API_SERVICE_DOCS = {
     "APIService": {
-        "": "Names the server of one version of an API group. Its name is VERSION.GROUP.",
+        "": "Registers the server for one version of an API group. Its name must be VERSION.GROUP.",
     },
     "APIServiceSpec": {
-        "": "The part of the API, and its server.",
-        "caBundle": "The authorities that may have signed the server's certificate, in PEM.",
+        "": "The API group and version, and the server that serves them.",
+        "caBundle": "The CA certificates that verify the server's certificate, in PEM.",
         "group": "The API group.",
         "groupPriorityMinimum": "Groups with a higher number come first in discovery. From 1 to 20000.",
         "insecureSkipTLSVerify": "Whether any certificate of the server is accepted.",
-        "service": "The server. Absent for the masters themselves.",
+        "service": "The Service of the server. Unset if the masters serve the API themselves.",
         "version": "The version.",
         "versionPriority": "Versions with a higher number come first in their group. From 1 to 1000.",
     },
@@ -122,10 +127,10 @@ API_SERVICE_DOCS = {
         "port": "The Service's port. The default is 443.",
     },
     "APIServiceStatus": {
-        "": "Whether the server answers.",
+        "": "Whether the server is available.",
     },
     "APIServiceCondition": {
-        "": "One aspect of an APIService's state.",
-        "type": "The aspect, such as Available.",
+        "": "A condition that describes an APIService's state.",
+        "type": "The condition's type, such as Available.",
     },
 }

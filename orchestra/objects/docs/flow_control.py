@@ -1,16 +1,21 @@
-"""What `explain` says of FlowSchemas and priority levels."""
+"""Field documentation for FlowSchemas and PriorityLevelConfigurations (API Priority and Fairness).
+
+`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
+name. The field name "" describes the message itself.
+"""
 
 FLOW_CONTROL_DOCS = {
     "FlowSchema": {
         "": "Assigns the requests that match it to a priority level.",
     },
     "FlowSchemaSpec": {
-        "": "Which requests go to which level.",
-        "distinguisherMethod": "Splits the requests into flows that are served fairly. Absent for one flow.",
+        "": "The matching requests, and their priority level.",
+        "distinguisherMethod": "Splits the requests into flows that are served fairly. If unset, all "
+        "requests form one flow.",
         "matchingPrecedence": "Of the schemas that match, the lowest number wins. From 1 to 10000; the "
         "default is 1000.",
-        "priorityLevelConfiguration": "The level.",
-        "rules": "A request matches if it matches one of them.",
+        "priorityLevelConfiguration": "The priority level of the matching requests.",
+        "rules": "A request matches the schema if it matches at least one of these rules.",
     },
     "PriorityLevelConfigurationReference": {
         "": "Names a priority level.",
@@ -21,9 +26,9 @@ FLOW_CONTROL_DOCS = {
         "type": "ByUser or ByNamespace.",
     },
     "PolicyRulesWithSubjects": {
-        "": "Matches the requests of some callers that match one of the rules.",
-        "nonResourceRules": "Requests for other paths.",
-        "resourceRules": "Requests for objects.",
+        "": "Matches a request if its caller is one of the subjects, and it matches one of the rules.",
+        "nonResourceRules": "Rules for requests to non-resource URLs.",
+        "resourceRules": "Rules for requests to API resources.",
         "subjects": "The callers.",
     },
     "Subject": {
@@ -43,8 +48,8 @@ FLOW_CONTROL_DOCS = {
     },
     "ServiceAccountSubject": {
         "": "A service account.",
-        "name": "Its name, or `*`.",
-        "namespace": "Its namespace.",
+        "name": "The service account's name, or `*`.",
+        "namespace": "The service account's namespace.",
     },
     "ResourcePolicyRule": {
         "": "Matches requests for objects. In each list, `*` alone means all.",
@@ -55,7 +60,7 @@ FLOW_CONTROL_DOCS = {
         "verbs": "The verbs, such as get.",
     },
     "NonResourcePolicyRule": {
-        "": "Matches requests for paths that are no objects. In each list, `*` alone means all.",
+        "": "Matches requests to non-resource URLs. In each list, `*` alone means all.",
         "nonResourceURLs": "The paths, which may end in a slash and `*`.",
         "verbs": "The verbs, such as get.",
     },
@@ -63,47 +68,47 @@ FLOW_CONTROL_DOCS = {
         "": "The state of a FlowSchema.",
     },
     "FlowSchemaCondition": {
-        "": "One aspect of a FlowSchema's state.",
-        "type": "The aspect, such as Dangling: its level does not exist.",
+        "": "A condition that describes a FlowSchema's state.",
+        "type": "The condition's type. Dangling means that the priority level does not exist.",
     },
     "PriorityLevelConfiguration": {
-        "": "A share of the requests that an API server works on at once.",
+        "": "A priority level: a share of the requests that an API server handles concurrently.",
     },
     "PriorityLevelConfigurationSpec": {
         "": "Whether and how the requests of a level are limited.",
-        "exempt": "For the type Exempt.",
-        "limited": "For the type Limited.",
+        "exempt": "The settings if the type is Exempt.",
+        "limited": "The settings if the type is Limited.",
         "type": "Limited or Exempt.",
     },
     "LimitedPriorityLevelConfiguration": {
-        "": "The share of a level, and what happens beyond it.",
-        "borrowingLimitPercent": "How much the level may borrow, in percent of its share. Absent for no "
+        "": "A level's share of the concurrency, and what happens to requests that exceed it.",
+        "borrowingLimitPercent": "How much the level may borrow, in percent of its share. Unset means no "
         "limit.",
         "lendablePercent": "How much of the share other levels may borrow.",
-        "limitResponse": "What happens to requests beyond the share.",
+        "limitResponse": "What happens to requests that exceed the share.",
         "nominalConcurrencyShares": "The level's weight among all levels. The default is 30.",
     },
     "ExemptPriorityLevelConfiguration": {
-        "": "What is set aside for a level that has no limit.",
+        "": "The share of the concurrency that is reserved for a level without a limit.",
         "lendablePercent": "How much of the share other levels may borrow.",
         "nominalConcurrencyShares": "The level's weight among all levels.",
     },
     "LimitResponse": {
-        "": "What happens to requests beyond a level's share.",
-        "queuing": "For the type Queue.",
+        "": "What happens to requests that exceed a level's share.",
+        "queuing": "The settings if the type is Queue.",
         "type": "Queue or Reject.",
     },
     "QueuingConfiguration": {
         "": "The queues of a level.",
-        "handSize": "How many of them one flow may use. The default is 8.",
-        "queueLengthLimit": "The most requests in each. The default is 50.",
-        "queues": "Their number. The default is 64.",
+        "handSize": "How many of the queues one flow may use. The default is 8.",
+        "queueLengthLimit": "The maximum number of requests in each queue. The default is 50.",
+        "queues": "The number of queues. The default is 64.",
     },
     "PriorityLevelConfigurationStatus": {
         "": "The state of a priority level.",
     },
     "PriorityLevelConfigurationCondition": {
-        "": "One aspect of a priority level's state.",
-        "type": "The aspect.",
+        "": "A condition that describes a priority level's state.",
+        "type": "The condition's type.",
     },
 }

@@ -1,28 +1,38 @@
-"""What `explain` says of a Job's spec, which a CronJob's template has too."""
+"""Field documentation for a Job's spec, which is also part of a CronJob's template.
+
+`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
+name. The field name "" describes the message itself.
+"""
 
 JOB_SPEC_DOCS = {
     "JobSpec": {
         "": "The pods to run, how many must succeed, and when to give up.",
-        "activeDeadlineSeconds": "The job fails this long after its start. Resuming it starts the time anew.",
-        "backoffLimit": "Retries before the job fails. Default 6; no limit with backoffLimitPerIndex.",
-        "backoffLimitPerIndex": "Retries before an index fails. The other indexes go on.",
+        "activeDeadlineSeconds": "The job fails this many seconds after its start. Resuming a suspended job "
+        "restarts the timer.",
+        "backoffLimit": "The number of retries before the job fails. Default 6, or no limit if "
+        "backoffLimitPerIndex is set.",
+        "backoffLimitPerIndex": "The number of retries before an index fails. The other indexes continue.",
         "completionMode": "NonIndexed (default), or Indexed: each pod gets a JOB_COMPLETION_INDEX.",
-        "completions": "How many pods must succeed. Unset with parallelism: one, and the others must end.",
+        "completions": "How many pods must succeed. If it is unset and parallelism is set, the job is "
+        "complete when one pod has succeeded and all others have finished.",
         "managedBy": "The name of another controller that runs this job.",
-        "manualSelector": "Whether the manifest gives the selector. Otherwise it is generated.",
+        "manualSelector": "Whether the user specifies the selector. Otherwise it is generated.",
         "maxFailedIndexes": "The job fails at once when more indexes than this have failed.",
         "parallelism": "How many pods run at once, at most. Default 1.",
-        "podFailurePolicy": "What exit codes and conditions of failed pods mean for the job.",
-        "podReplacementPolicy": "When a deleted pod is replaced: TerminatingOrFailed, or Failed (ended).",
+        "podFailurePolicy": "Rules that handle failed pods according to their exit codes and conditions.",
+        "podReplacementPolicy": "When a deleted pod is replaced: TerminatingOrFailed (immediately), or "
+        "Failed (once it has terminated).",
         "selector": "Selects the job's pods. Generated unless manualSelector is true.",
-        "successPolicy": "When an indexed job has succeeded before all its indexes have.",
-        "suspend": "Stops the running pods and starts no others. Successes are kept.",
+        "successPolicy": "Rules by which an Indexed job succeeds before all of its indexes have succeeded.",
+        "suspend": "If true, running pods are stopped and no new ones are started. Earlier successes still "
+        "count.",
         "template": "The template of the pods. Its restartPolicy is Never or OnFailure.",
         "ttlSecondsAfterFinished": "The job and its pods are deleted this long after it has finished.",
     },
     "PodFailurePolicy": {
-        "": "What the failure of a pod means for its job.",
-        "rules": "The first rule that matches decides. Without one the failure counts.",
+        "": "Rules that handle the failures of a job's pods.",
+        "rules": "The first matching rule applies. If no rule matches, the failure counts towards the "
+        "backoff limit.",
     },
     "PodFailurePolicyRule": {
         "": "What to do about the failures that match.",
@@ -32,7 +42,7 @@ JOB_SPEC_DOCS = {
     },
     "PodFailurePolicyOnExitCodesRequirement": {
         "": "Matches a pod by its containers' exit codes.",
-        "containerName": "Only this container. Default: any.",
+        "containerName": "Restricts the match to this container. Default: any container.",
         "operator": "In or NotIn.",
         "values": "Exit codes.",
     },
@@ -48,6 +58,6 @@ JOB_SPEC_DOCS = {
     "SuccessPolicyRule": {
         "": "A set or a number of indexes that must succeed.",
         "succeededCount": "How many indexes must succeed; among succeededIndexes, if that is set.",
-        "succeededIndexes": "The indexes that must succeed: 1,3-5.",
+        "succeededIndexes": "The indexes that must succeed, such as 1,3-5.",
     },
 }

@@ -1,13 +1,18 @@
-"""Documents metadata, label selectors and conditions."""
+"""Field documentation for object metadata, label selectors and conditions.
+
+`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
+name. The field name "" describes the message itself.
+"""
 
 from collections.abc import Mapping
 
 META_DOCS: Mapping[str, Mapping[str, str]] = {
     "ObjectMeta": {
         "": "The metadata of every object.",
-        "annotations": "Data of tools and controllers. Objects cannot be selected by it.",
+        "annotations": "Arbitrary data for tools and controllers. Unlike labels, annotations cannot select "
+        "objects.",
         "creationTimestamp": "CreationTimestamp is a timestamp of when the server created the object.",
-        "deletionGracePeriodSeconds": "How long the object has to stop. Set with deletionTimestamp.",
+        "deletionGracePeriodSeconds": "How long the object must stop. Set with deletionTimestamp.",
         "deletionTimestamp": "When the object is due to be removed. Set by a delete, which cannot be undone.",
         "finalizers": "Tasks that must finish before the object is removed. Each controller removes its "
         "own entry.",
@@ -16,18 +21,18 @@ META_DOCS: Mapping[str, Mapping[str, str]] = {
         "labels": "Keys and values by which services, controllers and users (-l) select objects.",
         "managedFields": "Which client set which field.",
         "name": "The object's name, unique among objects of its kind in its namespace. It cannot change.",
-        "namespace": "The object's namespace. Default: default. It cannot change.",
+        "namespace": "The object's namespace. If omitted, it is `default`. It cannot change.",
         "ownerReferences": "The owners of the object. It is deleted when all of them are gone.",
         "resourceVersion": "The store's revision of the last change. An update that sends an older one is "
         "rejected.",
         "selfLink": "Deprecated, always empty.",
-        "uid": "A unique ID. A new object of the same name gets another one.",
+        "uid": "A unique ID. A new object with the same name gets a different ID.",
     },
     "OwnerReference": {
         "": "An owner of an object, in the same namespace or without a namespace.",
         "apiVersion": "The owner's API version.",
         "blockOwnerDeletion": "Whether a foreground deletion of the owner waits for this object.",
-        "controller": "Whether the owner manages this object. Only one owner can.",
+        "controller": "Whether this owner is the object's managing controller. At most one owner can be.",
         "kind": "The owner's kind.",
         "name": "The owner's name.",
         "uid": "The owner's uid. An object of the same name with another uid is not the owner.",
@@ -44,19 +49,20 @@ META_DOCS: Mapping[str, Mapping[str, str]] = {
         "values": "The values, for In and NotIn.",
     },
     "Condition": {
-        "": "An aspect of an object's state.",
+        "": "A condition that describes an object's state.",
         "lastTransitionTime": "When the status last changed.",
-        "message": "A description for humans.",
+        "message": "A human-readable description.",
         "observedGeneration": "The generation that the condition is based on.",
-        "reason": "The reason of the last transition, in one word for programs.",
+        "reason": "The reason for the last transition, as a machine-readable word in CamelCase.",
         "status": "True, False or Unknown.",
         "type": "The name of the condition.",
     },
     "ManagedFieldsEntry": {
-        "": "The fields that one client has set, which server-side apply merges by.",
-        "apiVersion": "The version of the kind that the fields are named in.",
+        "": "The fields that one client has set. Server-side apply uses them to merge changes.",
+        "apiVersion": "The API version to which the field names refer.",
         "fieldsType": "The format of the set of fields. It is always FieldsV1.",
-        "fieldsV1": "The fields as a tree: f: is a field, k: a list's item by its keys, v: one by its value.",
+        "fieldsV1": "The fields as a tree. The key prefix f: marks a field, k: a list item identified by its "
+        "keys, and v: a list item identified by its value.",
         "manager": "The client's name.",
         "operation": "Apply for a server-side apply, Update for any other write.",
         "subresource": "The subresource that was written, such as status. Empty for the object itself.",

@@ -1,38 +1,44 @@
-"""Documents the details of services and their endpoints."""
+"""Field documentation for the nested messages of Services and their endpoints.
+
+`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
+name. The field name "" describes the message itself.
+"""
 
 from collections.abc import Mapping
 
 NETWORK_DOCS: Mapping[str, Mapping[str, str]] = {
     "ServiceSpec": {
-        "loadBalancerSourceRanges": "The ranges of client addresses that a load balancer admits.",
+        "loadBalancerSourceRanges": "The ranges of client addresses that may connect to the load balancer.",
         "sessionAffinityConfig": "The settings of sessionAffinity.",
     },
     "ServiceStatus": {
         "": "The state of a service.",
-        "loadBalancer": "The addresses that a service of the type LoadBalancer has got.",
+        "loadBalancer": "The addresses that are assigned to a service of type LoadBalancer.",
     },
     "SessionAffinityConfig": {
-        "": "How long a client keeps its endpoint.",
+        "": "The settings of session affinity.",
         "clientIP": "The settings for the affinity ClientIP.",
     },
     "ClientIPConfig": {
-        "": "Keeps a client's address with one endpoint.",
-        "timeoutSeconds": "For how long after its last connection. Default 10800, at most 86400.",
+        "": "Sends all connections from one client address to the same endpoint.",
+        "timeoutSeconds": "How long the affinity lasts after the client's last connection. Default 10800, at "
+        "most 86400.",
     },
     "LoadBalancerStatus": {
         "": "The state of a load balancer.",
-        "ingress": "Where clients reach it.",
+        "ingress": "The addresses at which clients reach the load balancer.",
     },
     "LoadBalancerIngress": {
         "": "An address or a name of a load balancer.",
-        "hostname": "Its name.",
-        "ip": "Its address.",
-        "ipMode": "VIP if packets reach the nodes with this address, Proxy if with the node's or the pod's.",
-        "ports": "The states of its ports.",
+        "hostname": "The load balancer's DNS name.",
+        "ip": "The load balancer's IP address.",
+        "ipMode": "VIP if packets reach the nodes with this address as their destination. Proxy if their "
+        "destination is the address of a node or pod.",
+        "ports": "The state of each port.",
     },
     "PortStatus": {
         "": "The state of a load balancer's port.",
-        "error": "What is wrong with the port, in one word for programs.",
+        "error": "What is wrong with the port, as a machine-readable word in CamelCase.",
         "port": "The port's number.",
         "protocol": "TCP, UDP or SCTP.",
     },
@@ -51,9 +57,9 @@ NETWORK_DOCS: Mapping[str, Mapping[str, str]] = {
     },
     "EndpointConditions": {
         "": "The state of an endpoint.",
-        "ready": "Whether it is to get new connections. Unset means true.",
-        "serving": "Whether it answers, also while it stops. Unset means true.",
-        "terminating": "Whether it is stopping.",
+        "ready": "Whether the endpoint should receive new connections. Unset means true.",
+        "serving": "Whether the endpoint can serve traffic, even if it is terminating. Unset means true.",
+        "terminating": "Whether the endpoint is terminating.",
     },
     "EndpointHints": {
         "": "Which clients should prefer an endpoint.",
@@ -69,7 +75,7 @@ NETWORK_DOCS: Mapping[str, Mapping[str, str]] = {
         "name": "The node's name.",
     },
     "EndpointAddress": {
-        "nodeName": "The node that has the address.",
+        "nodeName": "The node that hosts the endpoint.",
         "targetRef": "The object behind the address, usually a pod.",
     },
     "ServiceCIDRStatus": {

@@ -1,4 +1,8 @@
-"""Documents what a node reports about itself."""
+"""Field documentation for the nested messages of a Node.
+
+`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
+name. The field name "" describes the message itself. The agent is Orchestra's counterpart of the kubelet.
+"""
 
 from collections.abc import Mapping
 
@@ -11,17 +15,17 @@ NODE_DOCS: Mapping[str, Mapping[str, str]] = {
     },
     "NodeStatus": {
         "config": "Deprecated and without effect.",
-        "daemonEndpoints": "The ports of the node's own programs.",
+        "daemonEndpoints": "The ports of the daemons on the node.",
         "declaredFeatures": "The names of optional features that the node has.",
-        "features": "What the node's runtime can do.",
+        "features": "The features of the node's container runtime.",
         "images": "The images that the node has.",
-        "phase": "Deprecated. The conditions tell the node's state.",
+        "phase": "Deprecated. Use the conditions instead.",
         "runtimeHandlers": "The runtimes that a runtime class can name.",
         "volumesAttached": "The disks that are attached to the machine.",
         "volumesInUse": "The attached disks that are mounted.",
     },
     "NodeConfigSource": {
-        "": "Where a kubelet once took its configuration from.",
+        "": "The source of a kubelet's dynamic configuration, a feature that Kubernetes has removed.",
         "configMap": "The config map with the configuration.",
     },
     "ConfigMapNodeConfigSource": {
@@ -41,10 +45,11 @@ NODE_DOCS: Mapping[str, Mapping[str, str]] = {
     },
     "NodePodPreemptionPolicy": {
         "": "When pods of a node may be preempted.",
-        "disableResizePreemption": "Who has asked that no pod be preempted so that another can grow.",
+        "disableResizePreemption": "The components that have disabled preemption for in-place pod resizes on "
+        "this node.",
     },
     "NodeCondition": {
-        "": "An aspect of a node's state, such as Ready or MemoryPressure.",
+        "": "A condition that describes a node's state, such as Ready or MemoryPressure.",
         "lastHeartbeatTime": "When the node last reported the condition.",
     },
     "NodeAddress": {
@@ -53,21 +58,22 @@ NODE_DOCS: Mapping[str, Mapping[str, str]] = {
         "type": "Hostname, InternalIP, ExternalIP, InternalDNS or ExternalDNS.",
     },
     "NodeDaemonEndpoints": {
-        "": "The ports of a node's own programs.",
-        "kubeletEndpoint": "Where a kubelet would listen.",
+        "": "The ports of the daemons on the node.",
+        "kubeletEndpoint": "The kubelet's port.",
     },
     "DaemonEndpoint": {
-        "": "Where a program listens.",
+        "": "The port of a daemon.",
         "Port": "The port's number.",
     },
     "NodeSystemInfo": {
         "": "A node's machine and software.",
         "architecture": "The processor's type, such as amd64 or arm64.",
         "bootID": "An ID that changes each time the machine starts.",
-        "containerRuntimeVersion": "The name and version of what runs the containers.",
+        "containerRuntimeVersion": "The name and version of the container runtime.",
         "kernelVersion": "The kernel's release, as uname -r prints it.",
         "kubeProxyVersion": "Deprecated.",
-        "kubeletVersion": "The agent's release of Kubernetes, and after a plus its own version.",
+        "kubeletVersion": "The Kubernetes version that the agent implements, followed by `+` and Orchestra's "
+        "own version.",
         "machineID": "The ID of the installed system, from /etc/machine-id.",
         "operatingSystem": "The type of the system, such as linux.",
         "osImage": "The distribution's name and version.",
@@ -76,7 +82,7 @@ NODE_DOCS: Mapping[str, Mapping[str, str]] = {
     },
     "NodeSwapStatus": {
         "": "A machine's swap space.",
-        "capacity": "Its size in bytes.",
+        "capacity": "The size of the swap space in bytes.",
     },
     "ContainerImage": {
         "": "An image that a node has.",
@@ -90,16 +96,16 @@ NODE_DOCS: Mapping[str, Mapping[str, str]] = {
     },
     "NodeRuntimeHandler": {
         "": "A runtime of a node.",
-        "features": "What the runtime can do.",
+        "features": "The features of the runtime.",
         "name": "The runtime's name. Empty for the default one.",
     },
     "NodeRuntimeHandlerFeatures": {
-        "": "What a runtime can do.",
-        "recursiveReadOnlyMounts": "Whether it can make a mount read-only with all mounts below it.",
-        "userNamespaces": "Whether it can give a pod users of its own.",
+        "": "The features of a container runtime.",
+        "recursiveReadOnlyMounts": "Whether the runtime supports recursive read-only mounts.",
+        "userNamespaces": "Whether the runtime supports user namespaces.",
     },
     "NodeFeatures": {
-        "": "What all runtimes of a node can do.",
-        "supplementalGroupsPolicy": "Whether a pod's supplementalGroupsPolicy is followed.",
+        "": "The features that all runtimes of a node support.",
+        "supplementalGroupsPolicy": "Whether a pod's supplementalGroupsPolicy is supported.",
     },
 }

@@ -1,4 +1,8 @@
-"""Documents references from one object to another."""
+"""Field documentation for the messages that refer from one object to another.
+
+`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
+name. The field name "" describes the message itself.
+"""
 
 from collections.abc import Mapping
 
@@ -15,11 +19,11 @@ REFERENCE_DOCS: Mapping[str, Mapping[str, str]] = {
     "ObjectReference": {
         "": "An object of any kind.",
         "apiVersion": "The object's API version.",
-        "fieldPath": "The part of the object that is meant, such as spec.containers{web}.",
+        "fieldPath": "The part of the object that is referred to, such as spec.containers{web}.",
         "kind": "The object's kind.",
         "name": "The object's name.",
         "namespace": "The object's namespace.",
-        "resourceVersion": "The version of the object that is meant.",
+        "resourceVersion": "The version of the object that is referred to.",
         "uid": "The object's uid.",
     },
     "TypedLocalObjectReference": {
@@ -33,10 +37,10 @@ REFERENCE_DOCS: Mapping[str, Mapping[str, str]] = {
         "apiGroup": "The object's API group. Unset for the core group.",
         "kind": "The object's kind.",
         "name": "The object's name.",
-        "namespace": "The object's namespace. Default: this one.",
+        "namespace": "The object's namespace. Default: the namespace of the referring object.",
     },
     "ParentReference": {
-        "": "The object that has the address.",
+        "": "The object that owns an IPAddress.",
         "group": "The object's API group.",
         "name": "The object's name.",
         "namespace": "The object's namespace.",
@@ -54,6 +58,6 @@ REFERENCE_DOCS: Mapping[str, Mapping[str, str]] = {
         "": "The role that a binding grants.",
     },
     "AggregationRule": {
-        "": "Selects the cluster roles whose rules this one gathers.",
+        "": "Selects the cluster roles whose rules are combined into this cluster role.",
     },
 }

@@ -1,23 +1,27 @@
-"""Documents the messages that only requests and responses have."""
+"""Field documentation for messages that occur only in requests and responses, and are never stored.
+
+`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
+name. The field name "" describes the message itself.
+"""
 
 from collections.abc import Mapping
 
 REQUEST_DOCS: Mapping[str, Mapping[str, str]] = {
     "ListMeta": {
         "": "The metadata of a list.",
-        "continue": "The token for the next page. It is empty on the last one.",
+        "continue": "The token with which to request the next page. It is empty on the last page.",
         "remainingItemCount": "How many objects are on later pages, if that is known.",
-        "resourceVersion": "The list's revision. A watch from here misses no change.",
+        "resourceVersion": "The list's revision. A watch that starts from it misses no change.",
         "selfLink": "Deprecated, always empty.",
-        "shardInfo": "Which part of all objects the list has.",
+        "shardInfo": "The shard of the objects that the list contains.",
     },
     "ShardInfo": {
-        "": "Which part of all objects a list has.",
-        "selector": "Selects the part.",
+        "": "The shard of the objects that the list contains.",
+        "selector": "The selector of the shard.",
     },
     "DeleteOptions": {
         "": "How an object is deleted.",
-        "dryRun": "All checks the request and deletes nothing.",
+        "dryRun": "With the value `All`, the request is checked but nothing is deleted.",
         "gracePeriodSeconds": "How long the object may take to stop. 0 removes it at once.",
         "ignoreStoreReadErrorWithClusterBreakingPotential": "Asks to delete an object that cannot be read.",
         "orphanDependents": "Deprecated: use propagationPolicy.",
@@ -34,12 +38,13 @@ REQUEST_DOCS: Mapping[str, Mapping[str, str]] = {
         "": "The outcome of a request that returns no object.",
         "code": "The HTTP status.",
         "details": "The object that the request was about, and what is wrong with it.",
-        "metadata": "Has the token with which a list can go on, after its own has expired.",
+        "metadata": "If a list's continue token has expired, this holds a new token with which the list can "
+        "continue.",
         "status": "Success or Failure.",
     },
     "StatusDetails": {
-        "": "What a request was about.",
-        "causes": "Each thing that is wrong.",
+        "": "Details about the object of a request, and about the failure.",
+        "causes": "The individual causes of the failure.",
         "group": "The object's API group.",
         "kind": "The object's resource, or its kind if it is invalid.",
         "name": "The object's name.",
@@ -47,53 +52,53 @@ REQUEST_DOCS: Mapping[str, Mapping[str, str]] = {
         "uid": "The object's uid.",
     },
     "StatusCause": {
-        "": "One thing that is wrong with a request.",
+        "": "One cause of a failed request.",
         "field": "The field's path, such as spec.containers[0].name.",
     },
     "Scale": {
         "": "The number of a workload's pods.",
-        "spec": "The number that is wanted.",
-        "status": "The number that there is.",
+        "spec": "The desired number of pods.",
+        "status": "The current number of pods.",
     },
     "ScaleSpec": {
-        "": "The number of pods that is wanted.",
-        "replicas": "The number.",
+        "": "The desired number of pods.",
+        "replicas": "The desired number of pods.",
     },
     "ScaleStatus": {
         "": "The pods that a workload has.",
-        "replicas": "Their number.",
-        "selector": "The label selector that finds them.",
+        "replicas": "The current number of pods.",
+        "selector": "The label selector of the pods.",
     },
     "Binding": {
-        "": "Places the pod of this name on a node.",
+        "": "Assigns the pod with the same name to a node.",
         "target": "The node.",
     },
     "Eviction": {
-        "": "Asks to delete the pod of this name, if its disruption budgets allow that.",
+        "": "A request to delete the pod with the same name, if its disruption budgets allow that.",
         "deleteOptions": "How the pod is deleted.",
     },
     "ComponentStatus": {
-        "": "The health of a part of the control plane. Deprecated: ask /readyz.",
+        "": "The health of a control plane component. Deprecated: use /readyz.",
     },
     "ComponentCondition": {
         "": "Whether a part of the control plane is Healthy.",
         "error": "What is wrong.",
     },
     "NodeMetrics": {
-        "": "What the node of this name uses, as its agent last measured it.",
+        "": "The resource usage of the node with the same name, as last measured by its agent.",
         "timestamp": "When the measurement ended.",
-        "usage": "The cpu and the memory in use.",
-        "window": "How long the measurement took.",
+        "usage": "The CPU and memory usage.",
+        "window": "The length of the interval over which the usage was measured.",
     },
     "PodMetrics": {
-        "": "What the pod of this name uses, as its node's agent last measured it.",
+        "": "The resource usage of the pod with the same name, as last measured by its node's agent.",
         "containers": "The measurements of each container.",
         "timestamp": "When the measurement ended.",
-        "window": "How long the measurement took.",
+        "window": "The length of the interval over which the usage was measured.",
     },
     "ContainerMetrics": {
-        "": "What a container uses.",
+        "": "The resource usage of a container.",
         "name": "The container's name.",
-        "usage": "The cpu and the memory in use.",
+        "usage": "The CPU and memory usage.",
     },
 }

@@ -1,53 +1,58 @@
-"""Documents the reviews of tokens and rights, and the request for a token."""
+"""Field documentation for TokenReviews, TokenRequests and the reviews of a user's permissions.
+
+`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
+name. The field name "" describes the message itself.
+"""
 
 from collections.abc import Mapping
 
-_ACCESS = {"spec": "The question.", "status": "The answer."}
-_ASKED = {
-    "nonResourceAttributes": "The request, if it is about a path.",
-    "resourceAttributes": "The request, if it is about a resource.",
+_REVIEW_FIELDS = {"spec": "What to review.", "status": "The result of the review."}
+_REQUEST_ATTRIBUTES = {
+    "nonResourceAttributes": "The request to check, if it is for a non-resource URL.",
+    "resourceAttributes": "The request to check, if it is for an API resource.",
 }
 _SELECTOR = {
-    "rawSelector": "The selector as a request's parameter has it.",
+    "rawSelector": "The selector as a string, as in a request's query parameter.",
     "requirements": "The parsed selector, in place of rawSelector.",
 }
 
 REVIEW_DOCS: Mapping[str, Mapping[str, str]] = {
-    "TokenReview": {"": "Asks whose a token is.", **_ACCESS},
+    "TokenReview": {"": "Authenticates a token, and returns its user.", **_REVIEW_FIELDS},
     "TokenReviewSpec": {
         "": "The token to check.",
-        "audiences": "The token has to be for one of these. By default it has to be for the cluster's API.",
+        "audiences": "The token must be valid for one of these audiences. The default is the cluster's API.",
         "token": "The bearer token.",
     },
     "TokenReviewStatus": {
-        "": "Whose the token is.",
-        "audiences": "Those of the wanted audiences that the token is for.",
+        "": "The result of authenticating the token.",
+        "audiences": "The requested audiences for which the token is valid.",
         "authenticated": "Whether the token is valid.",
         "error": "Why the token is not valid.",
         "user": "The token's user.",
     },
     "UserInfo": {
         "": "An authenticated user.",
-        "extra": "Further attributes, such as the pod to which its token is bound.",
-        "groups": "The groups that it is in.",
-        "uid": "Tells it from earlier users of the same name.",
-        "username": "Its name.",
+        "extra": "Additional attributes, such as the pod to which the user's token is bound.",
+        "groups": "The user's groups.",
+        "uid": "Distinguishes the user from earlier users with the same name.",
+        "username": "The user's name.",
     },
-    "SelfSubjectReview": {"": "Asks who the caller is.", "status": "The answer."},
+    "SelfSubjectReview": {"": "Asks who the caller is.", "status": "The result of the review."},
     "SelfSubjectReviewStatus": {"": "Who the caller is.", "userInfo": "The user that the caller acts as."},
     "TokenRequest": {
         "": "Asks for a token of a ServiceAccount.",
-        "spec": "The token's terms.",
+        "spec": "The requested properties of the token.",
         "status": "The token.",
     },
     "TokenRequestSpec": {
-        "": "The terms of a token.",
-        "audiences": "The services that are to accept the token. The default is the cluster's API.",
-        "boundObjectRef": "The object with which the token ends.",
-        "expirationSeconds": "How long the token lasts: at least 600, by default 3600.",
+        "": "The requested properties of a token.",
+        "audiences": "The services that should accept the token. The default is the cluster's API.",
+        "boundObjectRef": "The object to which the token is bound. Deleting the object invalidates the "
+        "token.",
+        "expirationSeconds": "The token's lifetime in seconds: at least 600, and 3600 by default.",
     },
     "BoundObjectReference": {
-        "": "The object with which a token ends.",
+        "": "The object to which the token is bound. Deleting the object invalidates the token.",
         "apiVersion": "v1.",
         "kind": "Pod, Secret or Node.",
         "name": "The object's name.",
@@ -55,32 +60,35 @@ REVIEW_DOCS: Mapping[str, Mapping[str, str]] = {
     },
     "TokenRequestStatus": {
         "": "A new token.",
-        "expirationTimestamp": "When the token ends at the latest.",
+        "expirationTimestamp": "When the token expires.",
         "token": "The bearer token.",
     },
-    "SubjectAccessReview": {"": "Asks whether a user may do something.", **_ACCESS},
-    "LocalSubjectAccessReview": {"": "Asks whether a user may do something in one namespace.", **_ACCESS},
-    "SelfSubjectAccessReview": {"": "Asks whether the caller may do something.", **_ACCESS},
+    "SubjectAccessReview": {"": "Asks whether a user may do something.", **_REVIEW_FIELDS},
+    "LocalSubjectAccessReview": {
+        "": "Asks whether a user may do something in one namespace.",
+        **_REVIEW_FIELDS,
+    },
+    "SelfSubjectAccessReview": {"": "Asks whether the caller may do something.", **_REVIEW_FIELDS},
     "SubjectAccessReviewSpec": {
         "": "A user, and a request of that user.",
-        "extra": "The user's further attributes. No right depends on them.",
-        "groups": "All groups of the user: the server adds none.",
-        "uid": "The user's uid. No right depends on it.",
+        "extra": "The user's additional attributes. Authorization ignores them.",
+        "groups": "All groups of the user. The server does not add any.",
+        "uid": "The user's uid. Authorization ignores it.",
         "user": "The user's name.",
-        **_ASKED,
+        **_REQUEST_ATTRIBUTES,
     },
-    "SelfSubjectAccessReviewSpec": {"": "A request of the caller.", **_ASKED},
+    "SelfSubjectAccessReviewSpec": {"": "A request of the caller.", **_REQUEST_ATTRIBUTES},
     "ResourceAttributes": {
         "": "A request about a resource.",
         "fieldSelector": "The request's field selector. It matters for a node that lists its pods.",
         "group": "The resource's API group, or * for all.",
-        "labelSelector": "The request's label selector. No right depends on it.",
+        "labelSelector": "The request's label selector. Authorization ignores it.",
         "name": "The object's name. Empty means all objects.",
         "namespace": "The namespace. Empty means all namespaces, or a resource that has none.",
         "resource": "The resource in the plural, or * for all.",
         "subresource": "The subresource, such as log.",
         "verb": "A verb such as get, list or create, or * for all.",
-        "version": "The API version. No right depends on it.",
+        "version": "The API version. Authorization ignores it.",
     },
     "FieldSelectorAttributes": {"": "The field selector of a request.", **_SELECTOR},
     "LabelSelectorAttributes": {"": "The label selector of a request.", **_SELECTOR},
@@ -91,7 +99,7 @@ REVIEW_DOCS: Mapping[str, Mapping[str, str]] = {
         "values": "The values for In and NotIn.",
     },
     "NonResourceAttributes": {
-        "": "A request about a path that is no resource.",
+        "": "A request for a non-resource URL.",
         "path": "The path, such as /metrics.",
         "verb": "The HTTP method in lower case.",
     },
@@ -102,25 +110,25 @@ REVIEW_DOCS: Mapping[str, Mapping[str, str]] = {
         "evaluationError": "Why the user's roles could not be checked.",
         "reason": "The binding that allows the request.",
     },
-    "SelfSubjectRulesReview": {"": "Asks what the caller may do in a namespace.", **_ACCESS},
+    "SelfSubjectRulesReview": {"": "Asks what the caller may do in a namespace.", **_REVIEW_FIELDS},
     "SelfSubjectRulesReviewSpec": {"": "Where the rules are to hold.", "namespace": "The namespace."},
     "SubjectRulesReviewStatus": {
         "": "The rules of the caller's roles.",
         "evaluationError": "Why some rules could not be listed.",
-        "incomplete": "Whether the caller may do more than the rules say, as a node may.",
-        "nonResourceRules": "The rules about paths.",
-        "resourceRules": "The rules about resources.",
+        "incomplete": "Whether the caller may have more permissions than the rules show, as a node does.",
+        "nonResourceRules": "The rules for non-resource URLs.",
+        "resourceRules": "The rules for API resources.",
     },
     "ResourceRule": {
-        "": "What the caller may do with some resources.",
+        "": "The caller's permissions on a set of resources.",
         "apiGroups": "The API groups of the resources.",
         "resourceNames": "The names of the objects. Empty means all.",
         "resources": "The resources and subresources.",
         "verbs": "The allowed verbs.",
     },
     "NonResourceRule": {
-        "": "What the caller may do with some paths.",
-        "nonResourceURLs": "The paths. A final * stands for any rest.",
+        "": "The caller's permissions on a set of non-resource URLs.",
+        "nonResourceURLs": "The URL paths. A final * matches any suffix.",
         "verbs": "The allowed methods, in lower case.",
     },
 }

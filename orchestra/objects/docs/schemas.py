@@ -1,6 +1,10 @@
-"""What the keywords in the schema of a CustomResourceDefinition mean, by their names in JSON."""
+"""Field documentation for the keywords in the schema of a CustomResourceDefinition.
 
-_UNSUPPORTED = "A keyword of JSON Schema that a definition may not have."
+`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
+name. The field name "" describes the message itself.
+"""
+
+_UNSUPPORTED = "A JSON Schema keyword that CustomResourceDefinitions do not support."
 
 SCHEMA_DOCS = {
     "JSONSchemaProps": {
@@ -10,42 +14,42 @@ SCHEMA_DOCS = {
             _UNSUPPORTED,
         ),
         "additionalProperties": "The schema of the values of a map.",
-        "allOf": "The value has to meet all of these schemas.",
-        "anyOf": "The value has to meet at least one of these schemas.",
+        "allOf": "The value must satisfy all of these schemas.",
+        "anyOf": "The value must satisfy at least one of these schemas.",
         "default": "The value of the field if an object leaves it out.",
         "description": "What the value means. `explain` shows it.",
         "enum": "The values that are allowed.",
-        "example": "A value for readers of the schema.",
+        "example": "An example value.",
         "exclusiveMaximum": "Whether the maximum itself is refused.",
         "exclusiveMinimum": "Whether the minimum itself is refused.",
         "externalDocs": "Where to read more about the value.",
-        "format": "The form of the value, such as date-time or uuid. An unknown one is not checked.",
+        "format": "The format of the value, such as date-time or uuid. Unknown formats are not checked.",
         "items": "The schema of the items of a list.",
-        "maxItems": "The most items that a list may have.",
-        "maxLength": "The most characters that a string may have.",
-        "maxProperties": "The most fields that an object may have.",
+        "maxItems": "The maximum number of items in a list.",
+        "maxLength": "The maximum length of a string, in characters.",
+        "maxProperties": "The maximum number of fields in an object.",
         "maximum": "The largest number that is allowed.",
-        "minItems": "The fewest items that a list may have.",
-        "minLength": "The fewest characters that a string may have.",
-        "minProperties": "The fewest fields that an object may have.",
+        "minItems": "The minimum number of items in a list.",
+        "minLength": "The minimum length of a string, in characters.",
+        "minProperties": "The minimum number of fields in an object.",
         "minimum": "The smallest number that is allowed.",
-        "multipleOf": "A number has to be a multiple of this one.",
-        "not": "The value must not meet this schema.",
+        "multipleOf": "A number must be a multiple of this one.",
+        "not": "The value must not satisfy this schema.",
         "nullable": "Whether null is kept. Otherwise it is pruned.",
-        "oneOf": "The value has to meet exactly one of these schemas.",
-        "pattern": "A regular expression in RE2's syntax that a string has to match.",
+        "oneOf": "The value must satisfy exactly one of these schemas.",
+        "pattern": "A regular expression in RE2's syntax that a string must match.",
         "properties": "The schemas of the fields of an object.",
-        "required": "The fields that an object has to have.",
+        "required": "The fields that an object must have.",
         "title": "A short name for the value.",
         "type": "One of array, boolean, integer, number, object and string.",
-        "uniqueItems": "Has to be false. The list type `set` makes items unique.",
+        "uniqueItems": "Must be false. The list type `set` makes items unique.",
         "x-kubernetes-embedded-resource": "Whether the value has apiVersion, kind and metadata.",
-        "x-kubernetes-int-or-string": "Whether the value is a whole number or a string.",
+        "x-kubernetes-int-or-string": "Whether the value is an integer or a string.",
         "x-kubernetes-list-map-keys": "The fields that identify an item of a list of the type `map`.",
         "x-kubernetes-list-type": "How server-side apply merges a list: atomic, set or map.",
         "x-kubernetes-map-type": "How server-side apply merges an object: granular or atomic.",
         "x-kubernetes-preserve-unknown-fields": "Whether fields without a schema are kept.",
-        "x-kubernetes-validations": "Rules in CEL that the value has to meet.",
+        "x-kubernetes-validations": "Rules in CEL that the value must satisfy.",
     },
     "ExternalDocumentation": {
         "": "Where to read more about a value.",
@@ -53,13 +57,15 @@ SCHEMA_DOCS = {
         "url": "The address of the page.",
     },
     "ValidationRule": {
-        "": "A rule in CEL that a value has to meet.",
-        "fieldPath": "The field below the value that a failure names, such as .size.",
-        "message": "The text of a failure.",
-        "messageExpression": "An expression that gives the text of a failure.",
-        "optionalOldSelf": "Whether the rule also runs without an old value. oldSelf is then an optional.",
-        "reason": "The reason of a failure. The default is FieldValueInvalid.",
-        "rule": "An expression that has to be true. self is the value, and oldSelf the one before an update.",
+        "": "A rule in CEL that a value must satisfy.",
+        "fieldPath": "The relative path of the field at which a failure is reported, such as .size.",
+        "message": "The error message if the rule fails.",
+        "messageExpression": "A CEL expression that computes the error message.",
+        "optionalOldSelf": "Whether the rule also runs if there is no old value. `oldSelf` then has CEL's "
+        "optional type.",
+        "reason": "The reason for a failure. The default is FieldValueInvalid.",
+        "rule": "An expression that must be true. `self` is the value, and `oldSelf` is the value before an "
+        "update.",
     },
     "JSON": {"": "Any JSON value."},
     "JSONSchemaPropsOrArray": {"": "A schema, or a list of them."},

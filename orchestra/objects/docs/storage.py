@@ -1,4 +1,8 @@
-"""Documents the volumes that outlive a pod, and the claims on them."""
+"""Field documentation for the nested messages of PersistentVolumes and PersistentVolumeClaims.
+
+`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
+name. The field name "" describes the message itself.
+"""
 
 from collections.abc import Mapping
 
@@ -20,42 +24,43 @@ STORAGE_DOCS: Mapping[str, Mapping[str, str]] = {
         "readOnly": "Whether every mount of it is read-only.",
     },
     "EphemeralVolumeSource": {
-        "": "A claim that is made for the pod and deleted with it.",
-        "volumeClaimTemplate": "What the claim is made from. Its name is POD-VOLUME.",
+        "": "A claim that is created for the pod and deleted with it.",
+        "volumeClaimTemplate": "The template of the claim. The claim is named POD-VOLUME, after the pod and "
+        "the volume.",
     },
     "PersistentVolumeClaimTemplate": {
-        "": "What a claim is made from.",
+        "": "The template from which a claim is created.",
         "spec": "The claim's spec.",
     },
     "VolumeResourceRequirements": {
         "": "The size of a volume.",
-        "limits": "The most that the volume may have.",
-        "requests": "The least that the volume must have, under the key storage.",
+        "limits": "The maximum size of the volume.",
+        "requests": "The minimum size of the volume, under the key `storage`.",
     },
     "VolumeNodeAffinity": {
-        "": "The nodes that can reach a volume.",
+        "": "The nodes that can access a volume.",
         "required": "Selects the nodes.",
     },
     "PersistentVolumeClaimStatus": {
-        "allocatedResourceStatuses": "How far an expansion has come, for each resource.",
+        "allocatedResourceStatuses": "The progress of an expansion, for each resource.",
         "currentVolumeAttributesClassName": "The VolumeAttributesClass that the volume has now.",
-        "healthStatus": "What the driver reports about the volume.",
-        "modifyVolumeStatus": "How far a change of the VolumeAttributesClass has come.",
+        "healthStatus": "The volume's health, as reported by its driver.",
+        "modifyVolumeStatus": "The progress of a change of the VolumeAttributesClass.",
     },
     "PersistentVolumeClaimCondition": {
-        "": "An aspect of a claim's state.",
+        "": "A condition that describes a claim's state.",
     },
     "ModifyVolumeStatus": {
         "": "A change of a volume's attributes.",
         "status": "Pending, InProgress or Infeasible.",
-        "targetVolumeAttributesClassName": "The class that the volume is to get.",
+        "targetVolumeAttributesClassName": "The VolumeAttributesClass that the volume is being changed to.",
     },
     "VolumeHealthStatus": {
-        "": "What a driver reports about a volume.",
+        "": "The volume's health, as reported by its driver.",
         "healthConditions": "The volume's problems.",
     },
     "VolumeHealthCondition": {
         "": "A problem of a volume.",
-        "status": "What sort of problem it is.",
+        "status": "The type of the problem.",
     },
 }

@@ -1,4 +1,8 @@
-"""What `explain` says of Ingresses, their classes, and NetworkPolicies."""
+"""Field documentation for Ingresses, IngressClasses and NetworkPolicies.
+
+`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
+name. The field name "" describes the message itself.
+"""
 
 TRAFFIC_DOCS = {
     "Ingress": {
@@ -6,7 +10,7 @@ TRAFFIC_DOCS = {
     },
     "IngressSpec": {
         "": "The routes of an Ingress.",
-        "defaultBackend": "Gets the requests that match no rule.",
+        "defaultBackend": "Receives the requests that match no rule.",
         "ingressClassName": "The IngressClass, which names the controller that serves the routes.",
         "rules": "The routes, by host.",
         "tls": "The certificates for HTTPS.",
@@ -18,7 +22,7 @@ TRAFFIC_DOCS = {
     },
     "IngressRule": {
         "": "The routes of one host.",
-        "host": "A DNS name, whose first label may be `*`. Empty for every host.",
+        "host": "A DNS name, whose first label may be `*`. If it is empty, the rule matches every host.",
         "http": "The routes of HTTP requests.",
     },
     "HTTPIngressRuleValue": {
@@ -27,7 +31,7 @@ TRAFFIC_DOCS = {
     },
     "HTTPIngressPath": {
         "": "The route of one path.",
-        "backend": "Gets the requests.",
+        "backend": "Receives the requests.",
         "path": "The path, which begins with a slash.",
         "pathType": "How the path is compared: Exact, Prefix (whole segments) or ImplementationSpecific.",
     },
@@ -39,7 +43,7 @@ TRAFFIC_DOCS = {
     "IngressServiceBackend": {
         "": "A port of a Service.",
         "name": "The Service's name.",
-        "port": "Its port.",
+        "port": "The Service's port.",
     },
     "ServiceBackendPort": {
         "": "A port of a Service, by name or by number.",
@@ -47,7 +51,7 @@ TRAFFIC_DOCS = {
         "number": "The port's number.",
     },
     "IngressStatus": {
-        "": "What the controller reports of an Ingress.",
+        "": "The state of an Ingress, as reported by its controller.",
         "loadBalancer": "Where the routes are served.",
     },
     "IngressLoadBalancerStatus": {
@@ -62,12 +66,12 @@ TRAFFIC_DOCS = {
     },
     "IngressPortStatus": {
         "": "The state of one port.",
-        "error": "Why the port is not served, in one word for programs.",
+        "error": "Why the port is not served, as a machine-readable word in CamelCase.",
         "port": "The port's number.",
         "protocol": "TCP, UDP or SCTP.",
     },
     "IngressClass": {
-        "": "A way to serve Ingresses, which they select by name.",
+        "": "Names the controller that serves the Ingresses of this class.",
     },
     "IngressClassSpec": {
         "": "The controller of a class, and its settings.",
@@ -83,41 +87,41 @@ TRAFFIC_DOCS = {
         "scope": "Cluster (the default) or Namespace.",
     },
     "NetworkPolicy": {
-        "": "Says which connections some pods may accept and open.",
+        "": "Restricts the connections that the selected pods may accept and open.",
     },
     "NetworkPolicySpec": {
-        "": "The pods of a policy, and what they are allowed.",
-        "egress": "The connections that they may open.",
-        "ingress": "The connections that they may accept.",
+        "": "The pods to which the policy applies, and their allowed connections.",
+        "egress": "The connections that the pods may open.",
+        "ingress": "The connections that the pods may accept.",
         "podSelector": "The pods of the namespace that the policy is for. An empty selector means all.",
-        "policyTypes": "The directions that are restricted. The default is Ingress, and Egress if there are "
-        "such rules.",
+        "policyTypes": "The directions that are restricted. The default is Ingress, plus Egress if the "
+        "policy has egress rules.",
     },
     "NetworkPolicyIngressRule": {
         "": "Allows incoming connections that match both a port and a peer.",
-        "from": "The sources. None means all.",
-        "ports": "The pods' own ports. None means all.",
+        "from": "The sources. An empty list means all.",
+        "ports": "The pods' own ports. An empty list means all.",
     },
     "NetworkPolicyEgressRule": {
         "": "Allows outgoing connections that match both a port and a peer.",
-        "ports": "The destinations' ports. None means all.",
-        "to": "The destinations. None means all.",
+        "ports": "The destinations' ports. An empty list means all.",
+        "to": "The destinations. An empty list means all.",
     },
     "NetworkPolicyPort": {
         "": "A port, or a range of ports.",
         "endPort": "The last port of a range that begins at `port`.",
-        "port": "A number, or the name of a container's port. Absent for all ports.",
+        "port": "A number, or the name of a container's port. If it is unset, all ports match.",
         "protocol": "TCP (the default), UDP or SCTP.",
     },
     "NetworkPolicyPeer": {
-        "": "The other end of a connection: pods, or a block of addresses.",
-        "ipBlock": "Addresses. It excludes the two selectors.",
+        "": "The peer of a connection: a set of pods, or a block of addresses.",
+        "ipBlock": "A block of addresses. It cannot be combined with podSelector or namespaceSelector.",
         "namespaceSelector": "Namespaces by their labels.",
         "podSelector": "Pods by their labels, in the policy's namespace unless namespaceSelector is set.",
     },
     "IPBlock": {
-        "": "A block of addresses with gaps.",
+        "": "A block of IP addresses, with optional exceptions.",
         "cidr": "The block, such as 10.0.0.0/16.",
-        "except": "Smaller blocks inside it that are left out.",
+        "except": "Smaller blocks within it that are excluded.",
     },
 }

@@ -18,9 +18,9 @@ def test_field_with_nested_fields() -> None:
 
 
         DESCRIPTION:
-            The container's ports. The environment variable PORT holds the node's port
-            for the first one, PORT_<NAME> for a port with a name. A port that the
-            container listens on.
+            The container's ports. The environment variable PORT holds the port that
+            the node has assigned to the first entry, and PORT_<NAME> does so for each
+            named entry. A port that the container listens on.
         %%%%
         FIELDS:
           containerPort	<integer> -required-
@@ -30,8 +30,8 @@ def test_field_with_nested_fields() -> None:
             The node's address to listen on.
 
           hostPort	<integer>
-            A port of the node that leads to this one. Default: none, or a free one
-            where pods share the node's network.
+            A port of the node that forwards to this port. Default: none, or a free
+            port on nodes whose pods share the node's network.
 
           name	<string>
             The port's name, which services and probes can refer to.

@@ -1,33 +1,37 @@
-"""Documents the rules by which a pod chooses its node."""
+"""Field documentation for the rules that control which node a pod is scheduled to.
+
+`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
+name. The field name "" describes the message itself.
+"""
 
 from collections.abc import Mapping
 
 PLACEMENT_DOCS: Mapping[str, Mapping[str, str]] = {
     "Affinity": {
-        "": "Rules that draw a pod to some nodes, or keep it from them.",
-        "nodeAffinity": "Rules by the labels of nodes.",
+        "": "Rules that attract a pod to certain nodes, or keep it away from them.",
+        "nodeAffinity": "Rules that are based on the labels of nodes.",
         "podAffinity": "Rules that place the pod near other pods.",
         "podAntiAffinity": "Rules that keep the pod away from other pods.",
     },
     "NodeAffinity": {
-        "": "Chooses nodes by their labels. A pod that runs stays where it is.",
-        "preferredDuringSchedulingIgnoredDuringExecution": "Wishes. Nodes are ranked by the weights of "
-        "those that they meet.",
+        "": "Selects nodes by their labels. It does not affect a pod that is already running.",
+        "preferredDuringSchedulingIgnoredDuringExecution": "Preferences. Nodes are ranked by the total "
+        "weight of the preferences that they match.",
         "requiredDuringSchedulingIgnoredDuringExecution": "The nodes that the pod may be placed on.",
     },
     "PodAffinity": {
         "": "Places a pod near other pods. The scheduler does not follow these rules.",
-        "preferredDuringSchedulingIgnoredDuringExecution": "Pods that this one would rather be near, with "
-        "weights.",
-        "requiredDuringSchedulingIgnoredDuringExecution": "Pods that this one must be near. Every term must "
-        "hold.",
+        "preferredDuringSchedulingIgnoredDuringExecution": "Weighted preferences for pods that this pod "
+        "should be near.",
+        "requiredDuringSchedulingIgnoredDuringExecution": "Pods that this pod must be near. Every term must "
+        "be satisfied.",
     },
     "PodAntiAffinity": {
         "": "Keeps a pod away from other pods. The scheduler does not follow these rules.",
-        "preferredDuringSchedulingIgnoredDuringExecution": "Pods that this one would rather not be near, "
-        "with weights.",
-        "requiredDuringSchedulingIgnoredDuringExecution": "Pods that this one must not be near. Every term "
-        "must hold.",
+        "preferredDuringSchedulingIgnoredDuringExecution": "Weighted preferences for pods that this pod "
+        "should not be near.",
+        "requiredDuringSchedulingIgnoredDuringExecution": "Pods that this pod must not be near. Every term "
+        "must be satisfied.",
     },
     "NodeSelector": {
         "": "Selects the nodes that match any of its terms.",
@@ -42,46 +46,50 @@ PLACEMENT_DOCS: Mapping[str, Mapping[str, str]] = {
         "": "A condition on a label or a field of a node.",
         "key": "The label or the field.",
         "operator": "In, NotIn, Exists, DoesNotExist, Gt or Lt.",
-        "values": "The values for In and NotIn, or one whole number for Gt and Lt.",
+        "values": "The values for In and NotIn, or one integer for Gt and Lt.",
     },
     "PreferredSchedulingTerm": {
-        "": "A wish for some nodes.",
-        "preference": "The nodes that are wished for.",
-        "weight": "How much the wish counts, from 1 to 100.",
+        "": "A weighted preference for a set of nodes.",
+        "preference": "The preferred nodes.",
+        "weight": "The weight of the preference, from 1 to 100.",
     },
     "PodAffinityTerm": {
-        "": "Some pods, and what it means to be near them.",
-        "labelSelector": "Selects the pods. Unset, it selects none.",
-        "matchLabelKeys": "Labels whose values the pods must share with this one.",
-        "mismatchLabelKeys": "Labels in whose values the pods must differ from this one.",
-        "namespaceSelector": "Selects further namespaces to look in. Empty, it selects all.",
+        "": "A set of pods, and the topology domain within which a node counts as near them.",
+        "labelSelector": "Selects the pods. An unset selector selects no pods.",
+        "matchLabelKeys": "Label keys for which the selected pods must have the same value as this pod.",
+        "mismatchLabelKeys": "Label keys for which the selected pods must have a different value than this "
+        "pod.",
+        "namespaceSelector": "Selects additional namespaces to search. An empty selector selects all "
+        "namespaces.",
         "namespaces": "The namespaces to look in. Default: the pod's own, unless namespaceSelector is set.",
-        "topologyKey": "A label of nodes. Nodes with the same value are near each other.",
+        "topologyKey": "The key of a node label. Nodes with the same value count as near each other.",
     },
     "WeightedPodAffinityTerm": {
-        "": "A wish about other pods.",
+        "": "A weighted preference about other pods.",
         "podAffinityTerm": "The pods.",
-        "weight": "How much the wish counts, from 1 to 100.",
+        "weight": "The weight of the preference, from 1 to 100.",
     },
     "TopologySpreadConstraint": {
         "": "Spreads pods evenly over domains, such as zones. The scheduler does not follow this rule.",
         "labelSelector": "Selects the pods that are counted.",
-        "matchLabelKeys": "Labels whose values the counted pods must share with this one.",
-        "maxSkew": "How many more pods a domain may have than the emptiest one.",
-        "minDomains": "With fewer domains than this, the emptiest one counts as having no pod.",
+        "matchLabelKeys": "Label keys for which the counted pods must have the same value as this pod.",
+        "maxSkew": "How many more pods a domain may have than the domain with the fewest pods.",
+        "minDomains": "If there are fewer domains than this, the skew is computed as if one domain had no "
+        "pods.",
         "nodeAffinityPolicy": "Honor (the default) counts only nodes that the pod selects. Ignore counts "
         "all.",
         "nodeTaintsPolicy": "Honor counts only nodes whose taints the pod tolerates. Ignore (the default) "
         "counts all.",
-        "topologyKey": "A label of nodes. Each of its values is a domain.",
-        "whenUnsatisfiable": "DoNotSchedule lets the pod wait. ScheduleAnyway makes the rule a wish.",
+        "topologyKey": "The key of a node label. Each of its values is a domain.",
+        "whenUnsatisfiable": "DoNotSchedule keeps the pod pending. ScheduleAnyway treats the constraint as a "
+        "preference.",
     },
     "PodSchedulingGate": {
-        "": "Keeps a pod from being placed until it is removed.",
+        "": "A gate. The pod is not scheduled until the gate is removed.",
         "name": "The gate's name.",
     },
     "PodSchedulingGroup": {
-        "": "The group that a pod is placed with.",
+        "": "The group of pods with which this pod is scheduled.",
         "podGroupName": "The group's name.",
     },
     "TopologySelectorTerm": {
@@ -89,7 +97,7 @@ PLACEMENT_DOCS: Mapping[str, Mapping[str, str]] = {
         "matchLabelExpressions": "Requirements on the node's labels.",
     },
     "TopologySelectorLabelRequirement": {
-        "": "A label that a node must have, with one of some values.",
+        "": "A label that a node must have, with one of the listed values.",
         "key": "The label.",
         "values": "The values that match.",
     },

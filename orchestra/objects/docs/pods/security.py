@@ -1,4 +1,8 @@
-"""Documents security contexts, ephemeral containers and resize policies."""
+"""Field documentation for security contexts, ephemeral containers and resize policies.
+
+`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
+name. The field name "" describes the message itself. The agent is Orchestra's counterpart of the kubelet.
+"""
 
 from collections.abc import Mapping
 
@@ -7,19 +11,22 @@ _PROFILE = {
     "type": "RuntimeDefault (the default), Unconfined, or Localhost for a profile on the node.",
 }
 _UNUSED = "Accepted for compatibility with Kubernetes. It has no effect."
-_USER = {
+# The fields that the security contexts of containers and of pods share.
+_COMMON_FIELDS = {
     "appArmorProfile": "The AppArmor profile. A node without AppArmor refuses a pod that asks for one.",
     "runAsGroup": "The group ID of the processes. Default: the user's primary group.",
     "runAsNonRoot": "Whether to refuse to run the container as root.",
-    "runAsUser": "The user ID of the processes. Default: the agent's user.",
-    "seLinuxOptions": "It has no effect, and gets a warning: nodes give containers no SELinux label.",
+    "runAsUser": "The user ID of the processes. Default: the image's user or, without an image, the user of "
+    "the node's agent.",
+    "seLinuxOptions": "Has no effect and causes a warning, because nodes do not give containers an SELinux "
+    "label.",
     "seccompProfile": "The seccomp profile, which filters system calls.",
     "windowsOptions": _UNUSED,
 }
 
 SECURITY_DOCS: Mapping[str, Mapping[str, str]] = {
     "SecurityContext": {
-        **_USER,
+        **_COMMON_FIELDS,
         "": "The user, group and privileges of a container. They override the pod's.",
         "allowPrivilegeEscalation": "Whether programs such as sudo can gain privileges. Default false, "
         "unlike in Kubernetes.",
@@ -29,7 +36,7 @@ SECURITY_DOCS: Mapping[str, Mapping[str, str]] = {
         "readOnlyRootFilesystem": "Whether only volumes and the working directory are writable.",
     },
     "PodSecurityContext": {
-        **_USER,
+        **_COMMON_FIELDS,
         "": "The users, groups and kernel parameters of all containers of a pod.",
         "fsGroup": "An additional group of all processes, which owns the pod's volumes.",
         "fsGroupChangePolicy": "When the owner of files in volumes is set to fsGroup: OnRootMismatch or "
@@ -43,7 +50,7 @@ SECURITY_DOCS: Mapping[str, Mapping[str, str]] = {
     "Capabilities": {
         "": "Linux capabilities, such as NET_ADMIN and SYS_TIME. See capabilities(7).",
         "add": "Capabilities to add to the default ones. ALL adds all.",
-        "drop": "Capabilities to drop. ALL drops all that add does not name.",
+        "drop": "Capabilities to drop. ALL drops every capability that is not listed in `add`.",
     },
     "SeccompProfile": {"": "The seccomp profile, which filters system calls.", **_PROFILE},
     "Sysctl": {
@@ -54,7 +61,7 @@ SECURITY_DOCS: Mapping[str, Mapping[str, str]] = {
     "SleepAction": {"": "Sleeps.", "seconds": "The duration."},
     "EphemeralContainer": {
         "": "A container that is added to a running pod for debugging, as orchestra debug does.",
-        "targetContainerName": "The container whose PID namespace it shares.",
+        "targetContainerName": "The container whose PID namespace the ephemeral container shares.",
     },
     "ContainerResizePolicy": {
         "": "Whether a change of a resource restarts the container.",
@@ -71,7 +78,7 @@ SECURITY_DOCS: Mapping[str, Mapping[str, str]] = {
     "WindowsSecurityContextOptions": {
         "": "Settings for containers on Windows. They have no effect on Linux.",
         "gmsaCredentialSpec": "The credentials of a group managed service account.",
-        "gmsaCredentialSpecName": "The name of such credentials.",
+        "gmsaCredentialSpecName": "The name of a GMSA credential spec.",
         "hostProcess": "Whether the container runs as a process of the host.",
         "runAsUserName": "The user to run as.",
     },

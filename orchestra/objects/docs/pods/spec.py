@@ -1,4 +1,9 @@
-"""Documents pod specs, containers and their status."""
+"""Field documentation for pod specs, containers and their status.
+
+`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
+name. The field name "" describes the message itself. The agent is Orchestra's counterpart of the kubelet.
+Unlike in Kubernetes, a container may have no image.
+"""
 
 from collections.abc import Mapping
 
@@ -11,12 +16,12 @@ POD_DOCS: Mapping[str, Mapping[str, str]] = {
     "PodSpec": {
         "": "The containers of a pod, and how they are scheduled and run.",
         "activeDeadlineSeconds": "The pod fails if it runs longer than this.",
-        "affinity": "Rules about the pod's node, and about the pods that it is to be near or far from.",
+        "affinity": "Node affinity, and the pod's affinity and anti-affinity to other pods.",
         "automountServiceAccountToken": "Whether the service account's token is mounted into the containers.",
         "containers": "The pod's containers, at least one.",
         "dnsConfig": "Name servers, search domains and options, added to those of dnsPolicy.",
-        "dnsPolicy": "How names are resolved: ClusterFirst (the default) and ClusterFirstWithHostNet find "
-        "services, Default uses the node's resolvers, None only dnsConfig.",
+        "dnsPolicy": "How names are resolved. ClusterFirst (the default) and ClusterFirstWithHostNet use the "
+        "cluster's DNS, Default uses the node's resolvers, and None uses only dnsConfig.",
         "enableServiceLinks": "Whether services are added to the containers' environment.",
         "ephemeralContainers": "Containers that were added to the running pod, for example by orchestra "
         "debug.",
@@ -25,12 +30,12 @@ POD_DOCS: Mapping[str, Mapping[str, str]] = {
         "hostNetwork": "Use the node's network namespace.",
         "hostPID": "Use the node's PID namespace: the containers see all processes of the node.",
         "hostname": "The pod's host name. Default: the pod's name.",
-        "hostnameOverride": "The host name that the pod's programs see. DNS does not know it.",
-        "imagePullSecrets": "Secrets with logins for image registries. A missing one is skipped. Default: "
-        "those of the pod's ServiceAccount.",
+        "hostnameOverride": "The host name that the pod's processes see. It does not affect DNS records.",
+        "imagePullSecrets": "Secrets with credentials for image registries. A missing Secret is skipped. "
+        "Default: the Secrets of the pod's ServiceAccount.",
         "initContainers": "Containers that run to completion, one after another, before the others start.",
-        "nodeName": "The node of the pod. The scheduler sets it; a pod that is created with it is not "
-        "scheduled.",
+        "nodeName": "The node of the pod. The scheduler sets it. A pod that is created with a nodeName "
+        "bypasses the scheduler.",
         "nodeSelector": "Labels that the node must have.",
         "preemptionPolicy": "Whether the pod can preempt pods with a lower priority.",
         "priority": "The pod's priority. Pods with a higher priority are scheduled first.",
@@ -45,21 +50,24 @@ POD_DOCS: Mapping[str, Mapping[str, str]] = {
         "setHostnameAsFQDN": "Whether the host name is the pod's full name in DNS, if that has at most 64 "
         "characters.",
         "shareProcessNamespace": "Whether the containers share one PID namespace.",
-        "terminationGracePeriodSeconds": "How long containers have to exit after SIGTERM, before SIGKILL. "
+        "terminationGracePeriodSeconds": "How long containers must exit after SIGTERM, before SIGKILL. "
         "Default 30.",
         "tolerations": "Taints that the pod tolerates.",
-        "topologySpreadConstraints": "How evenly pods are spread over nodes or zones. Without any, the "
-        "scheduler spreads the pods of one owner over both.",
+        "topologySpreadConstraints": "How evenly pods are spread over nodes or zones. Without any "
+        "constraint, the scheduler spreads the pods of one owner over both nodes and zones.",
         "volumes": "The volumes that containers can mount.",
-        "evictionResponders": "Programs that are asked to end the pod when its eviction is requested.",
+        "evictionResponders": "Components that are asked to shut down the pod when its eviction is "
+        "requested.",
         "hostUsers": "Whether the pod shares the node's users and groups. Default true. With false it gets "
         "a user namespace, and its root is an ordinary user of the node.",
-        "os": "The operating system that the containers need. Nodes refuse any but linux.",
-        "overhead": "What the runtime needs beside the containers. It is copied from the runtime class.",
-        "resourceClaims": "The claims on devices that the containers can name. Nothing allocates them.",
+        "os": "The operating system that the containers need. Nodes accept only linux.",
+        "overhead": "The resources that the runtime needs in addition to the containers. They are copied "
+        "from the RuntimeClass.",
+        "resourceClaims": "The ResourceClaims that the containers can refer to. Orchestra does not allocate "
+        "them.",
         "resources": "Requests and limits for all containers together.",
         "runtimeClassName": "The RuntimeClass that says how the pod is run.",
-        "schedulingGroup": "The group that the pod is placed with.",
+        "schedulingGroup": "The group of pods with which this pod is scheduled.",
         "serviceAccount": "The deprecated name of serviceAccountName.",
         "subdomain": "The name of a headless service. The pod gets the name "
         "HOSTNAME.SUBDOMAIN.NAMESPACE.svc.",
@@ -69,17 +77,17 @@ POD_DOCS: Mapping[str, Mapping[str, str]] = {
         "args": "The arguments of the command. $(NAME) is replaced by the value of a variable.",
         "command": "The command to run. Without an image, it is run from the node's file system. $(NAME) "
         "is replaced by the value of a variable.",
-        "env": "The variables of the environment.",
-        "envFrom": "Config maps and secrets whose keys become variables. Later ones override earlier ones, "
-        "and env overrides all.",
+        "env": "The environment variables.",
+        "envFrom": "Config maps and secrets whose keys become environment variables. Later ones override "
+        "earlier ones, and env overrides all.",
         "image": "The container's image. Without one, the command is run from the node's file system.",
         "imagePullPolicy": "When the image is pulled: Always, IfNotPresent or Never. Default: Always for "
         "the tag latest, else IfNotPresent.",
-        "lifecycle": "Hooks that run after the start and before the stop.",
+        "lifecycle": "Hooks that run after the container starts and before it stops.",
         "livenessProbe": "Checks the container periodically. If it fails, the container is restarted.",
         "name": "The container's name, unique in the pod.",
-        "ports": "The container's ports. The environment variable PORT holds the node's port for the first "
-        "one, PORT_<NAME> for a port with a name.",
+        "ports": "The container's ports. The environment variable PORT holds the port that the node has "
+        "assigned to the first entry, and PORT_<NAME> does so for each named entry.",
         "readinessProbe": "Checks the container periodically. While it fails, services send no traffic to "
         "the pod.",
         "resizePolicy": "Whether a change of cpu or memory restarts the container.",
@@ -103,13 +111,13 @@ POD_DOCS: Mapping[str, Mapping[str, str]] = {
         "": "A port that the container listens on.",
         "containerPort": "The port's number, which services and probes refer to.",
         "hostIP": "The node's address to listen on.",
-        "hostPort": "A port of the node that leads to this one. Default: none, or a free one where pods "
-        "share the node's network.",
+        "hostPort": "A port of the node that forwards to this port. Default: none, or a free port on nodes "
+        "whose pods share the node's network.",
         "name": "The port's name, which services and probes can refer to.",
         "protocol": "TCP (the default), UDP or SCTP.",
     },
     "EnvVar": {
-        "": "A variable of the environment.",
+        "": "An environment variable.",
         "name": "The variable's name.",
         "value": "The variable's value. $(NAME) is replaced by the value of an earlier variable.",
         "valueFrom": "The source of the value, instead of value.",
@@ -131,7 +139,7 @@ POD_DOCS: Mapping[str, Mapping[str, str]] = {
         "": "The requests and limits of resources.",
         "limits": "The maximum that the container can use: cpu (500m is half a core), memory (64Mi).",
         "requests": "What the scheduler reserves for the container. Default: the limits.",
-        "claims": "The pod's claims on devices that the container uses.",
+        "claims": "The entries of the pod's resourceClaims that the container uses.",
     },
     "Probe": {
         "": "A health check of a container.",
@@ -143,7 +151,7 @@ POD_DOCS: Mapping[str, Mapping[str, str]] = {
         "periodSeconds": "The interval between checks. Default 10.",
         "successThreshold": "Consecutive successes after which the probe has succeeded. Default 1.",
         "tcpSocket": "A TCP connection. It succeeds if the connection is accepted.",
-        "terminationGracePeriodSeconds": "How long the container has to exit after a failed probe.",
+        "terminationGracePeriodSeconds": "How long the container must exit after a failed probe.",
         "timeoutSeconds": "The timeout of a check. Default 1.",
     },
     "HTTPGetAction": {
@@ -185,13 +193,13 @@ POD_DOCS: Mapping[str, Mapping[str, str]] = {
         "containerStatuses": "The status of each container.",
         "hostIP": "The node's address.",
         "initContainerStatuses": "The status of each init container.",
-        "message": "A description of the state, for humans.",
+        "message": "A human-readable description of the state.",
         "nominatedNodeName": "The node on which pods are being preempted for this one.",
         "phase": "Pending, Running, Succeeded, Failed or Unknown.",
         "podIP": "The pod's address.",
         "podIPs": "All the pod's addresses.",
         "qosClass": "Guaranteed, Burstable or BestEffort, depending on requests and limits.",
-        "reason": "The reason of the state, in one word for programs.",
+        "reason": "The reason for the state, as a machine-readable word in CamelCase.",
         "startTime": "When the agent accepted the pod.",
     },
     "ContainerStatus": {
@@ -200,7 +208,7 @@ POD_DOCS: Mapping[str, Mapping[str, str]] = {
         "image": "The container's image.",
         "lastState": "How the container last terminated.",
         "name": "The container's name.",
-        "ports": "The node's port of each declared port.",
+        "ports": "The port that the node has assigned to each declared port.",
         "ready": "Whether the readiness probe succeeds.",
         "restartCount": "How often the container was restarted.",
         "started": "Whether the startup probe has succeeded.",
@@ -231,15 +239,15 @@ POD_DOCS: Mapping[str, Mapping[str, str]] = {
         "name": "linux or windows.",
     },
     "PodResourceClaim": {
-        "": "A claim on devices, under a name that containers refer to.",
+        "": "A reference to a ResourceClaim, under a name that containers can use.",
         "name": "The claim's name in this pod.",
-        "resourceClaimName": "A ResourceClaim that exists.",
+        "resourceClaimName": "The name of an existing ResourceClaim.",
         "resourceClaimTemplateName": "A ResourceClaimTemplate, from which the pod gets a claim of its own.",
     },
     "EvictionResponder": {
-        "": "A program that is asked to end a pod.",
-        "name": "The program's name.",
-        "priority": "Programs with a higher number are asked first.",
+        "": "A component that is asked to shut down a pod.",
+        "name": "The component's name.",
+        "priority": "Components with a higher number are asked first.",
     },
     "HTTPHeader": {
         "": "A header of the request.",
@@ -253,14 +261,14 @@ POD_DOCS: Mapping[str, Mapping[str, str]] = {
         "service": "The service to ask about. Default: the whole server.",
     },
     "LifecycleHandler": {
-        "": "What a hook does. It has one of these fields.",
+        "": "The action of a hook. Exactly one field must be set.",
         "exec": "Runs a command in the container.",
         "httpGet": "Sends an HTTP request.",
         "sleep": "Waits for a time.",
         "tcpSocket": "Deprecated: do not use it in a hook.",
     },
     "ContainerRestartRule": {
-        "": "What to do when the container ends in a certain way.",
+        "": "What to do when the container exits with certain exit codes.",
         "action": "What to do, such as Restart.",
         "exitCodes": "The exit codes that the rule is for.",
     },

@@ -1,23 +1,28 @@
-"""Documents the details of a pod's status."""
+"""Field documentation for the nested messages of a pod's status.
+
+`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
+name. The field name "" describes the message itself.
+"""
 
 from collections.abc import Mapping
 
 POD_STATUS_DOCS: Mapping[str, Mapping[str, str]] = {
     "PodStatus": {
-        "allocatedResources": "What the node has set aside for the whole pod.",
+        "allocatedResources": "The resources that the node has allocated to the whole pod.",
         "ephemeralContainerStatuses": "The states of the ephemeral containers.",
-        "extendedResourceClaimStatus": "The claim that was made for the containers' extended resources.",
+        "extendedResourceClaimStatus": "The ResourceClaim that was created for the containers' extended "
+        "resources.",
         "hostIPs": "The node's addresses, one for each IP family.",
-        "nodeAllocatableResourceClaimStatuses": "The node's CPU and memory that the pod has through claims "
-        "on devices.",
+        "nodeAllocatableResourceClaimStatuses": "The node's CPU and memory that are allocated to the pod "
+        "through ResourceClaims.",
         "observedGeneration": "The generation that the status is based on.",
-        "resize": "Deprecated. The conditions PodResizePending and PodResizeInProgress tell of a resize.",
-        "resourceClaimStatuses": "The claims that were made for the pod from templates.",
-        "resources": "The requests and limits that are in force for the whole pod.",
-        "volumeHealth": "What drivers report about the pod's volumes.",
+        "resize": "Deprecated. Use the conditions PodResizePending and PodResizeInProgress instead.",
+        "resourceClaimStatuses": "The ResourceClaims that were created for the pod from templates.",
+        "resources": "The requests and limits that currently apply to the whole pod.",
+        "volumeHealth": "The health of the pod's volumes, as reported by their drivers.",
     },
     "PodCondition": {
-        "": "An aspect of a pod's state, such as PodScheduled or Ready.",
+        "": "A condition that describes a pod's state, such as PodScheduled or Ready.",
     },
     "PodIP": {
         "": "An address of a pod.",
@@ -28,25 +33,25 @@ POD_STATUS_DOCS: Mapping[str, Mapping[str, str]] = {
         "ip": "The address.",
     },
     "ContainerStatus": {
-        "allocatedResources": "What the node has set aside for the container.",
+        "allocatedResources": "The resources that the node has allocated to the container.",
         "allocatedResourcesStatus": "The health of the container's devices.",
         "imageID": "The image that the container runs, with its digest.",
-        "resources": "The requests and limits that are in force.",
+        "resources": "The requests and limits that currently apply.",
         "stopSignal": "The signal that tells the container to stop.",
         "user": "The user that the container's first process started as.",
         "volumeMounts": "The container's mounts.",
     },
     "ContainerState": {
         "": "The state of a container. It has at most one of these fields.",
-        "running": "The container runs.",
-        "terminated": "The container has ended.",
-        "waiting": "The container has yet to start.",
+        "running": "The container is running.",
+        "terminated": "The container has terminated.",
+        "waiting": "The container is waiting to start.",
     },
     "ContainerStateWaiting": {
         "": "Why a container has not started.",
     },
     "ContainerStateRunning": {
-        "": "A container that runs.",
+        "": "A running container.",
         "startedAt": "When it started.",
     },
     "ContainerStateTerminated": {
@@ -64,15 +69,16 @@ POD_STATUS_DOCS: Mapping[str, Mapping[str, str]] = {
     "LinuxContainerUser": {
         "": "A user with its groups.",
         "gid": "The ID of the primary group.",
-        "supplementalGroups": "The IDs of further groups.",
+        "supplementalGroups": "The IDs of additional groups.",
         "uid": "The user's ID.",
     },
     "VolumeMountStatus": {
-        "": "A mount as it was made.",
+        "": "The actual state of a volume mount.",
         "mountPath": "Where the volume is mounted.",
         "name": "The volume's name.",
         "readOnly": "Whether the mount is read-only.",
-        "recursiveReadOnly": "Enabled or Disabled: whether mounts below a read-only one are read-only too.",
+        "recursiveReadOnly": "Enabled or Disabled: whether the mounts below a read-only mount are read-only "
+        "too.",
         "volumeStatus": "Details that depend on the volume's type.",
     },
     "VolumeStatus": {
@@ -84,12 +90,12 @@ POD_STATUS_DOCS: Mapping[str, Mapping[str, str]] = {
         "imageRef": "The image, with its digest.",
     },
     "PodVolumeHealth": {
-        "": "What a driver reports about a volume of a pod.",
+        "": "The health of a pod's volume, as reported by its driver.",
         "healthConditions": "The volume's problems.",
         "name": "The volume's name.",
     },
     "ResourceStatus": {
-        "": "The devices that a container has by one resource or claim.",
+        "": "The devices that are allocated to a container for one resource or claim.",
         "name": "The name of the resource, or claim:NAME/REQUEST.",
         "resources": "The health of each device.",
     },
@@ -99,12 +105,12 @@ POD_STATUS_DOCS: Mapping[str, Mapping[str, str]] = {
         "resourceID": "The device's ID.",
     },
     "PodResourceClaimStatus": {
-        "": "A claim that was made for a pod from a template.",
+        "": "A ResourceClaim that was created for a pod from a template.",
         "name": "The name of the entry in the pod's resourceClaims.",
         "resourceClaimName": "The ResourceClaim's name. Unset if none was needed.",
     },
     "PodExtendedResourceClaimStatus": {
-        "": "The claim that was made for a pod's extended resources.",
+        "": "The ResourceClaim that was created for the containers' extended resources.",
         "requestMappings": "Which request of the claim serves which container.",
         "resourceClaimName": "The ResourceClaim's name.",
     },
@@ -115,19 +121,19 @@ POD_STATUS_DOCS: Mapping[str, Mapping[str, str]] = {
         "resourceName": "The extended resource.",
     },
     "NodeAllocatableResourceClaimStatus": {
-        "": "The node's resources that a pod has through one claim.",
+        "": "The node resources that are allocated to a pod through one claim.",
         "containers": "The containers that use the claim.",
-        "mapping": "The amounts that the devices themselves stand for.",
-        "overhead": "The amounts that using the devices costs.",
+        "mapping": "The amounts of node resources that the allocated devices translate into.",
+        "overhead": "The additional amounts that are consumed by using the devices.",
         "resourceClaimName": "The ResourceClaim's name.",
     },
     "NodeAllocatableMappedResources": {
-        "": "An amount of a node's resource that devices stand for.",
+        "": "An amount of a node resource that allocated devices translate into.",
         "name": "The resource, such as cpu.",
         "quantity": "The amount.",
     },
     "NodeAllocatableOverheadResources": {
-        "": "An amount of a node's resource that using devices costs.",
+        "": "An additional amount of a node resource that is consumed by using devices.",
         "name": "The resource, such as memory.",
         "perContainer": "The amount for each container.",
         "perPod": "The amount for the pod.",

@@ -1,17 +1,23 @@
-"""Documents the volumes of storage drivers, which manifests may name and no node provides."""
+"""Field documentation for the volume types of storage drivers.
+
+`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
+name. The field name "" describes the message itself. Manifests may use these volume types, but Orchestra's
+nodes cannot mount them.
+"""
 
 from collections.abc import Mapping
 
-# Most drivers have these fields, in the same meaning.
+# Most drivers have some of these fields, with the same meaning.
 _FS_TYPE = {"fsType": "The type of the file system, such as ext4."}
 _READ_ONLY = {"readOnly": "Whether the volume is mounted read-only."}
 _SECRET = {"secretRef": "The secret with the credentials for the storage system."}
 _DISK = {**_FS_TYPE, **_READ_ONLY}
-_ALL = {**_DISK, **_SECRET}
+_DISK_WITH_SECRET = {**_DISK, **_SECRET}
 _PARTITION = {"partition": "The number of the partition to mount. Default: the whole disk."}
 _CEPH = {"monitors": "The addresses of Ceph's monitors.", "user": "The user in Ceph. Default: admin."}
 
-# By the field of a volume: the names of its messages begin so, what it is, and its fields.
+# The key is the driver's field in a Volume. The value has three parts: the prefix of the driver's message
+# names (`RBD` for RBDVolumeSource), its description, and the texts for its fields.
 _DRIVERS: Mapping[str, tuple[str, str, Mapping[str, str]]] = {
     "awsElasticBlockStore": (
         "AWSElasticBlockStore",
@@ -45,14 +51,19 @@ _DRIVERS: Mapping[str, tuple[str, str, Mapping[str, str]]] = {
             "secretFile": "The file on the node with the user's key.",
         },
     ),
-    "cinder": ("Cinder", "A disk of OpenStack's Cinder.", {**_ALL, "volumeID": "The disk's ID."}),
+    "cinder": (
+        "Cinder",
+        "A disk of OpenStack's Cinder.",
+        {**_DISK_WITH_SECRET, "volumeID": "The disk's ID."},
+    ),
     "csi": (
         "CSI",
         "A volume of a CSI driver.",
         {
             **_DISK,
             "driver": "The driver's name.",
-            "nodePublishSecretRef": "The secret that the driver gets to mount the volume for a pod.",
+            "nodePublishSecretRef": "The secret that is passed to the driver when it mounts the volume for a "
+            "pod.",
             "volumeAttributes": "Settings for the driver.",
         },
     ),
@@ -61,7 +72,7 @@ _DRIVERS: Mapping[str, tuple[str, str, Mapping[str, str]]] = {
         "A disk on Fibre Channel.",
         {
             **_DISK,
-            "lun": "The disk's number at the target.",
+            "lun": "The logical unit number at the target.",
             "targetWWNs": "The worldwide names of the target.",
             "wwids": "The worldwide IDs of the disk, instead of a target and a number.",
         },
@@ -69,7 +80,7 @@ _DRIVERS: Mapping[str, tuple[str, str, Mapping[str, str]]] = {
     "flexVolume": (
         "Flex",
         "A volume that a program on the node mounts.",
-        {**_ALL, "driver": "The program's name.", "options": "Settings for the program."},
+        {**_DISK_WITH_SECRET, "driver": "The program's name.", "options": "Settings for the program."},
     ),
     "flocker": (
         "Flocker",
@@ -99,14 +110,14 @@ _DRIVERS: Mapping[str, tuple[str, str, Mapping[str, str]]] = {
         "ISCSI",
         "A disk on iSCSI.",
         {
-            **_ALL,
+            **_DISK_WITH_SECRET,
             "chapAuthDiscovery": "Whether discovery authenticates with CHAP.",
             "chapAuthSession": "Whether the session authenticates with CHAP.",
-            "initiatorName": "The name that the node connects under.",
+            "initiatorName": "The iSCSI initiator name that the node uses.",
             "iqn": "The target's qualified name.",
             "iscsiInterface": "The iSCSI interface to use.",
-            "lun": "The disk's number at the target.",
-            "portals": "Further addresses of the target.",
+            "lun": "The logical unit number at the target.",
+            "portals": "Additional addresses of the target.",
             "targetPortal": "The target's address, with a port unless it is 3260.",
         },
     ),
@@ -132,7 +143,7 @@ _DRIVERS: Mapping[str, tuple[str, str, Mapping[str, str]]] = {
         "RBD",
         "A block device of Ceph.",
         {
-            **_ALL,
+            **_DISK_WITH_SECRET,
             **_CEPH,
             "image": "The device's name.",
             "keyring": "The file on the node with the user's key.",
@@ -143,7 +154,7 @@ _DRIVERS: Mapping[str, tuple[str, str, Mapping[str, str]]] = {
         "ScaleIO",
         "A volume of ScaleIO.",
         {
-            **_ALL,
+            **_DISK_WITH_SECRET,
             "gateway": "The address of the gateway.",
             "protectionDomain": "The volume's protection domain.",
             "sslEnabled": "Whether the gateway is called with TLS.",
@@ -156,7 +167,11 @@ _DRIVERS: Mapping[str, tuple[str, str, Mapping[str, str]]] = {
     "storageos": (
         "StorageOS",
         "A volume of StorageOS.",
-        {**_ALL, "volumeName": "The volume's name.", "volumeNamespace": "Its namespace in StorageOS."},
+        {
+            **_DISK_WITH_SECRET,
+            "volumeName": "The volume's name.",
+            "volumeNamespace": "Its namespace in StorageOS.",
+        },
     ),
     "vsphereVolume": (
         "VsphereVirtualDisk",
@@ -169,28 +184,36 @@ _DRIVERS: Mapping[str, tuple[str, str, Mapping[str, str]]] = {
         },
     ),
 }
-# The drivers that have a message of their own in a PersistentVolume, and its further fields.
+# The drivers that have a separate message in a PersistentVolume, with that message's additional fields.
 _PERSISTENT: Mapping[str, Mapping[str, str]] = {
     **{name: {} for name in ("cephfs", "cinder", "flexVolume", "iscsi", "rbd", "scaleIO", "storageos")},
     "azureFile": {"secretNamespace": "The secret's namespace. Default: the pod's."},
     "csi": {
-        "controllerExpandSecretRef": "The secret that the driver gets to enlarge the volume.",
-        "controllerPublishSecretRef": "The secret that the driver gets to attach the volume to a node.",
-        "nodeExpandSecretRef": "The secret that the driver gets to enlarge the file system.",
-        "nodeStageSecretRef": "The secret that the driver gets to prepare the volume on a node.",
+        "controllerExpandSecretRef": "The secret that is passed to the driver when it expands the volume.",
+        "controllerPublishSecretRef": "The secret that is passed to the driver when it attaches the volume "
+        "to a node.",
+        "nodeExpandSecretRef": "The secret that is passed to the driver when it expands the file system.",
+        "nodeStageSecretRef": "The secret that is passed to the driver when it stages the volume on a node.",
         "volumeHandle": "The driver's ID of the volume.",
     },
     "glusterfs": {"endpointsNamespace": "The namespace of the Endpoints. Default: the claim's."},
 }
-_FIELDS = {name: f"{what} No node provides such volumes." for name, (_, what, _) in _DRIVERS.items()}
+# The texts for the drivers' fields in a Volume and in a PersistentVolumeSpec.
+_FIELDS = {
+    name: f"{description} Orchestra's nodes cannot mount this type of volume."
+    for name, (_, description, _) in _DRIVERS.items()
+}
 
 DRIVER_DOCS: Mapping[str, Mapping[str, str]] = {
     "Volume": _FIELDS,
     "PersistentVolumeSpec": {name: text for name, text in _FIELDS.items() if name != "gitRepo"},
-    **{f"{prefix}VolumeSource": {"": what, **fields} for prefix, what, fields in _DRIVERS.values()},
     **{
-        f"{prefix}PersistentVolumeSource": {"": what, **fields, **_PERSISTENT[name]}
-        for name, (prefix, what, fields) in _DRIVERS.items()
+        f"{prefix}VolumeSource": {"": description, **fields}
+        for prefix, description, fields in _DRIVERS.values()
+    },
+    **{
+        f"{prefix}PersistentVolumeSource": {"": description, **fields, **_PERSISTENT[name]}
+        for name, (prefix, description, fields) in _DRIVERS.items()
         if name in _PERSISTENT
     },
 }

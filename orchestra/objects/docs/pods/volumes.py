@@ -1,52 +1,57 @@
-"""Documents volumes, claims, and variables that come from config maps and secrets."""
+"""Field documentation for volumes, claims, and environment variables from ConfigMaps and Secrets.
+
+`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
+name. The field name "" describes the message itself.
+"""
 
 from collections.abc import Mapping
 
 _ITEMS = "The keys to include, and their paths. Default: all keys, as files of the same name."
-_MODE = "The mode of files without a mode of their own. Default 0644."
-_USER = "The owner of files without a user of their own."
-_OPTIONAL = "Whether the pod starts if it is missing. Its files appear once it is created."
+_MODE = "The permission bits of files that do not specify a mode. Default 0644."
+_USER = "The owner of files that do not specify a user."
+_OPTIONAL = "Whether the pod may start while the object is missing. The files appear once it exists."
 
 VOLUME_DOCS: Mapping[str, Mapping[str, str]] = {
     "VolumeMount": {
         "": "Mounts a volume in the container's file system.",
         "mountPath": "The directory to mount the volume at.",
-        "mountPropagation": "None (the default); HostToContainer, which also shows what is mounted in the "
-        "volume later; or Bidirectional, which also passes on a privileged container's own mounts.",
+        "mountPropagation": "None (the default); HostToContainer, with which the container sees mounts that "
+        "the node later adds in the volume; or Bidirectional, which also propagates a privileged container's "
+        "own mounts to the node.",
         "name": "The volume's name.",
         "readOnly": "Whether the mount is read-only.",
-        "recursiveReadOnly": "Enabled or IfPossible makes the mounts below it read-only too. Without an "
-        "image they always are.",
-        "subPath": "A path in the volume to mount instead of its root. A file mounted this way does not "
-        "follow updates of the volume.",
+        "recursiveReadOnly": "Enabled or IfPossible makes the mounts below a read-only mount read-only too. "
+        "In a container without an image, they always are.",
+        "subPath": "A path in the volume to mount instead of its root. A file that is mounted this way does "
+        "not receive updates.",
         "subPathExpr": "Like subPath, with $(NAME) replaced by the value of a variable.",
-        "bindMountOptions": "Further options of the mount: noexec, nodev and nosuid.",
+        "bindMountOptions": "Additional options of the mount: noexec, nodev and nosuid.",
     },
     "Volume": {
         "": "Files that the pod's containers can mount.",
-        "configMap": "The keys of a config map as files, which follow its updates.",
-        "downwardAPI": "Fields of the pod as files, which follow its updates.",
+        "configMap": "The keys of a config map as files, which are updated when it changes.",
+        "downwardAPI": "Fields of the pod as files, which are updated when the pod changes.",
         "emptyDir": "An empty directory that is deleted with the pod. Its containers share it.",
         "hostPath": "A directory or file of the node.",
         "image": "The files of an image, read-only.",
         "name": "The volume's name, which volumeMounts refer to.",
-        "ephemeral": "A claim that is made from a template for this pod, and deleted with it.",
+        "ephemeral": "A claim that is created from a template for this pod, and deleted with it.",
         "nfs": "A directory exported by an NFS server.",
         "persistentVolumeClaim": "A PersistentVolumeClaim in the pod's namespace.",
         "projected": "Config maps, secrets and fields of the pod, in one directory.",
-        "secret": "The keys of a secret as files, which follow its updates. They are kept in memory if "
-        "possible.",
+        "secret": "The keys of a secret as files, which are updated when it changes. They are kept in memory "
+        "if possible.",
     },
     "EmptyDirVolumeSource": {
         "": "An empty directory that is deleted with the pod.",
-        "medium": "Memory keeps the files in memory.",
+        "medium": "With the value `Memory`, the files are kept in memory instead of on disk.",
         "mode": "The mode of the directory. Default 0777.",
-        "sizeLimit": "The maximal size of all files.",
+        "sizeLimit": "The maximum total size of the files.",
     },
     "ImageVolumeSource": {
         "": "The files of an image, read-only. It is pulled with the pod's imagePullSecrets.",
         "pullPolicy": "When the image is pulled, like a container's imagePullPolicy.",
-        "reference": "The image, named like that of a container.",
+        "reference": "The image reference, in the same format as a container's image.",
     },
     "HostPathVolumeSource": {
         "": "A directory or file of the node.",
@@ -128,26 +133,28 @@ VOLUME_DOCS: Mapping[str, Mapping[str, str]] = {
         "dataSourceRef": "The object to take the initial data from, of any kind.",
         "resources": "The size, as requests.storage.",
         "selector": "Selects volumes by labels.",
-        "storageClassName": 'The storage class of the volume. Default: the default class. "": none.',
+        "storageClassName": 'The storage class of the volume. If it is unset, the default class is used. "" '
+        "means no class.",
         "volumeAttributesClassName": "The class of the volume's attributes.",
         "volumeMode": "Filesystem (the default) or Block.",
         "volumeName": "The bound volume.",
     },
     "EnvFromSource": {
-        "": "A config map or secret whose keys become variables.",
+        "": "A config map or secret whose keys become environment variables.",
         "configMapRef": "The config map.",
-        "prefix": "A prefix for the names of the variables: any printable ASCII but =.",
+        "prefix": "A prefix for the names of the variables. It may contain any printable ASCII character "
+        "except =.",
         "secretRef": "The secret.",
     },
     "ConfigMapEnvSource": {
-        "": "A config map whose keys become variables.",
+        "": "A config map whose keys become environment variables.",
         "name": "The config map's name.",
-        "optional": "Whether the container starts if it is missing.",
+        "optional": "Whether the container may start if the referenced object is missing.",
     },
     "SecretEnvSource": {
-        "": "A secret whose keys become variables.",
+        "": "A secret whose keys become environment variables.",
         "name": "The secret's name.",
-        "optional": "Whether the container starts if it is missing.",
+        "optional": "Whether the container may start if the referenced object is missing.",
     },
     "ConfigMapKeySelector": {
         "": "A key of a config map.",
@@ -182,18 +189,18 @@ VOLUME_DOCS: Mapping[str, Mapping[str, str]] = {
     },
     "ServiceAccountTokenProjection": {
         "": "A token of the pod's service account, which is renewed before it expires.",
-        "audience": "Who the token is meant for. Default: the API server.",
+        "audience": "The intended audience of the token. Default: the API server.",
         "expirationSeconds": "How long a token is valid. Default 3600, at least 600.",
         "path": "The file's path in the volume.",
         "user": "The file's owner.",
     },
     "ClusterTrustBundleProjection": {
         "": "The certificates of ClusterTrustBundles, in one file.",
-        "labelSelector": "Selects among the signer's bundles. Unset, it selects none.",
+        "labelSelector": "Selects among the signer's bundles. An unset selector selects no bundles.",
         "name": "The name of one bundle.",
         "optional": "Whether the pod starts if there is no such bundle.",
         "path": "The file's path in the volume.",
-        "signerName": "The signer whose bundles are meant.",
+        "signerName": "Selects the bundles of this signer.",
         "user": "The file's owner.",
     },
     "PodCertificateProjection": {
@@ -203,7 +210,7 @@ VOLUME_DOCS: Mapping[str, Mapping[str, str]] = {
         "keyPath": "The file for the key.",
         "keyType": "The key's type, such as ECDSAP256 or ED25519.",
         "maxExpirationSeconds": "How long the certificate may be valid.",
-        "signerName": "The signer that is asked.",
+        "signerName": "The signer that should issue the certificate.",
         "user": "The owner of the files.",
         "userAnnotations": "Data for the signer.",
     },
