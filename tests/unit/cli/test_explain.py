@@ -92,3 +92,10 @@ def test_recursive_shows_every_level() -> None:
 def test_every_security_field_is_documented(message: type[Message]) -> None:
     name = message.DESCRIPTOR.name
     assert [field.name for field in message.DESCRIPTOR.fields if not field_doc(POD, name, field.name)] == []
+
+
+@pytest.mark.parametrize(
+    "path", ["affinity.podAffinity", "affinity.podAntiAffinity", "topologySpreadConstraints"]
+)
+def test_rules_that_the_scheduler_enforces_are_not_described_as_ignored(path: str) -> None:
+    assert "does not follow" not in " ".join(explain_text(POD, ["spec", *path.split(".")]).split())

@@ -20,14 +20,14 @@ PLACEMENT_DOCS: Mapping[str, Mapping[str, str]] = {
         "requiredDuringSchedulingIgnoredDuringExecution": "The nodes that the pod may be placed on.",
     },
     "PodAffinity": {
-        "": "Places a pod near other pods. The scheduler does not follow these rules.",
+        "": "Places a pod near other pods.",
         "preferredDuringSchedulingIgnoredDuringExecution": "Weighted preferences for pods that this pod "
         "should be near.",
         "requiredDuringSchedulingIgnoredDuringExecution": "Pods that this pod must be near. Every term must "
         "be satisfied.",
     },
     "PodAntiAffinity": {
-        "": "Keeps a pod away from other pods. The scheduler does not follow these rules.",
+        "": "Keeps a pod away from other pods.",
         "preferredDuringSchedulingIgnoredDuringExecution": "Weighted preferences for pods that this pod "
         "should not be near.",
         "requiredDuringSchedulingIgnoredDuringExecution": "Pods that this pod must not be near. Every term "
@@ -70,7 +70,7 @@ PLACEMENT_DOCS: Mapping[str, Mapping[str, str]] = {
         "weight": "The weight of the preference, from 1 to 100.",
     },
     "TopologySpreadConstraint": {
-        "": "Spreads pods evenly over domains, such as zones. The scheduler does not follow this rule.",
+        "": "Spreads pods evenly over domains, such as zones.",
         "labelSelector": "Selects the pods that are counted.",
         "matchLabelKeys": "Label keys for which the counted pods must have the same value as this pod.",
         "maxSkew": "How many more pods a domain may have than the domain with the fewest pods.",
