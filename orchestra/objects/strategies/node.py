@@ -14,10 +14,10 @@ from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.kinds import POD
 from orchestra.objects.pods.phases import FINISHED
-from orchestra.objects.pods.resources import is_extended
+from orchestra.objects.pods.resources import RequestsOrLimits, is_extended, pod_amounts
 from orchestra.objects.printers.ages import age, time_since
 from orchestra.objects.printers.description import Description, timestamp_text
-from orchestra.objects.quantity import NANO, ZERO, Quantity, parse_quantity
+from orchestra.objects.quantity import MILLI_IN_NANOS, NANO, ZERO, Quantity, parse_quantity
 from orchestra.objects.strategies.strategy import RelatedQuery, Strategy
 from orchestra.objects.validation.addresses import cidr_problem, cidr_warnings, family_of
 from orchestra.objects.validation.violations import FieldErrors
@@ -56,6 +56,7 @@ DOCS = {
 _ROLE_PREFIX = "node-role.kubernetes.io/"
 # The resources that `describe` always lists under "Allocated resources".
 _RESOURCES = ("cpu", "memory", "ephemeral-storage")
+_SECTIONS: tuple[RequestsOrLimits, ...] = ("requests", "limits")
 
 
 class NodeStrategy(Strategy[core.Node]):
@@ -276,9 +277,9 @@ def _describe_pods(out: Description, node: core.Node, pods: Sequence[core.Pod]) 
     rows = []
     for pod in sorted(pods, key=lambda pod: (pod.metadata.namespace, pod.metadata.name)):
         shares = [
-            _amount_with_percent(pod_amount(pod, name, section), _amount(allocatable, name))
+            _amount_with_percent(_pod_quantity(pod, name, section), _amount(allocatable, name))
             for name in ("cpu", "memory")
-            for section in ("requests", "limits")
+            for section in _SECTIONS
         ]
         created = time_since(pod.metadata.creationTimestamp, out.now_ns)
         rows.append((pod.metadata.namespace, pod.metadata.name, "", *shares, created))
@@ -292,24 +293,24 @@ def _describe_pods(out: Description, node: core.Node, pods: Sequence[core.Pod]) 
     for name in (*_RESOURCES, *sorted(filter(is_extended, allocatable))):
         shares = [
             _amount_with_percent(
-                _sum(pod_amount(pod, name, section) for pod in pods), _amount(allocatable, name)
+                _sum(_pod_quantity(pod, name, section) for pod in pods), _amount(allocatable, name)
             )
-            for section in ("requests", "limits")
+            for section in _SECTIONS
         ]
         totals.append((name, *shares))
     out.table(("Resource", "Requests", "Limits"), totals)
 
 
-def pod_amount(pod: core.Pod, name: str, section: str) -> Quantity:
-    """A pod's requests or limits of a resource: the sum of its containers, or its largest init container."""
-
-    def amounts(containers: Iterable[core.Container]) -> list[Quantity]:
-        return [_amount(getattr(container.resources, section), name) for container in containers]
-
-    sidecars = [each for each in pod.spec.initContainers if each.restartPolicy == "Always"]
-    running = _sum(amounts((*pod.spec.containers, *sidecars)))
-    starting = max(amounts(pod.spec.initContainers), default=ZERO)
-    return starting if running < starting else running
+def _pod_quantity(pod: core.Pod, name: str, section: RequestsOrLimits) -> Quantity:
+    """Returns a pod's effective request or limit for a resource, computed as the scheduler does."""
+    spec = pod.spec
+    # An integer: millicores for cpu, and whole units for all other resources.
+    amount = pod_amounts(spec, section).get(name, 0)
+    # Print it in the notation of the pod's own quantities: binary (`Mi`) or decimal (`M`).
+    sources = [getattr(each.resources, section) for each in (*spec.containers, *spec.initContainers)]
+    sources += [getattr(spec.resources, section), spec.overhead]
+    notation = _sum(_amount(quantities, name) for quantities in sources).format
+    return Quantity(amount * (MILLI_IN_NANOS if name == "cpu" else NANO), notation)
 
 
 def _amount(amounts: Mapping[str, meta.Quantity], name: str) -> Quantity:

@@ -1,5 +1,7 @@
 """Descriptions of objects, compared with kubectl's output."""
 
+import pytest
+
 from orchestra.cli.printing.descriptions import describe, text_of
 from orchestra.objects.printers.description import Description, oldest_first
 from orchestra.objects.printers.volumes import describe_volumes
@@ -355,6 +357,31 @@ def test_node() -> None:
         "  memory             0 (0%)    64Mi (6%)\n",
     ):
         assert line in text, text
+
+
+@pytest.mark.parametrize(
+    ("spec", "requested"),
+    [
+        ("overhead: {memory: 128Mi}", "192Mi (18%)"),
+        ("resources: {requests: {memory: 512Mi}}", "512Mi (50%)"),
+        (
+            "initContainers: [{name: sidecar, restartPolicy: Always, resources: {requests: {memory: 128Mi}}},"
+            " {name: init, resources: {requests: {memory: 256Mi}}}]",
+            "384Mi (37%)",
+        ),
+    ],
+)
+def test_node_shows_the_requests_that_the_scheduler_counts(spec: str, requested: str) -> None:
+    node = obj("{apiVersion: v1, kind: Node, metadata: {name: n1}, status: {allocatable: {memory: 1Gi}}}")
+    pod = obj(f"""
+        apiVersion: v1
+        kind: Pod
+        metadata: {{name: web}}
+        spec:
+          containers: [{{name: web, resources: {{requests: {{memory: 64Mi}}}}}}]
+          {spec}
+    """)
+    assert f"  memory             {requested}" in describe(node, [pod], [], NOW_NS)
 
 
 def test_events_of_one_second_are_sorted_by_revision() -> None:
