@@ -49,7 +49,8 @@ class HandlerRunner:
         self._runtime = runtime
         self._container = container
         self.address = address
-        self._ports = ports
+        # Handlers connect by TCP, so a TCP port has to match before a UDP port with the same number.
+        self._ports = sorted(ports, key=lambda port: port.protocol != "TCP")
 
     def address_of(self, host: str, handler_port: meta.IntOrString) -> tuple[str, int]:
         """Returns the address and port to connect to, given a handler's `host` and `port` fields.

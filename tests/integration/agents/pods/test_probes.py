@@ -9,6 +9,7 @@ from orchestra.base.units import NS_PER_SECOND as NS
 from orchestra.pb import core
 from orchestra_agent.pod_model.lifecycle.events import ProbeResult
 from orchestra_agent.pod_model.lifecycle.plans import ProbeType
+from orchestra_agent.pod_model.spec.environment import HostPort
 from orchestra_agent.pods.probing.handlers import HandlerRunner
 from orchestra_agent.pods.probing.probes import Prober
 from orchestra_agent.runtime.contract import ExecResult
@@ -93,3 +94,16 @@ async def test_timeout_has_the_same_message_from_agent_and_spawner() -> None:
     runtimes: tuple[Any, ...] = (Slow(), Killed())
     said = {(await HandlerRunner(r, "u/c/1", "127.0.0.1", ()).probe(handler, 0.01)).message for r in runtimes}
     assert said == {'command timed out: "sleep 9" timed out after 0.01s'}
+
+
+async def test_a_port_number_that_is_declared_for_udp_and_tcp_is_probed_on_the_tcp_port() -> None:
+    handler = core.ProbeHandler()
+    handler.tcpSocket.port.intVal = 53
+    with listener() as tcp, socket.socket() as not_listening:
+        not_listening.bind(("127.0.0.1", 0))
+        ports = [
+            HostPort("dns", 53, not_listening.getsockname()[1], "UDP"),
+            HostPort("dns-tcp", 53, tcp.getsockname()[1], "TCP"),
+        ]
+        runner = HandlerRunner(None, "u/c/1", "127.0.0.1", ports)  # type: ignore[arg-type]
+        assert (await runner.probe(handler, SECONDS)).passed
