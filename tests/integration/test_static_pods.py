@@ -1,5 +1,6 @@
 """Static pods: what a node runs because of the files in its own folder."""
 
+import threading
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -156,3 +157,17 @@ async def test_after_a_restart_of_the_machine_they_go_on_counting(
         async with running(settings(master, tmp_path, manifest_dir=folder)):
             await seen(master, "web-n1", lambda p: is_running(p) and main_of(p).restartCount == 1)
             await until(lambda: words(marks), lambda found: found == ["up", "up"])
+
+
+async def test_an_error_is_recorded_once_and_in_the_thread_of_the_event_loop(tmp_path):
+    not_a_folder = tmp_path / "manifests"
+    not_a_folder.touch()
+    recorded = []
+
+    def record(event):
+        recorded.append((event.reason, threading.current_thread()))
+
+    manager = static_pods.StaticPodManager(not_a_folder, "n1", [], None, None, record)
+    await manager.sync()
+    await manager.sync()
+    assert recorded == [("FailedStaticPod", threading.current_thread())]

@@ -111,6 +111,8 @@ class StaticPodManager:
         self._wanted: dict[Path, core.Pod] = {}
         # The error that was last reported for each invalid file, or for the folder itself.
         self._errors: dict[Path, str] = {}
+        # The errors whose Events are not recorded yet. The thread that finds them must not call `record`.
+        self._new_errors: list[str] = []
         # The last result of `duplicate_manifests`, so that each duplicate is reported once.
         self._duplicates: dict[Path, Path] = {}
         # The files that were invalid when the agent started.
@@ -126,6 +128,8 @@ class StaticPodManager:
     async def sync(self) -> None:
         """Reads the folder, then starts and stops pods."""
         await asyncio.to_thread(self._read_folder)
+        while self._new_errors:
+            self._record(instructions.RecordEvent("Warning", "FailedStaticPod", self._new_errors.pop(0), ""))
         await self._apply()
 
     async def run(self) -> None:
@@ -150,6 +154,7 @@ class StaticPodManager:
                 watch.close()
 
     def _read_folder(self) -> None:
+        """Updates `_wanted` and `_errors` from the files. It blocks, and so runs in a thread."""
         try:
             self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
             paths = sorted(p for p in self._folder.iterdir() if p.is_file() and not p.name.startswith("."))
@@ -195,11 +200,11 @@ class StaticPodManager:
             return _uid(self._node, path, file.read(_BYTES_MAX))
 
     def _report_error(self, path: Path, why: str) -> None:
-        """Logs and records each error once."""
+        """Logs an error and queues its Event, unless it is the file's last reported error."""
         if self._errors.get(path) != why:
             self._errors[path] = why
             log.error("ignoring the manifest of a static pod", why=why)
-            self._record(instructions.RecordEvent("Warning", "FailedStaticPod", why, ""))
+            self._new_errors.append(why)
 
     async def _apply(self) -> None:
         """Stops the static pods that no file defines any more, and starts the missing pods."""
