@@ -11,8 +11,8 @@ import pytest
 from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import core, discovery
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.masters.session.outbox import Outbox
-from orchestra_agent.network.ingress.endpoints import NodeView, endpoints, scale_to_zero_backends
+from orchestra_agent.masters.session.outbox import AgentOutbox
+from orchestra_agent.network.ingress.endpoints import NodeRoutingFacts, endpoints, scale_to_zero_backends
 from orchestra_agent.network.ingress.haproxy.desired import Address, DesiredConfig, host_key, service_ports
 from orchestra_agent.network.ingress.sleeping import SleepingRoutes
 from orchestra_agent.network.scale_to_zero.waker import ServiceWaker
@@ -28,7 +28,7 @@ class Node:
     """Gives a rig's HAProxy the routes and Services, as the keeper does."""
 
     def __init__(self, rig: Rig) -> None:
-        self.rig, self.catalog, self.outbox = rig, ServiceCatalog(), Outbox(asyncio.Event())
+        self.rig, self.catalog, self.outbox = rig, ServiceCatalog(), AgentOutbox(asyncio.Event())
         self.sleepers = ServiceWaker(self.catalog, self.outbox)
         self._changed, self._lock, self._woken = asyncio.Event(), asyncio.Lock(), set()
         self.routes = SleepingRoutes(
@@ -61,7 +61,7 @@ class Node:
         async with self._lock:
             self._changed.clear()
             ports = set().union(*map(service_ports, self.hosts))
-            found = {port: endpoints(self.catalog, port, NodeView("n1", SOURCE)) for port in ports}
+            found = {port: endpoints(self.catalog, port, NodeRoutingFacts("n1", SOURCE)) for port in ports}
             wanted = DesiredConfig(
                 self.rig.wanted.listeners, {host_key(each): each for each in self.hosts}, {}, found
             )

@@ -15,7 +15,7 @@ import pytest
 from orchestra.linux.rtnetlink import Rtnetlink
 from orchestra.objects.workloads.scale_to_zero import SLEEP_AFTER, WAKES
 from orchestra.pb import core, discovery
-from orchestra_agent.masters.session.outbox import Outbox
+from orchestra_agent.masters.session.outbox import AgentOutbox
 from orchestra_agent.network import devices
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import nftables
@@ -94,7 +94,7 @@ class Node:
         self.start_agent()
 
     def start_agent(self) -> None:
-        self.catalog, self.outbox, self.events = ServiceCatalog(), Outbox(asyncio.Event()), []
+        self.catalog, self.outbox, self.events = ServiceCatalog(), AgentOutbox(asyncio.Event()), []
         self.kernel, self.switch = KernelServices(self.catalog), ScaleToZeroLoader(self.catalog, self.outbox)
         self.switch.install_packet_holder(self.kernel, self.events.append)
         spec = core.ServiceSpec(type="LoadBalancer", externalTrafficPolicy="Local", selector={"app": "web"})

@@ -29,7 +29,7 @@ from orchestra_agent.masters.session.connections import (
 )
 from orchestra_agent.masters.session.handler import SessionHandler as SessionHandler
 from orchestra_agent.masters.session.master_choice import MasterChooser
-from orchestra_agent.masters.session.outbox import Outbox
+from orchestra_agent.masters.session.outbox import AgentOutbox
 from orchestra_agent.masters.session.registration import Registration
 from orchestra_agent.masters.session.stream import (
     GOODBYE_TIMEOUT_S,
@@ -77,7 +77,7 @@ class MasterSession:
         self._masters.on_welcome(stored_masters)
         self._dialer = MasterDialer(self._masters, dial, wait_until_silent, has_streams, self._warn_unreached)
         self._requests = StreamRequests()
-        self.outbox = Outbox(self._requests.wake)
+        self.outbox = AgentOutbox(self._requests.wake)
         self.registration = registration or Registration()
         self._context = SessionContext(
             handler,

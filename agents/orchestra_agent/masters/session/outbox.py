@@ -1,6 +1,6 @@
 """Queues the agent's reports to the master while no master is connected, and sends them in batches.
 
-All parts of the agent add to the one `Outbox` of their session, which is the gRPC stream to the leading
+All parts of the agent add to the one `AgentOutbox` of their session, which is the gRPC stream to the leading
 master. `stream.py` calls `send`. The messages are defined in `agent_v1.proto`.
 
 A receipt saves work when the agents of a large cluster reconnect. It is a digest with which the leader
@@ -31,7 +31,7 @@ _LOAD_REPORTS_MAX: Final = 512
 _PODS_PER_MESSAGE: Final = 500
 
 
-class Outbox:
+class AgentOutbox:
     """The unsent reports and Events. It sets `changed` whenever something should be sent at once.
 
     It holds at most one report for each pod and volume, and 512 Events. The oldest Event of type Normal is

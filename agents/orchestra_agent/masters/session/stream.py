@@ -23,7 +23,7 @@ from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.masters.session.connections import MasterConnection, MasterDialer
 from orchestra_agent.masters.session.handler import SessionHandler
 from orchestra_agent.masters.session.master_choice import MasterChooser
-from orchestra_agent.masters.session.outbox import Outbox
+from orchestra_agent.masters.session.outbox import AgentOutbox
 from orchestra_agent.masters.session.registration import Registration
 
 log = get_logger("agent.session")
@@ -70,7 +70,7 @@ class SessionContext:
     handler: SessionHandler
     masters: MasterChooser
     dialer: MasterDialer
-    outbox: Outbox
+    outbox: AgentOutbox
     registration: Registration
     requests: StreamRequests
     rng: random.Random

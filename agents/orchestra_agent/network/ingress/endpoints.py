@@ -22,7 +22,7 @@ from orchestra_agent.network.services.frontends import parse_ip, routable_endpoi
 
 
 @dataclass(frozen=True)
-class NodeView:
+class NodeRoutingFacts:
     """The facts about this node that decide, besides the Services, which endpoints it uses."""
 
     # The node's name and IP address.
@@ -66,24 +66,26 @@ def resolve_alias(catalog: ServiceCatalog, key: ServiceKey, domain: str) -> Serv
     return key
 
 
-def endpoints(catalog: ServiceCatalog, backend: ServicePort, node_view: NodeView) -> frozenset[Address]:
+def endpoints(
+    catalog: ServiceCatalog, backend: ServicePort, node_facts: NodeRoutingFacts
+) -> frozenset[Address]:
     """Returns the endpoints of one backend. They are all of one IP family, so that each pod counts once."""
-    key = resolve_alias(catalog, backend[:2], node_view.domain)
+    key = resolve_alias(catalog, backend[:2], node_facts.domain)
     service = catalog.service(key)
     if service is not None and service.spec.type == "ExternalName":
         return _external_endpoints(service, backend[2])
     port = _find_tcp_port(catalog, key, backend[2])
     if service is None or port is None:
         return frozenset()
-    zone = node_view.zone
-    on_loopback = ip_address(node_view.address).is_loopback
-    for version in node_view.versions:
+    zone = node_facts.zone
+    on_loopback = ip_address(node_facts.address).is_loopback
+    for version in node_facts.versions:
         slices = [each for each in catalog.slices(key) if each.addressType == f"IPv{version}"]
-        listed = endpoints_of(port, slices, node_view.node, zone=zone, offline=catalog.offline)
+        listed = endpoints_of(port, slices, node_facts.node, zone=zone, offline=catalog.offline)
         routable = without_endpoints_on(
-            routable_endpoints(listed, version, on_loopback=on_loopback), slices, node_view.unreachable_nodes
+            routable_endpoints(listed, version, on_loopback=on_loopback), slices, node_facts.unreachable_nodes
         )
-        reachable = node_view.detours.reachable(routable, port.nodePort) if node_view.nodes else routable
+        reachable = node_facts.detours.reachable(routable, port.nodePort) if node_facts.nodes else routable
         if reachable:
             return frozenset((each.host, each.port) for each in reachable)
     return frozenset()
@@ -128,7 +130,7 @@ class EndpointCache:
 
     def __init__(self, catalog: ServiceCatalog) -> None:
         self._catalog = catalog
-        self._node_view: NodeView | None = None
+        self._node_facts: NodeRoutingFacts | None = None
         # By Service and port. An ExternalName that points to another Service has an empty entry, for
         # `forget`.
         self._known: dict[ServiceKey, dict[int, frozenset[Address]]] = {}
@@ -138,18 +140,18 @@ class EndpointCache:
         return self._known.pop(key, None) is not None
 
     def refresh(
-        self, backends: Collection[ServicePort], node_view: NodeView
+        self, backends: Collection[ServicePort], node_facts: NodeRoutingFacts
     ) -> Mapping[ServicePort, frozenset[Address]]:
         """Returns the endpoints of each backend, and drops all other Services from the cache."""
-        before = self._known if node_view == self._node_view else {}
-        self._node_view = node_view
+        before = self._known if node_facts == self._node_facts else {}
+        self._node_facts = node_facts
         self._known = {}
         found = {}
         for backend in backends:
-            key = resolve_alias(self._catalog, backend[:2], node_view.domain)
+            key = resolve_alias(self._catalog, backend[:2], node_facts.domain)
             port = backend[2]
             self._known.setdefault(backend[:2], {})
             known = before.get(key, {}).get(port)
-            found[backend] = endpoints(self._catalog, backend, node_view) if known is None else known
+            found[backend] = endpoints(self._catalog, backend, node_facts) if known is None else known
             self._known.setdefault(key, {})[port] = found[backend]
         return found

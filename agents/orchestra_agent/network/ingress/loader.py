@@ -13,7 +13,7 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.objects.pods.static_pods import is_proxy
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.masters.session.outbox import Outbox
+from orchestra_agent.masters.session.outbox import AgentOutbox
 from orchestra_agent.network.node_network import NodeNetwork
 from orchestra_agent.network.scale_to_zero.loader import ScaleToZeroLoader
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
@@ -32,7 +32,7 @@ class IngressLoader:
         registry: "LocalPods",
         network: NodeNetwork,
         save_routes: "SaveRoutes",
-        outbox: Outbox,
+        outbox: AgentOutbox,
         scale_to_zero: ScaleToZeroLoader,
     ) -> None:
         self._manager_arguments = context, registry, network, save_routes, outbox, scale_to_zero

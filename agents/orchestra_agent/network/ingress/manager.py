@@ -21,12 +21,12 @@ from orchestra.objects.pods.static_pods import PROXY, RELAY
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.masters.session.outbox import Outbox
+from orchestra_agent.masters.session.outbox import AgentOutbox
 from orchestra_agent.network.ingress import manifest, relay, reports
 from orchestra_agent.network.ingress.acknowledgements import ProxyProgress
 from orchestra_agent.network.ingress.confinement import detect_environment
 from orchestra_agent.network.ingress.contract import LocalPods, NodeContext, SaveRoutes
-from orchestra_agent.network.ingress.endpoints import EndpointCache, NodeView, scale_to_zero_backends
+from orchestra_agent.network.ingress.endpoints import EndpointCache, NodeRoutingFacts, scale_to_zero_backends
 from orchestra_agent.network.ingress.haproxy.desired import DesiredConfig, RequestCounters
 from orchestra_agent.network.ingress.haproxy.proxy import HAProxyController, ProxyError
 from orchestra_agent.network.ingress.listening import ListeningPorts, listeners
@@ -61,7 +61,7 @@ class IngressManager:
         registry: LocalPods,
         network: NodeNetwork,
         save_routes: SaveRoutes,
-        outbox: Outbox,
+        outbox: AgentOutbox,
         scale_to_zero: ScaleToZeroLoader,
         start_pod: Callable[[core.Pod], None],
         record: Callable[[None, RecordEvent], None],
@@ -90,11 +90,11 @@ class IngressManager:
         self._program: HAProxyProgram | None = None
         self._endpoints = EndpointCache(network.catalog)
         self._progress = ProxyProgress()
-        self._node_view = NodeView("", "")
+        self._node_facts = NodeRoutingFacts("", "")
         # The desired configuration is cached with its inputs: the number of changes so far, the ports, and
         # the node's facts. -1 invalidates it.
         self._desired = DesiredConfig()
-        self._desired_inputs = (-1, PortAssignment(), self._node_view)
+        self._desired_inputs = (-1, PortAssignment(), self._node_facts)
         # The last report to the master.
         self._report: routes.ProxyReport | None = None
         # Whether the routes and the Services are at least as new as the configuration of a running proxy.
@@ -261,7 +261,7 @@ class IngressManager:
         self._listening.end()
         self._stop_holding()
         # Empty the cache of endpoints.
-        self._endpoints.refresh((), self._node_view)
+        self._endpoints.refresh((), self._node_facts)
         self._desired = DesiredConfig()
         self._program = None
         self._failing_since = None
@@ -270,7 +270,7 @@ class IngressManager:
     def _stop_holding(self) -> None:
         if self._sleeping is not None:
             self._sleeping.close()
-            self._desired_inputs = (-1, PortAssignment(), self._node_view)
+            self._desired_inputs = (-1, PortAssignment(), self._node_facts)
 
     # -- the desired configuration -----------------------------------------------------------------
 
@@ -305,13 +305,13 @@ class IngressManager:
         layout = self._network.pods.layout
         nodes = () if layout else tuple(network.topology.nodes.values())
         unreachable_nodes = frozenset(network.pods.rules.unreachable_nodes)
-        node_view = NodeView(
+        node_facts = NodeRoutingFacts(
             self._node, self._context.node.address, layout, unreachable_nodes, nodes, network.pods.domain
         )
         # Keep the old object if it is equal, because it caches derived values.
-        if node_view != self._node_view:
-            self._node_view = node_view
-        inputs = (self._progress.requested_changes, assignment, self._node_view)
+        if node_facts != self._node_facts:
+            self._node_facts = node_facts
+        inputs = (self._progress.requested_changes, assignment, self._node_facts)
         if inputs != self._desired_inputs:
             families = layout.families if layout and not netns.pod_network.is_rootless else ()
             self._desired_inputs = inputs
@@ -319,7 +319,7 @@ class IngressManager:
                 listeners(pieces.fronts, assignment),
                 dict(pieces.hosts),
                 dict(pieces.certificates),
-                self._endpoints.refresh(pieces.backends, self._node_view),
+                self._endpoints.refresh(pieces.backends, self._node_facts),
                 tuple(str(family.proxy_address) for family in families),
             )
             self._add_scale_to_zero()
@@ -331,7 +331,7 @@ class IngressManager:
         """Extends the desired configuration to hold the requests for Services that are scaled to zero."""
         catalog = self._network.catalog
         ports = (
-            scale_to_zero_backends(catalog, self.pieces.backends, self._node_view.domain)
+            scale_to_zero_backends(catalog, self.pieces.backends, self._node_facts.domain)
             if self._scale_to_zero.is_on
             else {}
         )

@@ -11,7 +11,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from orchestra.pb import agent_v1_pb2 as wire
-from orchestra_agent.masters.session.outbox import Outbox
+from orchestra_agent.masters.session.outbox import AgentOutbox
 from orchestra_agent.network.netfilter.kernel_services import KernelServices
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 class ScaleToZeroLoader:
     """Creates the waker when the node first needs it, and passes the master's messages on to it."""
 
-    def __init__(self, catalog: ServiceCatalog, outbox: Outbox) -> None:
+    def __init__(self, catalog: ServiceCatalog, outbox: AgentOutbox) -> None:
         self._catalog = catalog
         self._outbox = outbox
         self._is_on = asyncio.Event()

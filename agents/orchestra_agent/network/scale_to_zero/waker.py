@@ -14,7 +14,7 @@ from typing import Final
 
 from orchestra.base.log import get_logger
 from orchestra.pb import agent_v1_pb2 as wire
-from orchestra_agent.masters.session.outbox import Outbox
+from orchestra_agent.masters.session.outbox import AgentOutbox
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 
 log = get_logger("agent.sleepers")
@@ -37,7 +37,7 @@ IdleSource = Callable[[Sequence[str]], Awaitable[Mapping[str, int]]]
 class ServiceWaker:
     """Sends the node's Wake messages and IdleReports. Each agent has at most one."""
 
-    def __init__(self, catalog: ServiceCatalog, outbox: Outbox) -> None:
+    def __init__(self, catalog: ServiceCatalog, outbox: AgentOutbox) -> None:
         self._catalog = catalog
         self._outbox = outbox
         self._now = asyncio.get_running_loop().time

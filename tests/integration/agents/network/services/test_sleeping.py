@@ -12,7 +12,7 @@ from orchestra.base.system.open_files_limit import raise_open_files_limit
 from orchestra.hosts.local.addresses import free_port
 from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import core, discovery
-from orchestra_agent.masters.session.outbox import Outbox
+from orchestra_agent.masters.session.outbox import AgentOutbox
 from orchestra_agent.network.fallback.loopback_block import ask_agents_to_free_port
 from orchestra_agent.network.kernel.sockets import datagram_socket
 from orchestra_agent.network.scale_to_zero.held_connections import HELD_PER_SERVICE_MAX
@@ -28,7 +28,7 @@ class SleepyNode(Node):
 
     def __init__(self) -> None:
         super().__init__()
-        self.outbox, self.port, self.node_port = Outbox(asyncio.Event()), free_port(), free_port()
+        self.outbox, self.port, self.node_port = AgentOutbox(asyncio.Event()), free_port(), free_port()
         self.sleepers = ServiceWaker(self.proxy.catalog, self.outbox)
         self.proxy.enable_scale_to_zero(lambda: self.sleepers)
         self.room = self.proxy.sleeping.held_connections

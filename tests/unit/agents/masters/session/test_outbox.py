@@ -5,10 +5,10 @@ import asyncio
 from orchestra.control.agents.reports.events import EVENTS_MAX
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.masters.session.outbox import Outbox
+from orchestra_agent.masters.session.outbox import AgentOutbox
 
 
-async def accepted_reasons(outbox: Outbox) -> list[str]:
+async def accepted_reasons(outbox: AgentOutbox) -> list[str]:
     """Sends everything, and returns the reasons of the events that a master reads."""
     reasons: list[str] = []
 
@@ -21,7 +21,7 @@ async def accepted_reasons(outbox: Outbox) -> list[str]:
 
 async def test_events_before_a_start_wait_for_the_next_message() -> None:
     changed = asyncio.Event()
-    outbox = Outbox(changed)
+    outbox = AgentOutbox(changed)
     for reason in ("Pulled", "Created"):
         outbox.record(core.Event(type="Normal", reason=reason))
     assert outbox.has_events
@@ -32,7 +32,7 @@ async def test_events_before_a_start_wait_for_the_next_message() -> None:
 
 
 async def test_a_burst_of_normal_events_drops_no_warning() -> None:
-    outbox = Outbox(asyncio.Event())
+    outbox = AgentOutbox(asyncio.Event())
     outbox.record(core.Event(type="Warning", reason="FailedMount"))
     for _ in range(600):
         outbox.record(core.Event(type="Normal", reason="Started"))
@@ -41,7 +41,7 @@ async def test_a_burst_of_normal_events_drops_no_warning() -> None:
 
 
 async def test_a_queue_full_of_warnings_keeps_the_newest() -> None:
-    outbox = Outbox(asyncio.Event())
+    outbox = AgentOutbox(asyncio.Event())
     for number in range(600):
         outbox.record(core.Event(type="Warning", reason=str(number)))
     outbox.record(core.Event(type="Normal", reason="Started"))

@@ -9,13 +9,13 @@ from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.acknowledgements import ProxyProgress
-from orchestra_agent.network.ingress.endpoints import EndpointCache, NodeView, endpoints
+from orchestra_agent.network.ingress.endpoints import EndpointCache, NodeRoutingFacts, endpoints
 from orchestra_agent.network.ingress.route_pieces import RoutePieces
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from tests.unit.agents.network.samples import LAYOUT
 
 WEB = ("default", "web", 80)
-HERE = NodeView("n1", "192.168.7.1", LAYOUT)
+HERE = NodeRoutingFacts("n1", "192.168.7.1", LAYOUT)
 FRONT = routes.Piece(front={"name": "nodes/80", "port": 80})
 
 

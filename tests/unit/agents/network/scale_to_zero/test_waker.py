@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
-from orchestra_agent.masters.session.outbox import Outbox
+from orchestra_agent.masters.session.outbox import AgentOutbox
 from orchestra_agent.network.scale_to_zero.loader import ScaleToZeroLoader
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL
@@ -16,7 +16,7 @@ WEB = "default/web"
 
 class _Node:
     def __init__(self) -> None:
-        self.catalog, self.outbox = ServiceCatalog(), Outbox(asyncio.Event())
+        self.catalog, self.outbox = ServiceCatalog(), AgentOutbox(asyncio.Event())
         self.switch = ScaleToZeroLoader(self.catalog, self.outbox)
         service = core.Service()
         service.metadata.namespace, service.metadata.name = "default", "web"
