@@ -1,6 +1,7 @@
-"""The `orchestra` command: kubectl's verbs, and `up`, `master` and `agent`.
+"""The `orchestra` command: kubectl's verbs, and commands that run a cluster, such as `up` and `master`.
 
-It reads flags and prints. Requests and waits go through `orchestra.client`, and `orchestra.hosts` starts
-clusters. Each verb is a module that is imported only when it is typed, to start fast and to keep agents
-small. Printing is pure: it turns objects and a time into text.
+This package parses command lines and prints results. Requests and waits go through `orchestra.client`, and
+`orchestra.hosts` starts clusters. Start reading at `main.py`, which maps each verb (the first argument, such
+as `get`) to its module. That module is imported only when the verb is used, to start fast and to keep the
+memory of an agent process small.
 """

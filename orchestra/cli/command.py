@@ -1,4 +1,7 @@
-"""Command: a verb's name, flags, help text and implementation."""
+"""The definition of a command of the `orchestra` command line, and the formatting of its help.
+
+Each verb's module lists its commands in a tuple `COMMANDS`, where `main.py` looks them up.
+"""
 
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, NamedTuple
@@ -8,25 +11,31 @@ from orchestra.cli.session import Session
 
 
 class Command(NamedTuple):
-    """One verb, or one with subcommands (`rollout status`).
+    """A verb such as `get`, a group of subcommands such as `rollout`, or a subcommand.
 
-    usage: the arguments after its name. examples: lines as typed, each below a comment.
-    takes_command: the words after `--` are a command to run in a container; other verbs treat them as
-    arguments.
-    process: runs `up`, `master` or `agent`, which have their own event loop.
-    is_short_read: whether a line calls only the client's `get` and `list`, a few times, before it prints.
-    It may also run a command with the session's `reader`.
+    A group has `commands`. Any other command has either `run` or `run_standalone`, which return the exit
+    code.
     """
 
+    # The full name, such as "rollout status".
     name: str
     summary: str
+    # The synopsis of the arguments that follow the name.
     usage: str = ""
     flags: tuple[Flag, ...] = ()
+    # Example command lines, each below a shell comment that explains it.
     examples: str = ""
     run: Callable[[Session], Coroutine[Any, Any, int]] | None = None
     commands: tuple["Command", ...] = ()
-    process: Callable[[Session], int] | None = None
+    # Takes the place of `run` in commands that are called outside an event loop, such as `up`, `master` and
+    # `agent`, which create their own. They work only on Linux.
+    run_standalone: Callable[[Session], int] | None = None
+    # Whether the arguments after `--` are a command to run in a container. Otherwise they are ordinary
+    # arguments.
     takes_command: bool = False
+    # Returns whether this invocation makes only a few `get` and `list` requests before it prints, or runs one
+    # command in a container. Such a "short read" runs on a blocking socket, which saves the time to import
+    # asyncio.
     is_short_read: Callable[[Session], bool] | None = None
 
     def help(self) -> str:
@@ -37,8 +46,12 @@ class Command(NamedTuple):
         if self.examples:
             parts.append("Examples:\n" + textwrap.indent(textwrap.dedent(self.examples).strip("\n"), "  "))
         if self.commands:
-            wide = max(len(command.name.rsplit(" ", 1)[-1]) for command in self.commands) + 2
-            rows = [f"  {c.name.rsplit(' ', 1)[-1]:<{wide}}{c.summary}" for c in self.commands]
+            names = [command.name.rsplit(" ", 1)[-1] for command in self.commands]
+            width = max(map(len, names)) + 2
+            rows = [
+                f"  {name:<{width}}{command.summary}"
+                for name, command in zip(names, self.commands, strict=True)
+            ]
             parts.append("Available Commands:\n" + "\n".join(rows))
         if self.flags:
             parts.append("Options:\n" + _flag_help(self.flags))
@@ -52,15 +65,15 @@ def _flag_help(flags: Sequence[Flag]) -> str:
 
     rows = []
     for flag in sorted(flags, key=lambda flag: flag.name):
-        start = flag.start
-        if flag.shape == "bool":
-            shown = str(start).lower()
-        elif flag.shape == "duration":
-            shown = f"{start:g}s"
-        elif flag.shape in ("list", "array"):
+        default = flag.default_value
+        if flag.type == "bool":
+            shown = str(default).lower()
+        elif flag.type == "duration":
+            shown = f"{default:g}s"
+        elif flag.type in ("list", "array"):
             shown = "[]"
         else:
-            shown = repr(start) if isinstance(start, str) else str(start)
+            shown = repr(default) if isinstance(default, str) else str(default)
         short = f"-{flag.short}, " if flag.short else ""
         text = textwrap.fill(_with_choices(flag), 96, initial_indent="\t", subsequent_indent="\t")
         rows.append(f"    {short}--{flag.name}={shown}:\n{text}")
@@ -69,7 +82,7 @@ def _flag_help(flags: Sequence[Flag]) -> str:
 
 def _with_choices(flag: Flag) -> str:
     """The flag's help, with its choices if the help does not name them."""
-    complete = all(choice in flag.help for choice in flag.choices if choice != flag.start)
+    complete = all(choice in flag.help for choice in flag.choices if choice != flag.default_value)
     return flag.help if complete else f"{flag.help} One of {', '.join(flag.choices)}."
 
 

@@ -1,4 +1,9 @@
-"""Finds the server and the namespace of a command in its flags, else its variables, else its file."""
+"""Determines the server, the namespace and the credentials of a command.
+
+Flags take precedence over environment variables, and those over the context in Orchestra's configuration file
+(its equivalent of a kubeconfig). Inside a pod, the files of the mounted service account come last; `pod_file`
+reads one of them. `main.py` calls `resolve_settings` for every command line.
+"""
 
 import os
 from collections.abc import Mapping
@@ -18,21 +23,20 @@ from orchestra.client.credentials import (
 DEFAULT_NAMESPACE = "default"
 
 
-class Settings(NamedTuple):
-    """The server and the namespace of one command.
+class ConnectionSettings(NamedTuple):
+    """The server and the namespace of one command."""
 
-    namespace_given: it comes from -n, so manifests must not name another one. server_named: False for the
-    default address, where `orchestra up` and `orchestra master` listen.
-    """
-
+    # The HOST:PORT of one master (control plane server), or of several, separated by commas.
     server: str
     namespace: str
-    namespace_given: bool = False
-    server_named: bool = True
+    # Whether the namespace comes from -n. Then manifests must not name another namespace.
+    is_namespace_explicit: bool = False
+    # False if `server` is just the default address, where `orchestra up` and `orchestra master` listen.
+    is_server_configured: bool = True
 
 
 def with_context(config: Config, name: str, server: str | None, namespace: str | None) -> Config:
-    """The configuration with a context added or changed; None keeps a value."""
+    """Returns the configuration with a context added or changed. An argument of None keeps the old value."""
     before = config.contexts.get(name, Context())
     changed = before._replace(
         server=before.server if server is None else server,
@@ -41,46 +45,48 @@ def with_context(config: Config, name: str, server: str | None, namespace: str |
     return config._replace(contexts={**config.contexts, name: changed})
 
 
-def settle(
+def resolve_settings(
     *, server: str = "", namespace: str = "", context: str = "", environment: Mapping[str, str] = os.environ
-) -> Settings:
-    """The settings of one command: flags, else the environment, else the file's context, else the defaults.
+) -> ConnectionSettings:
+    """Returns a command's settings. The arguments are the values of --server, --namespace and --context.
 
     Raises: UsageError for an unknown context.
     """
     config = load_config(environment)
-    wanted = context or config.current
-    if wanted and wanted not in config.contexts:
+    context_name = context or config.current
+    if context_name and context_name not in config.contexts:
         known = ", ".join(config.contexts) or "none"
-        raise UsageError(f'context "{wanted}" does not exist in {config.path} (it has: {known})')
-    chosen = config.contexts.get(wanted, Context())
+        raise UsageError(f'context "{context_name}" does not exist in {config.path} (it has: {known})')
+    chosen = config.contexts.get(context_name, Context())
     from_environment = "" if context else environment.get("ORCHESTRA_SERVER", "")
-    named = server or from_environment or chosen.server or pod_file(service_account_files.SERVER, environment)
-    return Settings(
-        named or DEFAULT_SERVER,
+    configured_server = (
+        server or from_environment or chosen.server or pod_file(service_account_files.SERVER, environment)
+    )
+    return ConnectionSettings(
+        configured_server or DEFAULT_SERVER,
         namespace
         or chosen.namespace
         or pod_file(service_account_files.NAMESPACE, environment)
         or DEFAULT_NAMESPACE,
         bool(namespace),
-        bool(named),
+        bool(configured_server),
     )
 
 
 def credentials_of(options: Any, server: str) -> Credentials:
-    """The credentials that a client finds, unless flags name others. Raises: OrchestraError."""
+    """Returns the credentials for a server, with the overrides from the flags. Raises: OrchestraError."""
     found = (
         credentials_of_context(load_config().contexts[options.context])
         if options.context
         else find_credentials(server)
     )
-    return with_flags(found, options)._replace(
+    return with_credential_flags(found, options)._replace(
         as_user=getattr(options, "as"), as_groups=tuple(options.as_group)
     )
 
 
-def with_flags(credentials: Credentials, options: Any) -> Credentials:
-    """Returns the credentials with what the flags replace. An unusable file raises OrchestraError."""
+def with_credential_flags(credentials: Credentials, options: Any) -> Credentials:
+    """Overrides credentials with the flags that are set. Raises: OrchestraError for an unusable file."""
     return credentials.overridden(
         options.certificate_authority, options.client_certificate, options.client_key, options.token
     )

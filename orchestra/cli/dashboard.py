@@ -1,7 +1,9 @@
-"""Leads a browser on this machine to the masters' dashboard.
+"""The local HTTP proxy through which `orchestra dashboard` connects a browser to the cluster's dashboard.
 
-A browser does not know the cluster's authority. So it speaks plain text to a port of 127.0.0.1, and this
-relay speaks TLS to the master and verifies it. It has no credentials: a stranger who connects gains nothing.
+The masters (control plane servers) serve the dashboard, but a browser does not trust the cluster's
+certificate authority. So the browser speaks plain HTTP to a port of 127.0.0.1, and this relay speaks TLS to a
+ready master and verifies its certificate. The relay adds no credentials, so another local user who connects
+to the port gains no access.
 """
 
 import asyncio
@@ -15,17 +17,18 @@ from urllib.parse import urlencode
 from orchestra.aio.waiting import first_of
 from orchestra.base.addresses import CLUSTER_TLS_NAME, host_and_port
 from orchestra.base.system.local_sockets import peer_socket_owner
-from orchestra.cli.relay import ANSWER_SECONDS, CHUNK_BYTES, Relay
+from orchestra.cli.relay import CHUNK_BYTES, PROBE_TIMEOUT_SECONDS, MasterRelay
 
 HOST: Final = "127.0.0.1"
-# On Linux every user can read a browser's arguments. So it gets this path, which leads its owner to the link.
+# The browser is started with this path instead of the secret sign-in link, because on Linux every user can
+# read a process's arguments. The relay redirects it to the link only for the user who started the relay.
 OPEN_PATH: Final = "/open"
-# A browser opens connections before it needs them.
-_SILENCE_SECONDS: Final = 60.0
+# How long a new connection may send nothing. A browser opens connections before it needs them.
+_IDLE_TIMEOUT_SECONDS: Final = 60.0
 
 
 def sign_in_link(page: str, code: str, namespace: str = "") -> str:
-    """Returns the address that signs a browser in. No request carries the part after the "#"."""
+    """Returns the URL that signs a browser in. The code is in the fragment, which no request carries."""
     return f"{page}#{urlencode({'code': code, **({'namespace': namespace} if namespace else {})})}"
 
 
@@ -36,8 +39,12 @@ def _response(status: str, text: str = "", location: str = "") -> bytes:
     return f"{head}\r\n".encode() + body
 
 
-class BrowserRelay(Relay):
-    """Without `authorities` it speaks plain text to the masters too. OPEN_PATH leads to `link`, once."""
+class BrowserRelay(MasterRelay):
+    """Relays a browser's connections to a ready master.
+
+    `authorities` has the PEM certificates of the cluster's certificate authorities. If it is empty, the relay
+    speaks plain HTTP to the masters too. OPEN_PATH redirects to the sign-in `link`, but only once.
+    """
 
     def __init__(self, masters: Sequence[str], authorities: bytes, link: str) -> None:
         super().__init__(masters)
@@ -50,49 +57,51 @@ class BrowserRelay(Relay):
             self._tls = new_client_context(Tls(authorities, server_name=CLUSTER_TLS_NAME))
             self._tls.set_alpn_protocols(["http/1.1"])
 
-    async def _serve(self, peer: socket.socket) -> None:
+    async def _serve(self, client: socket.socket) -> None:
         loop = asyncio.get_running_loop()
-        # A broken connection needs no word here: the page says so, and tries again.
-        with peer, contextlib.suppress(OSError):
-            peer.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            async with asyncio.timeout(_SILENCE_SECONDS):
-                first = await loop.sock_recv(peer, CHUNK_BYTES)
+        # A broken connection is not logged here: the page reports it, and retries.
+        with client, contextlib.suppress(OSError):
+            client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            async with asyncio.timeout(_IDLE_TIMEOUT_SECONDS):
+                first = await loop.sock_recv(client, CHUNK_BYTES)
             if first.startswith(f"GET {OPEN_PATH} ".encode()):
-                await loop.sock_sendall(peer, _response("302 Found", location=self._location_for(peer)))
+                await loop.sock_sendall(client, _response("302 Found", location=self._location_for(client)))
             elif first:
-                await self._pass_on(peer, first)
+                await self._relay(client, first)
 
-    def _location_for(self, peer: socket.socket) -> str:
-        owner = peer_socket_owner(peer.getsockname(), peer.getpeername()) if self._link else None
+    def _location_for(self, client: socket.socket) -> str:
+        """Returns the sign-in link if it is unused and the client is this user's, else the plain page."""
+        owner = peer_socket_owner(client.getsockname(), client.getpeername()) if self._link else None
         if owner is None or owner.uid != os.getuid():
             return "/dashboard/"
         link, self._link = self._link, ""
         return link
 
-    async def _pass_on(self, peer: socket.socket, first: bytes) -> None:
+    async def _relay(self, client: socket.socket, first: bytes) -> None:
+        """Copies bytes between the browser and a master. `first` was already received from the browser."""
         loop = asyncio.get_running_loop()
         try:
-            if not (master := await self._master_for_this()):
+            if not (master := await self._assign_master()):
                 raise ConnectionError("no master answers")
-            async with asyncio.timeout(ANSWER_SECONDS):
+            async with asyncio.timeout(PROBE_TIMEOUT_SECONDS):
                 reader, writer = await asyncio.open_connection(
                     *host_and_port(master), ssl=self._tls, server_hostname=self._tls and CLUSTER_TLS_NAME
                 )
         except OSError as error:
             why = f"The cluster cannot be reached: {str(error) or 'it does not answer'}.\n"
-            await loop.sock_sendall(peer, _response("502 Bad Gateway", why))
+            await loop.sock_sendall(client, _response("502 Bad Gateway", why))
             return
 
-        async def up() -> None:
+        async def to_master() -> None:
             data = first
             while data:
                 writer.write(data)
                 await writer.drain()
-                data = await loop.sock_recv(peer, CHUNK_BYTES)
+                data = await loop.sock_recv(client, CHUNK_BYTES)
 
-        async def down() -> None:
+        async def to_browser() -> None:
             while data := await reader.read(CHUNK_BYTES):
-                await loop.sock_sendall(peer, data)
+                await loop.sock_sendall(client, data)
 
         with contextlib.closing(writer):
-            await first_of(up(), down())
+            await first_of(to_master(), to_browser())

@@ -29,7 +29,8 @@ def main() -> int:
     signal.signal(signal.SIGINT, signal.default_int_handler)
     code = run()
     if "asyncio" not in sys.modules:
-        # There are neither threads nor children, and the output is written: Python's exit only takes time.
+        # Without asyncio there are no threads or child processes, and standard output is flushed. So skip the
+        # interpreter's shutdown, which would only take time.
         sys.stderr.flush()
         os._exit(code)
     return code

@@ -1,4 +1,4 @@
-"""Turns errors into the lines that kubectl would print."""
+"""Formats exceptions as the lines that the command line prints on standard error, in kubectl's style."""
 
 from orchestra.base.errors import (
     ApiError,
@@ -10,11 +10,12 @@ from orchestra.base.errors import (
     UsageError,
 )
 
+# Escapes for all control characters except tab and newline.
 _ESCAPES = {code: f"\\x{code:02x}" for code in (*range(9), *range(11, 32), *range(127, 160))}
 
 
-def as_typed(error: Exception) -> Exception:
-    """A UsageError instead of an encoding error, if an argument is not UTF-8. Other errors stay."""
+def explain_encoding_error(error: Exception) -> Exception:
+    """Converts the encoding error of an argument that is not UTF-8 to a UsageError. Returns others as is."""
     if not isinstance(error, UnicodeEncodeError) or not "\udc80" <= error.object[error.start] <= "\udcff":
         return error
     # Python keeps undecodable bytes of arguments as surrogates.
@@ -22,26 +23,31 @@ def as_typed(error: Exception) -> Exception:
     return UsageError(f"not text in UTF-8: {shown!r}")
 
 
-def is_unreached(error: Exception) -> bool:
-    """Whether no master could be connected to."""
+def is_connection_failure(error: Exception) -> bool:
+    """Whether the error means that no connection to any master (API server) could be made."""
     return isinstance(error, Unavailable) and error.message.startswith("cannot reach")
 
 
-def sentences(error: Exception) -> list[str]:
-    """The lines to print on standard error. A webhook's text in them cannot control the terminal."""
-    return [line.translate(_ESCAPES) for line in _sentences(error)]
+def format_error(error: Exception) -> list[str]:
+    """Returns the lines to print for an error.
+
+    Control characters are escaped, so that text from elsewhere, such as a webhook, cannot control the
+    terminal.
+    """
+    return [line.translate(_ESCAPES) for line in _unescaped_lines(error)]
 
 
-def _sentences(error: Exception) -> list[str]:
+def _unescaped_lines(error: Exception) -> list[str]:
     if isinstance(error, Reported):
+        # This error carries lines that are already formatted.
         return error.lines
     if isinstance(error, Invalid):
-        named = f'{error.kind} "{error.name}"' if error.kind else error.message.split(" is invalid", 1)[0]
+        subject = f'{error.kind} "{error.name}"' if error.kind else error.message.split(" is invalid", 1)[0]
         if not error.violations:
             return [f"Error from server (Invalid): {error.message}"]
         if len(error.violations) == 1:
-            return [f"The {named} is invalid: {error.violations[0]}"]
-        return [f"The {named} is invalid: ", *(f"* {violation}" for violation in error.violations)]
+            return [f"The {subject} is invalid: {error.violations[0]}"]
+        return [f"The {subject} is invalid: ", *(f"* {violation}" for violation in error.violations)]
     if isinstance(error, Unavailable | DeadlineExceeded):
         return [f"error: {error.message}"]
     if isinstance(error, ApiError):

@@ -1,6 +1,7 @@
-"""Parses flags as kubectl does, and defines those that several verbs share.
+"""Parses command-line flags as kubectl does, and defines the flags that several commands share.
 
-argparse has no `--watch=false` and no flags between arguments, and takes longer to import.
+argparse is not used, because it supports neither `--watch=false` nor flags between positional arguments, and
+takes longer to import.
 """
 
 import re
@@ -11,99 +12,105 @@ from typing import Any, Literal, NamedTuple
 from orchestra.base.errors import UsageError
 from orchestra.base.units import NS_PER_SECOND
 
-Shape = Literal["string", "bool", "int", "duration", "list", "array", "level"]
+FlagType = Literal["string", "bool", "int", "duration", "list", "array", "level"]
 
 _TRUE = {"true", "t", "1", "yes"}
 _FALSE = {"false", "f", "0", "no"}
-# Compiled when a line has a duration: most have none.
+# Not compiled at import, because most command lines have no duration.
 _DURATION = r"([0-9]+(?:\.[0-9]+)?)(ns|us|µs|ms|s|m|h)"
 _SECONDS_MAX = (1 << 63) / NS_PER_SECOND
-_SECONDS = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
+_SECONDS_PER_UNIT = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
 
 
 class Flag(NamedTuple):
-    """One flag.
+    """The definition of one flag."""
 
-    shape: `list` may repeat and splits at commas, `array` only repeats, `level` counts (`-v`, `-v=3`).
-    bare: the value of a flag without one (`--dry-run`); None if it needs one.
-    bits: the size of an `int`. pair: what joins key and value in a `list`, which a file may write as a map.
-    check: raises ValueError or UsageError for a value in a file or a variable that is wrong on any machine.
-    """
-
+    # The long name, without dashes.
     name: str
     help: str
+    # The letter of the short form, or "".
     short: str = ""
-    shape: Shape = "string"
+    # A "list" may be repeated and is split at commas. An "array" may only be repeated. A "level" takes a
+    # number (`-v=3`), or counts its repetitions (`-vv`). A "duration" is parsed to seconds.
+    type: FlagType = "string"
+    # None stands for the type's empty value.
     default: Any = None
-    bare: str | None = None
+    # The value if the flag appears without one (`--dry-run`). None if a value is required.
+    implied_value: str | None = None
     choices: tuple[str, ...] = ()
+    # The size of a signed "int", which determines its range.
     bits: int = 32
-    pair: str = ""
+    # For a "list" of pairs, the text between key and value, such as "=". A configuration file of a master or
+    # an agent may write such a list as a map.
+    pair_separator: str = ""
+    # Validates a value from such a file or from an environment variable, and raises ValueError or UsageError.
+    # It must not depend on the local machine, because the file may be meant for another one.
     check: Callable[[Any], object] | None = None
 
     @property
     def attribute(self) -> str:
-        """Its attribute in the parsed options."""
+        """The name of the flag's attribute in the parsed options."""
         return self.name.replace("-", "_")
 
     @property
-    def start(self) -> Any:
-        """Its value if it is not given."""
+    def default_value(self) -> Any:
+        """The flag's value if it is not given."""
         if self.default is not None:
             return self.default
         return {"bool": False, "int": 0, "duration": 0.0, "list": [], "array": [], "level": 0}.get(
-            self.shape, ""
+            self.type, ""
         )
 
 
-class Parsed:
-    """A parsed line.
-
-    trailing: the words after `--`, None without `--`. given: the names of the flags in the line.
-    """
+class ParsedArguments:
+    """The result of parsing a command line."""
 
     def __init__(self, options: SimpleNamespace) -> None:
+        # Has an attribute with the value of each flag, given or not.
         self.options = options
-        self.words: list[str] = []
-        self.trailing: list[str] | None = None
-        self.given: set[str] = set()
+        # The positional arguments.
+        self.arguments: list[str] = []
+        # The arguments after `--`, or None if there is no `--`.
+        self.trailing_arguments: list[str] | None = None
+        # The long names of the flags that appear on the command line.
+        self.given_flags: set[str] = set()
 
 
 def parse_duration(text: str) -> float:
-    """The seconds of `90s`, `1m30s`, `500ms`, `2h` or `90`.
+    """Parses a duration such as `90s`, `1m30s`, `500ms`, `2h` or `90`, and returns it in seconds.
 
     Raises: ValueError for other texts, and for more than a Go duration can hold.
     """
-    seconds = _seconds(text)
+    seconds = _parse_seconds(text)
     if abs(seconds) > _SECONDS_MAX:
         raise ValueError("must be less than 292 years")
     return seconds
 
 
-def _seconds(text: str) -> float:
+def _parse_seconds(text: str) -> float:
     sign, body = (-1.0, text[1:]) if text.startswith("-") else (1.0, text)
     if re.fullmatch(r"[0-9]+(\.[0-9]+)?", body):
         return sign * float(body)
     if not re.fullmatch(f"(?:{_DURATION})+", body):
-        raise ValueError(f'"{text}" is no duration: write it like 30s, 5m or 1h30m')
-    return sign * sum(float(number) * _SECONDS[unit] for number, unit in re.findall(_DURATION, body))
+        raise ValueError(f'"{text}" is not a duration: write it like 30s, 5m or 1h30m')
+    return sign * sum(float(number) * _SECONDS_PER_UNIT[unit] for number, unit in re.findall(_DURATION, body))
 
 
-def _convert(flag: Flag, shown: str, text: str) -> Any:
+def _convert(flag: Flag, spelling: str, text: str) -> Any:
     try:
-        return value_of(flag, text)
+        return parse_flag_value(flag, text)
     except ValueError as error:
-        raise UsageError(f'invalid argument "{text}" for "{shown}": {error}') from None
+        raise UsageError(f'invalid argument "{text}" for "{spelling}": {error}') from None
 
 
-def value_of(flag: Flag, text: str) -> Any:
-    """What a text means for a flag. Raises: ValueError."""
-    if flag.shape == "bool":
+def parse_flag_value(flag: Flag, text: str) -> Any:
+    """Converts a text to a value of the flag's type. Raises: ValueError."""
+    if flag.type == "bool":
         lowered = text.lower()
         if lowered not in _TRUE | _FALSE:
             raise ValueError("must be true or false")
         return lowered in _TRUE
-    if flag.shape in ("int", "level"):
+    if flag.type in ("int", "level"):
         if not re.fullmatch(r"[+-]?[0-9]{1,99}", text):
             raise ValueError("must be a whole number")
         number = int(text)
@@ -111,16 +118,16 @@ def value_of(flag: Flag, text: str) -> Any:
         if not -bound <= number < bound:
             raise ValueError(f"must be between {-bound} and {bound - 1}")
         return number
-    if flag.shape == "duration":
+    if flag.type == "duration":
         return parse_duration(text)
-    if flag.shape == "list":
-        return _parts(text)
+    if flag.type == "list":
+        return _split_list(text)
     if flag.choices and text not in flag.choices:
         raise ValueError(f"must be one of {', '.join(flag.choices)}")
     return text
 
 
-def _parts(text: str) -> list[str]:
+def _split_list(text: str) -> list[str]:
     """Splits at commas, except within double quotes, as kubectl does."""
     if '"' not in text:
         return [part for part in text.split(",") if part]
@@ -129,49 +136,55 @@ def _parts(text: str) -> list[str]:
     try:
         (row,) = csv.reader([text], strict=True)
     except (csv.Error, ValueError):
-        raise ValueError("a part with a comma stands in double quotes, as in '\"a,b\",c'") from None
+        raise ValueError("put an item that has a comma in double quotes, as in '\"a,b\",c'") from None
     return [part for part in row if part]
 
 
 class _Parser:
+    """Collects the flags of one command line in `parsed`.
+
+    In its methods, `spelling` is the flag as it was typed (for errors), and `rest` has the arguments that
+    follow the flag. Those that return a number return how many of these arguments they have consumed.
+    """
+
     def __init__(self, flags: Iterable[Flag]) -> None:
         self.long = {flag.name: flag for flag in flags}
         self.short = {flag.short: flag for flag in self.long.values() if flag.short}
         options = SimpleNamespace()
         for flag in self.long.values():
-            start = flag.start
-            setattr(options, flag.attribute, list(start) if isinstance(start, list) else start)
-        self.parsed = Parsed(options)
+            default = flag.default_value
+            setattr(options, flag.attribute, list(default) if isinstance(default, list) else default)
+        self.parsed = ParsedArguments(options)
 
-    def set(self, flag: Flag, shown: str, text: str) -> None:
-        value = _convert(flag, shown, text)
+    def set(self, flag: Flag, spelling: str, text: str) -> None:
+        value = _convert(flag, spelling, text)
         options = self.parsed.options
-        if flag.shape in ("list", "array"):
-            before = getattr(options, flag.attribute) if flag.name in self.parsed.given else []
-            value = [*before, *(value if flag.shape == "list" else [value])]
+        if flag.type in ("list", "array"):
+            before = getattr(options, flag.attribute) if flag.name in self.parsed.given_flags else []
+            value = [*before, *(value if flag.type == "list" else [value])]
         setattr(options, flag.attribute, value)
-        self.parsed.given.add(flag.name)
+        self.parsed.given_flags.add(flag.name)
 
-    def take(self, flag: Flag, shown: str, attached: str | None, rest: Sequence[str]) -> int:
-        """Sets the flag. Returns how many words of `rest` are its value."""
+    def consume(self, flag: Flag, spelling: str, attached: str | None, rest: Sequence[str]) -> int:
+        """Sets a flag. `attached` is the value within the same argument (`--a=b`, `-ab`), if there is one."""
         if attached is not None:
-            self.set(flag, shown, attached)
+            self.set(flag, spelling, attached)
             return 0
-        if flag.shape == "bool":
-            self.set(flag, shown, "true")
+        if flag.type == "bool":
+            self.set(flag, spelling, "true")
             return 0
-        if flag.shape == "level":
+        if flag.type == "level":
             if rest and rest[0].isdecimal():
-                self.set(flag, shown, rest[0])
+                self.set(flag, spelling, rest[0])
                 return 1
-            self.set(flag, shown, str(getattr(self.parsed.options, flag.attribute) + 1))
+            self.set(flag, spelling, str(getattr(self.parsed.options, flag.attribute) + 1))
             return 0
-        if flag.bare is not None:
-            self.set(flag, shown, flag.bare)
+        if flag.implied_value is not None:
+            self.set(flag, spelling, flag.implied_value)
             return 0
         if not rest:
-            raise UsageError(f"flag needs an argument: {shown}")
-        self.set(flag, shown, rest[0])
+            raise UsageError(f"flag needs an argument: {spelling}")
+        self.set(flag, spelling, rest[0])
         return 1
 
     def long_flag(self, word: str, rest: Sequence[str]) -> int:
@@ -184,9 +197,11 @@ class _Parser:
                 raise UsageError(f"there is no --{name}: {FLAGS[name]}")
             import difflib
 
-            near = difflib.get_close_matches(name, self.long, 1, 0.7)
-            raise UsageError(f"unknown flag: --{name}" + (f", did you mean --{near[0]}?" if near else ""))
-        return self.take(flag, f"--{name}", value if equals else None, rest)
+            suggestions = difflib.get_close_matches(name, self.long, 1, 0.7)
+            raise UsageError(
+                f"unknown flag: --{name}" + (f", did you mean --{suggestions[0]}?" if suggestions else "")
+            )
+        return self.consume(flag, f"--{name}", value if equals else None, rest)
 
     def short_flags(self, word: str, rest: Sequence[str]) -> int:
         letters = word[1:]
@@ -195,18 +210,20 @@ class _Parser:
             flag = self.short.get(letter)
             if flag is None:
                 if letter == "k":
+                    # kubectl's -k is not supported. This raises the error that names the alternative.
                     return self.long_flag("--kustomize", rest)
                 raise UsageError(f"unknown shorthand flag: '{letter}' in {word}")
             if letters.startswith("="):
-                return self.take(flag, f"-{letter}", letters[1:], rest)
-            counts = flag.shape in ("bool", "level") and not (flag.shape == "level" and letters.isdigit())
-            if not letters or not counts:
-                return self.take(flag, f"-{letter}", letters or None, rest)
-            self.take(flag, f"-{letter}", None, ())
+                return self.consume(flag, f"-{letter}", letters[1:], rest)
+            # A flag without a value may be followed by more flags, as in `-it`.
+            takes_no_value = flag.type == "bool" or (flag.type == "level" and not letters.isdigit())
+            if not letters or not takes_no_value:
+                return self.consume(flag, f"-{letter}", letters or None, rest)
+            self.consume(flag, f"-{letter}", None, ())
         return 0
 
 
-def parse(flags: Iterable[Flag], arguments: Sequence[str]) -> Parsed:
+def parse(flags: Iterable[Flag], arguments: Sequence[str]) -> ParsedArguments:
     """Parses the flags and arguments of a command.
 
     Raises: UsageError for an unknown flag, and for a missing or invalid value.
@@ -217,21 +234,30 @@ def parse(flags: Iterable[Flag], arguments: Sequence[str]) -> Parsed:
         word = arguments[position]
         position += 1
         if word == "--":
-            parser.parsed.trailing = list(arguments[position:])
+            parser.parsed.trailing_arguments = list(arguments[position:])
             break
         if word.startswith("--"):
             position += parser.long_flag(word, arguments[position:])
         elif word.startswith("-") and len(word) > 1:
             position += parser.short_flags(word, arguments[position:])
         else:
-            parser.parsed.words.append(word)
+            parser.parsed.arguments.append(word)
     return parser.parsed
 
 
 def split_verb(flags: Iterable[Flag], arguments: Sequence[str]) -> tuple[str, list[str]]:
-    """The verb, "" if there is none, and the other words. The flags before it are the global ones."""
-    taking = {f"--{flag.name}" for flag in flags if flag.shape not in ("bool", "level") and flag.bare is None}
-    taking |= {f"-{flag.short}" for flag in flags if flag.short and flag.shape not in ("bool", "level")}
+    """Returns the first positional argument (the verb, or "" if there is none), and all other arguments.
+
+    `flags` are those that may precede the verb. They are needed to distinguish a flag's value from the verb.
+    """
+    flags_with_values = {
+        f"--{flag.name}"
+        for flag in flags
+        if flag.type not in ("bool", "level") and flag.implied_value is None
+    }
+    flags_with_values |= {
+        f"-{flag.short}" for flag in flags if flag.short and flag.type not in ("bool", "level")
+    }
     position = 0
     while position < len(arguments):
         word = arguments[position]
@@ -239,11 +265,11 @@ def split_verb(flags: Iterable[Flag], arguments: Sequence[str]) -> tuple[str, li
             break
         if not word.startswith("-") or word == "-":
             return word, [*arguments[:position], *arguments[position + 1 :]]
-        position += 2 if word in taking else 1
+        position += 2 if word in flags_with_values else 1
     return "", list(arguments)
 
 
-VERBOSITY = Flag("v", "Print more: the cause of errors; -v=2 also logs requests.", "v", shape="level")
+VERBOSITY = Flag("v", "Print more: the cause of errors; -v=2 also logs requests.", "v", type="level")
 GLOBALS: tuple[Flag, ...] = (
     Flag(
         "server",
@@ -252,37 +278,37 @@ GLOBALS: tuple[Flag, ...] = (
     ),
     Flag("namespace", "The namespace of this request.", "n"),
     Flag("context", "The context of the configuration file to use."),
-    Flag("token", "The bearer token to call with (else $ORCHESTRA_TOKEN, or the context's)."),
+    Flag("token", "The bearer token to authenticate with (else $ORCHESTRA_TOKEN, or the context's)."),
     Flag(
         "certificate-authority",
-        "A file with the cluster's authority (else $ORCHESTRA_CA_FILE, or the context's).",
+        "A file with the cluster's CA certificate (else $ORCHESTRA_CA_FILE, or the context's).",
     ),
-    Flag("client-certificate", "A file with the certificate to call with."),
-    Flag("client-key", "A file with the key of that certificate."),
+    Flag("client-certificate", "A file with the client certificate to authenticate with."),
+    Flag("client-key", "A file with the private key of --client-certificate."),
     Flag("as", "Act as this user, or as system:serviceaccount:NAMESPACE:NAME."),
-    Flag("as-group", "With --as: a group of that user; may be repeated.", shape="array"),
+    Flag("as-group", "With --as: a group of that user; may be repeated.", type="array"),
     Flag(
-        "request-timeout", "How long to wait for one answer (0: 10s, or 40s for a write).", shape="duration"
+        "request-timeout", "How long to wait for one response (0: 10s, or 40s for a write).", type="duration"
     ),
     VERBOSITY,
-    Flag("help", "Show this help.", "h", shape="bool"),
+    Flag("help", "Show this help.", "h", type="bool"),
 )
 
 FILENAME = Flag(
-    "filename", "A file, a folder, a URL, or - for standard input; may be repeated.", "f", shape="list"
+    "filename", "A file, a folder, a URL, or - for standard input; may be repeated.", "f", type="list"
 )
-RECURSIVE = Flag("recursive", "Also read the folders inside a folder given with -f.", "R", shape="bool")
+RECURSIVE = Flag("recursive", "Also read the folders inside a folder given with -f.", "R", type="bool")
 SELECTOR = Flag("selector", "Only objects whose labels match (a=b,c!=d,e in (f,g),!h).", "l")
 FIELD_SELECTOR = Flag(
     "field-selector", "Only objects whose fields match (spec.nodeName=n1,status.phase!=Running)."
 )
-ALL_NAMESPACES = Flag("all-namespaces", "In all namespaces.", "A", shape="bool")
-ALL = Flag("all", "All objects of the kinds named, in the namespace.", shape="bool")
+ALL_NAMESPACES = Flag("all-namespaces", "In all namespaces.", "A", type="bool")
+ALL = Flag("all", "All objects of the kinds named, in the namespace.", type="bool")
 DRY_RUN = Flag(
     "dry-run",
     "client: only print what would be sent; server: send it, and store nothing.",
     default="none",
-    bare="client",
+    implied_value="client",
     choices=("none", "client", "server"),
 )
 OUTPUT = Flag(
@@ -290,17 +316,17 @@ OUTPUT = Flag(
     "Output: json, yaml, name, jsonpath=TEMPLATE, go-template=TEMPLATE, custom-columns=SPEC, or wide.",
     "o",
 )
-NO_HEADERS = Flag("no-headers", "Print no header line.", shape="bool")
-MANAGED_FIELDS = Flag("show-managed-fields", "Keep metadata.managedFields in json and yaml.", shape="bool")
-QUIET = Flag("quiet", "Print only the container's output, and no hints.", "q", shape="bool")
+NO_HEADERS = Flag("no-headers", "Print no header line.", type="bool")
+MANAGED_FIELDS = Flag("show-managed-fields", "Keep metadata.managedFields in json and yaml.", type="bool")
+QUIET = Flag("quiet", "Print only the container's output, and no hints.", "q", type="bool")
 FIELD_MANAGER = Flag("field-manager", "The name under which the change is recorded.")
 VALIDATE = Flag(
     "validate",
-    "strict or true: an unknown field is a mistake. warn, ignore or false: it is left out, with a warning.",
+    "strict or true: an unknown field is an error. warn, ignore or false: it is left out, with a warning.",
     default="strict",
-    bare="strict",
+    implied_value="strict",
 )
-# For masters and agents.
+# For the long-running processes: masters (control plane servers), and agents (the equivalent of kubelets).
 IMAGES = Flag(
     "images",
     "ignore: containers run their command from the node's files even if they name an image.",
@@ -325,19 +351,19 @@ METRICS_LISTEN = Flag(
 # For `master` and `up`.
 NODE_LEASE = Flag(
     "node-lease",
-    "How long a node may be without a master before it stops the pods that must not run twice. They are "
-    "replaced only after that. A cluster of more than 1,000 nodes adds up to 90 seconds.",
-    shape="duration",
+    "How long a node may have no contact with a master before it stops the pods that must not run twice. "
+    "They are replaced only after that. A cluster of more than 1,000 nodes adds up to 90 seconds.",
+    type="duration",
     default=30.0,
 )
 NODE_EVICTION_GRACE = Flag(
     "node-eviction-grace",
     "How long a node whose agent is lost keeps its pods before they are replaced.",
-    shape="duration",
+    type="duration",
     default=0.4,
 )
 INSECURE = Flag(
     "insecure",
-    "Start a new cluster open: no TLS, and everybody may do everything.",
-    shape="bool",
+    "Start a new cluster in insecure (open) mode: no TLS, and every client may do everything.",
+    type="bool",
 )

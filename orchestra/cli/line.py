@@ -1,4 +1,9 @@
-"""Line: runs a parsed command line, and prints its error."""
+"""Runs the command of a parsed command line, prints its error if it fails, and defines the exit codes.
+
+`main.py` creates an Invocation and chooses one of three ways to run it: `run_standalone` for a command that
+creates its own event loop, `run_blocking` for a "short read" (a few quick requests on a blocking socket), and
+`run` on asyncio for everything else.
+"""
 
 from collections.abc import Callable
 from typing import TextIO
@@ -6,23 +11,24 @@ from typing import TextIO
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.system.portability import IS_LINUX, IS_WINDOWS, linux_only_error
 from orchestra.cli.command import Command
-from orchestra.cli.errors import as_typed, sentences
+from orchestra.cli.errors import explain_encoding_error, format_error
 from orchestra.cli.session import Session
 
 OK = 0
 FAILED = 1
 USAGE = 2
+# As in shells: 128 plus the number of SIGINT, SIGPIPE or SIGTERM.
 INTERRUPTED = 130
 PIPE_CLOSED = 141
 TERMINATED = 143
-_ELSEWHERE = (
+_NON_LINUX_ADVICE = (
     f"run it in {'WSL 2' if IS_WINDOWS else 'a virtual machine'}, or launch a cluster on Linux machines from "
     "here with `orchestra fleet up USER@HOST...`"
 )
 
 
-class Line:
-    """A parsed command line: the command and its session."""
+class Invocation:
+    """A command, and the Session that has its flags, arguments and client. `errors` is standard error."""
 
     def __init__(self, command: Command, session: Session, verbose: bool, errors: TextIO) -> None:
         self.command = command
@@ -31,13 +37,13 @@ class Line:
         self.errors = errors
 
     @property
-    def is_process(self) -> bool:
-        """Whether the command runs its own event loop: `up`, `master`, `agent`."""
-        return self.command.process is not None
+    def is_standalone(self) -> bool:
+        """Whether the command runs outside an event loop, as `up`, `master` and `agent` do."""
+        return self.command.run_standalone is not None
 
     @property
     def is_short_read(self) -> bool:
-        """Whether `run_blocking` can run the line: it only reads a few objects and prints them."""
+        """Whether `run_blocking` can run the command, because it only reads a few objects and prints them."""
         options = self.session.options
         is_short_read = self.command.is_short_read
         return (
@@ -47,22 +53,23 @@ class Line:
             and is_short_read(self.session)
         )
 
-    def process(self) -> int:
-        """Runs `up`, `master` or `agent`. Returns the exit code."""
-        assert self.command.process is not None
+    def run_standalone(self) -> int:
+        """Runs a standalone command. Returns the exit code."""
+        assert self.command.run_standalone is not None
         try:
             if not IS_LINUX:
-                raise linux_only_error(f"`orchestra {self.command.name}`", _ELSEWHERE)
-            return self.command.process(self.session)
+                raise linux_only_error(f"`orchestra {self.command.name}`", _NON_LINUX_ADVICE)
+            return self.command.run_standalone(self.session)
         except BrokenPipeError:
             raise
-        except Exception as error:  # noqa: BLE001 - the last place that can turn a defect into a sentence
+        except Exception as error:  # noqa: BLE001 - the last place to turn a bug into an error message
             return self._report(error)
 
     def run_blocking(self) -> int | None:
         """Runs a short read without asyncio, whose import takes longer than the read.
 
-        None if the read has no simple answer: `run` has to repeat it.
+        Returns the exit code, or None if the blocking client is not sufficient and `run` has to repeat the
+        command.
         """
         from orchestra.aio.rpc.blocking import BlockingCallError
         from orchestra.client.blocking import BlockingReader
@@ -75,6 +82,7 @@ class Line:
         with self.session.blocking(reader):
             request = self.command.run(self.session)
             try:
+                # The blocking reader's coroutines never suspend, so one step runs the command to its end.
                 request.send(None)
             except StopIteration as end:
                 code: int = end.value
@@ -83,37 +91,37 @@ class Line:
                 return None
             except BrokenPipeError:
                 raise
-            except Exception as error:  # noqa: BLE001 - the last place that can turn a defect into a sentence
+            except Exception as error:  # noqa: BLE001 - the last place to turn a bug into an error message
                 return self._report(error)
         raise AssertionError("a short read waits for an event loop")
 
     async def run(self) -> int:
-        """Runs a request. Returns the exit code."""
+        """Runs the command in the current event loop. Returns the exit code."""
         assert self.command.run is not None
         try:
             return await self.command.run(self.session)
         except BrokenPipeError:
             raise
-        except Exception as error:  # noqa: BLE001 - the last place that can turn a defect into a sentence
+        except Exception as error:  # noqa: BLE001 - the last place to turn a bug into an error message
             return self._report(error)
         finally:
             await self.session.close()
 
     def _report(self, error: Exception) -> int:
-        return report(error, self.command.name, self.errors, self.verbose, self.session.sentences)
+        return report_error(error, self.command.name, self.errors, self.verbose, self.session.error_lines)
 
 
-def report(
+def report_error(
     error: Exception,
     verb: str,
     errors: TextIO,
     verbose: bool,
-    lines: Callable[[Exception], list[str]] = sentences,
+    lines: Callable[[Exception], list[str]] = format_error,
 ) -> int:
     """Prints the error of a verb to `errors`. Returns the exit code."""
-    error = as_typed(error)
+    error = explain_encoding_error(error)
     if isinstance(error, UsageError):
-        errors.write(f"error: {error}{_see(verb, str(error))}\n")
+        errors.write(f"error: {error}{_help_hint(verb, str(error))}\n")
         return USAGE
     if verbose:
         import traceback
@@ -127,7 +135,7 @@ def report(
     return FAILED
 
 
-def _see(verb: str, message: str) -> str:
+def _help_hint(verb: str, message: str) -> str:
     """A reference to the verb's help, unless the message has a hint already."""
     hinted = any(word in message for word in ("see orchestra", "did you mean", "--help", "unknown command"))
     return f" (see 'orchestra {verb} --help')" if verb and not hinted else ""

@@ -1,4 +1,7 @@
-"""Parses and runs a command line: imports the verb's module, runs it, and prints errors.
+"""Parses and runs a command line of `orchestra`: imports the verb's module, runs it, and prints errors.
+
+The verb is the first positional argument, such as `get`. `entry.py` calls `main`, and tests and scripts call
+`run`. In the help texts, a "master" is a control plane server, and an "agent" is the equivalent of a kubelet.
 
 Exit codes: 0 success, 1 the request failed, 2 wrong usage, 130 interrupted.
 """
@@ -17,13 +20,13 @@ from orchestra.base.startup.lazy_modules import defer_standard_modules
 from orchestra.base.startup.lazy_protobuf import defer_python_messages
 from orchestra.base.system.portability import IS_WINDOWS
 from orchestra.cli.command import Command, global_help
-from orchestra.cli.config import settle
+from orchestra.cli.config import resolve_settings
 from orchestra.cli.flags import GLOBALS, Flag, parse, split_verb
-from orchestra.cli.line import FAILED, INTERRUPTED, OK, PIPE_CLOSED, TERMINATED, Line, report
+from orchestra.cli.line import FAILED, INTERRUPTED, OK, PIPE_CLOSED, TERMINATED, Invocation, report_error
 from orchestra.cli.session import Session
-from orchestra.cli.sink import put
+from orchestra.cli.sink import write_text
 
-# Verb: its module in orchestra.cli, its group and its summary in --help. The module's COMMANDS has the rest.
+# The headings in `orchestra --help`.
 _GROUPS = (
     "Cluster on this machine",
     "Basic Commands",
@@ -35,32 +38,30 @@ _GROUPS = (
     "Settings Commands",
 )
 _RUN, _BASIC, _DEPLOY, _MANAGE, _ACCESS, _TROUBLE, _ADVANCED, _OTHER = _GROUPS
+# For each verb: its module relative to orchestra.cli, its heading, and its summary in `orchestra --help`. The
+# module's COMMANDS has the full definition. The summaries are here so that the help imports no verb.
 VERBS: dict[str, tuple[str, str, str]] = {
     "up": ("verbs.up", _RUN, "Run a whole cluster on this machine, and an application on it"),
     "master": ("daemons.master", _RUN, "Run a master"),
     "agent": ("daemons.agent", _RUN, "Run an agent: this machine becomes a node"),
-    "service": ("verbs.service", _RUN, "Keep this machine's master or agent running, from each boot on"),
+    "service": ("verbs.service", _RUN, "Run this machine's master or agent as a system service"),
     "get": ("verbs.get", _BASIC, "Display one or many resources"),
     "create": ("verbs.create", _BASIC, "Create a resource from a file, from stdin or from flags"),
-    "expose": ("verbs.expose", _BASIC, "Make a service for pods, and with --host a name with HTTPS"),
+    "expose": ("verbs.expose", _BASIC, "Create a service for pods, and with --host an HTTPS ingress"),
     "run": ("verbs.run", _BASIC, "Run one pod"),
     "explain": ("verbs.explain", _BASIC, "Get documentation for a resource and its fields"),
     "edit": ("verbs.edit", _BASIC, "Edit a resource on the server"),
     "delete": ("verbs.delete", _BASIC, "Delete resources by file, by name, or by label"),
-    "push": ("verbs.push", _DEPLOY, "Make an image of a folder or a program, and store it with the masters"),
+    "push": ("verbs.push", _DEPLOY, "Make an image from a folder or a program, and push it to the masters"),
     "rollout": ("verbs.rollout", _DEPLOY, "Manage the rollout of a workload"),
     "set": ("verbs.set", _DEPLOY, "Change the image, variables or resources of a workload"),
-    "autoscale": ("verbs.autoscale", _DEPLOY, "Set the size of a workload by its load"),
-    "scale": (
-        "verbs.scale",
-        _DEPLOY,
-        "Set a new size for a deployment, replica set or replication controller",
-    ),
+    "autoscale": ("verbs.autoscale", _DEPLOY, "Scale a workload automatically according to its load"),
+    "scale": ("verbs.scale", _DEPLOY, "Set a new size for a workload"),
     "fleet": ("verbs.fleet", _MANAGE, "Launch a cluster on machines over SSH, and upgrade or extend it"),
     "cluster-info": ("verbs.cluster_info", _MANAGE, "Display the masters' addresses and their state"),
     "member": ("verbs.member", _MANAGE, "List and change the masters of the cluster"),
-    "snapshot": ("verbs.snapshot", _MANAGE, "Save the whole store to a file, and restore it"),
-    "volume": ("verbs.volume", _MANAGE, "Move, snapshot and restore the data of claims"),
+    "snapshot": ("verbs.snapshot", _MANAGE, "Back up the cluster to a file, and restore it"),
+    "volume": ("verbs.volume", _MANAGE, "Move, snapshot and restore the data of persistent volume claims"),
     "cordon": ("verbs.cordon", _MANAGE, "Mark a node as unschedulable"),
     "uncordon": ("verbs.cordon", _MANAGE, "Mark a node as schedulable"),
     "drain": ("verbs.drain", _MANAGE, "Evict all pods from a node"),
@@ -68,25 +69,25 @@ VERBS: dict[str, tuple[str, str, str]] = {
     "rebalance": ("verbs.rebalance", _MANAGE, "Spread pods over the nodes again"),
     "taint": ("verbs.taint", _MANAGE, "Update the taints of nodes"),
     "image": ("verbs.image", _MANAGE, "List, pull, remove, save and load images"),
-    "token": ("verbs.credentials", _ACCESS, "Create, list and revoke join strings for new machines"),
+    "token": ("verbs.credentials", _ACCESS, "Create, list and revoke the tokens with which machines join"),
     "user": ("verbs.credentials", _ACCESS, "Create, list and revoke the credentials of people"),
-    "revoke": ("verbs.credentials", _ACCESS, "Shut a lost or stolen machine out"),
+    "revoke": ("verbs.credentials", _ACCESS, "Revoke the access of a machine, a user or a join token"),
     "certificate": (
         "verbs.certificate",
         _ACCESS,
-        "List HTTPS certificates, print their root, or decide on requests",
+        "Show HTTPS certificates, and approve or deny signing requests",
     ),
     "auth": ("verbs.auth", _ACCESS, "Show who you are, and what you may do"),
-    "cluster": ("verbs.cluster", _ACCESS, "Close an open cluster, and replace its keys"),
-    "dashboard": ("verbs.dashboard", _TROUBLE, "See the cluster in a browser, with its last 24 hours"),
-    "doctor": ("verbs.doctor", _TROUBLE, "Find faults of this machine and of the cluster, with remedies"),
-    "why": ("verbs.why", _TROUBLE, "Explain why a site or an application is down, or a pod gets no node"),
-    "can-reach": ("verbs.can_reach", _TROUBLE, "Check whether network policies let a connection pass"),
+    "cluster": ("verbs.cluster", _ACCESS, "Secure an insecure cluster, and rotate its keys"),
+    "dashboard": ("verbs.dashboard", _TROUBLE, "Open the cluster's dashboard in a browser"),
+    "doctor": ("verbs.doctor", _TROUBLE, "Find problems of this machine and of the cluster, with remedies"),
+    "why": ("verbs.why", _TROUBLE, "Explain why a site or an application is down, or a pod is unscheduled"),
+    "can-reach": ("verbs.can_reach", _TROUBLE, "Check whether NetworkPolicies allow a connection"),
     "describe": ("verbs.describe", _TROUBLE, "Show details of a resource or of a group of resources"),
     "logs": ("verbs.logs", _TROUBLE, "Print the output of a container"),
     "attach": ("verbs.attach", _TROUBLE, "Attach to a process that runs in a container"),
     "exec": ("verbs.exec", _TROUBLE, "Run a command in a container"),
-    "debug": ("verbs.debug", _TROUBLE, "Debug a pod or a node with a container of your own"),
+    "debug": ("verbs.debug", _TROUBLE, "Debug a pod with an additional container, or a node with a pod"),
     "cp": ("verbs.cp", _TROUBLE, "Copy files and directories to and from containers"),
     "port-forward": ("verbs.port_forward", _TROUBLE, "Forward local ports to a pod"),
     "top": ("verbs.top", _TROUBLE, "Display the CPU and memory usage of nodes and pods"),
@@ -104,59 +105,62 @@ VERBS: dict[str, tuple[str, str, str]] = {
     "config": ("verbs.config", _OTHER, "Show and change the configuration file"),
     "version": ("verbs.version", _OTHER, "Print the client's and the server's version"),
 }
-_HIDDEN = {"__complete": "verbs.completion"}
+# Verbs that the help does not list, with their modules.
+_HIDDEN_VERBS = {"__complete": "verbs.completion"}
 
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Runs one command line. Returns the exit code."""
     arguments = list(sys.argv[1:] if argv is None else argv)
     _open_closed_streams()
+    # These two postpone imports that most commands do not need, to start faster.
     defer_standard_modules()
     defer_python_messages()
     for stream in (sys.stdout, sys.stderr):
         reconfigure = getattr(stream, "reconfigure", None)
         if reconfigure is not None:
-            # As kubectl: output is the same in every locale and on every system, and can be read back.
+            # As with kubectl, the output is the same in every locale and on every system, and can be parsed.
             reconfigure(encoding="utf-8", errors="backslashreplace", newline="\n")
     if IS_WINDOWS and os.isatty(1):
         from orchestra.base.system import windows_console
 
         with windows_console.ansi_escapes_enabled():
-            return _run_line(arguments)
-    return _run_line(arguments)
+            return _run_command_line(arguments)
+    return _run_command_line(arguments)
 
 
-def _run_line(arguments: Sequence[str]) -> int:
+def _run_command_line(arguments: Sequence[str]) -> int:
     try:
-        line = read_line(arguments)
-        if isinstance(line, int):
-            return _flush(line)
-        return _flush(line.process() if line.is_process else _run_request(line))
+        invocation = parse_command_line(arguments)
+        if isinstance(invocation, int):
+            return _flush(invocation)
+        return _flush(invocation.run_standalone() if invocation.is_standalone else _run_request(invocation))
     except KeyboardInterrupt:
         return INTERRUPTED
     except BrokenPipeError:
-        # The reader has gone, as with `| head`.
-        _forget_output()
+        # The process that read the output has exited, as with `| head`.
+        _discard_output()
         return PIPE_CLOSED
 
 
-def _run_request(line: Line) -> int:
-    """Runs a request: a short read on a blocking socket if possible, everything else on asyncio."""
-    code = line.run_blocking() if line.is_short_read else None
+def _run_request(invocation: Invocation) -> int:
+    """Runs a command: on a blocking socket if it only makes a few reads, and otherwise on asyncio."""
+    code = invocation.run_blocking() if invocation.is_short_read else None
     if code is not None:
         return code
     import asyncio
 
+    # Python's cycle collector was paused to speed up the start.
     resume_collections()
     try:
-        return asyncio.run(_interruptible(line))
+        return asyncio.run(_run_interruptibly(invocation))
     except asyncio.CancelledError:
-        # SIGTERM or SIGHUP while the terminal was raw: `terminal.raw` has restored it.
+        # SIGTERM or SIGHUP arrived while the terminal was in raw mode. `pods/terminal.py` has restored it.
         return TERMINATED
 
 
-async def _interruptible(line: Line) -> int:
-    """Runs a request until Ctrl-C. A second Ctrl-C ends the process at once.
+async def _run_interruptibly(invocation: Invocation) -> int:
+    """Runs a command until it ends or Ctrl-C is pressed. A second Ctrl-C ends the process at once.
 
     asyncio's own handler does not wake the loop if the signal arrives just before the loop waits.
     """
@@ -164,43 +168,46 @@ async def _interruptible(line: Line) -> int:
 
     from orchestra.aio.signals import on_signals
 
-    task, interrupted, handling = asyncio.current_task(), False, ExitStack()
+    task = asyncio.current_task()
+    interrupted = False
+    signal_handler = ExitStack()
     assert task is not None
 
     def interrupt() -> None:
         nonlocal interrupted
         interrupted = True
-        handling.close()
+        signal_handler.close()
         task.cancel()
 
     if signal.getsignal(signal.SIGINT) is not signal.SIG_IGN:
-        handling.enter_context(on_signals(("SIGINT",), interrupt))
+        signal_handler.enter_context(on_signals(("SIGINT",), interrupt))
     try:
-        return await line.run()
+        return await invocation.run()
     except asyncio.CancelledError:
         if not interrupted:
             raise
         return INTERRUPTED
     finally:
-        handling.close()
+        signal_handler.close()
 
 
 def _open_closed_streams() -> None:
     """Opens /dev/null for standard streams that the shell closed (`>&-`).
 
-    Otherwise a connection could get the descriptor, and output would go there.
+    Otherwise a socket could get that file descriptor, and output would be sent to the socket.
     """
     for descriptor in (0, 1, 2):
         try:
             os.fstat(descriptor)
         except OSError:
-            # The lowest free number is this one.
+            # The new file gets the lowest free number, which is `descriptor`.
             os.open(os.devnull, os.O_RDWR)
     sys.stdout = sys.stdout or os.fdopen(1, "w")
     sys.stderr = sys.stderr or os.fdopen(2, "w")
 
 
 def _flush(code: int) -> int:
+    """Flushes standard output. Returns the exit code, which becomes FAILED if the output is lost."""
     try:
         sys.stdout.flush()
     except BrokenPipeError:
@@ -208,54 +215,60 @@ def _flush(code: int) -> int:
     except OSError as error:
         if code == OK:
             sys.stderr.write(f"error: cannot write to standard output: {error.strerror}\n")
-        _forget_output()
+        _discard_output()
         return code or FAILED
     return code
 
 
-def _forget_output() -> None:
+def _discard_output() -> None:
     """Keeps the interpreter from writing the failed output again when it exits."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
 
 
 async def run(arguments: Sequence[str], *, out: TextIO | None = None, err: TextIO | None = None) -> int:
-    """Runs one request in the current event loop. Returns the exit code."""
-    line = read_line(arguments, out=out, err=err)
-    return line if isinstance(line, int) else await line.run()
+    """Runs one command line in the current event loop. Returns the exit code."""
+    invocation = parse_command_line(arguments, out=out, err=err)
+    return invocation if isinstance(invocation, int) else await invocation.run()
 
 
-def read_line(
+def parse_command_line(
     arguments: Sequence[str], *, out: TextIO | None = None, err: TextIO | None = None
-) -> Line | int:
-    """Parses a line. Returns the exit code instead if it is wrong or only asks for help, which is printed."""
+) -> Invocation | int:
+    """Parses a command line into an Invocation.
+
+    If the command line is invalid or only asks for help, it prints the error or the help, and returns the
+    exit code instead.
+    """
     errors = err or sys.stderr
     verb, rest = split_verb(GLOBALS, arguments)
     name = verb
     try:
         if not verb or verb in ("help", "options"):
-            put(out or sys.stdout, _help(verb, rest))
+            write_text(out or sys.stdout, _help(verb, rest))
             return OK
-        command, rest = _find(verb, rest)
+        command, rest = _load_command(verb, rest)
         name = command.name
         parsed = parse((*command.flags, *GLOBALS), rest)
         if not command.takes_command:
-            parsed.words += parsed.trailing or []
-            parsed.trailing = None
+            parsed.arguments += parsed.trailing_arguments or []
+            parsed.trailing_arguments = None
         options = parsed.options
-        runs = command.run is not None or command.process is not None
-        if options.help or not runs:
-            put(out or sys.stdout, command.help())
+        is_runnable = command.run is not None or command.run_standalone is not None
+        if options.help or not is_runnable:
+            write_text(out or sys.stdout, command.help())
             return OK
         if command.run is not None:
             _configure_logging(options.v)
-        settings = settle(server=options.server, namespace=options.namespace, context=options.context)
+        settings = resolve_settings(
+            server=options.server, namespace=options.namespace, context=options.context
+        )
         session = Session(parsed, settings, verb=name.split()[0], out=out, err=err)
-        return Line(command, session, bool(options.v), errors)
+        return Invocation(command, session, bool(options.v), errors)
     except BrokenPipeError:
         raise
-    except Exception as error:  # noqa: BLE001 - the last place that can turn a defect into a sentence
+    except Exception as error:  # noqa: BLE001 - the last place to turn a bug into an error message
         verbose = any(word == "--v" or word.startswith(("--v=", "-v")) for word in arguments)
-        return report(error, name, errors, verbose)
+        return report_error(error, name, errors, verbose)
 
 
 def _configure_logging(verbosity: int) -> None:
@@ -265,71 +278,72 @@ def _configure_logging(verbosity: int) -> None:
         configure(verbosity - 1)
 
 
-def _unknown(word: str, known: Iterable[str], command: str) -> str:
+def _unknown_command_message(word: str, known: Iterable[str], command: str) -> str:
     from orchestra.cli import kubectl
     from orchestra.objects.kinds import kind_named
 
     if command == "orchestra" and word in kubectl.VERBS:
         return f'unknown command "{word}" for "{command}": {kubectl.VERBS[word]}'
-    if command == "orchestra create" and (kind := kind_named(word)) and kind.singular not in known:
+    kind = kind_named(word) if command == "orchestra create" else None
+    if kind and kind.singular not in known:
         return f'unknown command "{word}" for "{command}": write a manifest of the {kind.kind}, and use -f'
     import difflib
 
-    near = difflib.get_close_matches(word, known, 1, 0.6)
-    hint = f', did you mean "{near[0]}"?' if near else f" (see {command} --help)"
+    suggestions = difflib.get_close_matches(word, known, 1, 0.6)
+    hint = f', did you mean "{suggestions[0]}"?' if suggestions else f" (see {command} --help)"
     return f'unknown command "{word}" for "{command}"{hint}'
 
 
 def find_command(arguments: Sequence[str]) -> tuple[Command, list[str]]:
-    """The command that a line names, and the line's other words.
+    """Returns the command that a command line names, and the remaining arguments.
 
     Raises: UsageError for an unknown command.
     """
-    return _find(*split_verb(GLOBALS, arguments))
+    return _load_command(*split_verb(GLOBALS, arguments))
 
 
-def _find(verb: str, rest: list[str]) -> tuple[Command, list[str]]:
-    """The command that the line names, and the line without its words."""
-    if verb in _HIDDEN:
-        module = _HIDDEN[verb]
+def _load_command(verb: str, rest: list[str]) -> tuple[Command, list[str]]:
+    """Imports a verb, and returns its command or the subcommand named in `rest`, and the other arguments."""
+    if verb in _HIDDEN_VERBS:
+        module = _HIDDEN_VERBS[verb]
     elif verb in VERBS:
         module = VERBS[verb][0]
     else:
-        raise UsageError(_unknown(verb, VERBS, "orchestra"))
+        raise UsageError(_unknown_command_message(verb, VERBS, "orchestra"))
     commands: dict[str, Command] = {
         command.name: command for command in importlib.import_module(f"orchestra.cli.{module}").COMMANDS
     }
     command = commands[verb]
     while command.commands:
-        word, remaining = split_verb((*_flags_inside(command), *GLOBALS), rest)
+        word, remaining = split_verb((*_all_flags(command), *GLOBALS), rest)
         found = next((sub for sub in command.commands if word and sub.name == f"{command.name} {word}"), None)
         if found is None:
             if word and not {"-h", "--help"}.intersection(rest):
                 known = [sub.name.rpartition(" ")[2] for sub in command.commands]
-                raise UsageError(_unknown(word, known, f"orchestra {command.name}"))
+                raise UsageError(_unknown_command_message(word, known, f"orchestra {command.name}"))
             break
         command = found
         rest = remaining
     return command, rest
 
 
-def _flags_inside(command: Command) -> list[Flag]:
-    """The flags of a command and of all commands in it: any may stand before the word that names one."""
-    return [*command.flags, *(flag for sub in command.commands for flag in _flags_inside(sub))]
+def _all_flags(command: Command) -> list[Flag]:
+    """Returns the flags of a command and of its subcommands. Any of them may precede a subcommand's name."""
+    return [*command.flags, *(flag for sub in command.commands for flag in _all_flags(sub))]
 
 
 def _help(verb: str, rest: list[str]) -> str:
     if verb == "options":
         return global_help()
     parsed = parse(GLOBALS, rest)
-    if parsed.words:
-        command, _ = _find(parsed.words[0], parsed.words[1:])
+    if parsed.arguments:
+        command, _ = _load_command(parsed.arguments[0], parsed.arguments[1:])
         return command.help()
     lines = ["orchestra runs plain Linux processes as Kubernetes runs containers.", ""]
     for group in _GROUPS:
         lines.append(f"{group}:")
-        for name, (_, its_group, summary) in VERBS.items():
-            if its_group == group:
+        for name, (_, verb_group, summary) in VERBS.items():
+            if verb_group == group:
                 lines.append(f"  {name:<15} {summary}")
         lines.append("")
     lines += [

@@ -1,4 +1,9 @@
-"""Takes connections on this machine for whichever master is ready, for kubectl, `up` and the dashboard."""
+"""Relays local TCP connections to whichever master (control plane server) of a cluster is ready.
+
+`MasterRelay` is the base class of three small proxies: the forwarder for kubectl (`kubeconfig/forwarder.py`),
+the load balancer of `orchestra up` (`verbs/up_balancer.py`), and the dashboard's proxy (`dashboard.py`). It
+accepts connections, chooses a master by probing /readyz, and closes the connections to a master that fails.
+"""
 
 import asyncio
 import contextlib
@@ -11,23 +16,29 @@ from orchestra.aio.waiting import first_of
 from orchestra.base.addresses import host_and_port
 from orchestra.base.system.portability import IS_LINUX, socket_error_message
 
-# A master that takes longer is given up, if another one is ready.
-ANSWER_SECONDS: Final = 3.0
-# How long to wait while no master has answered at all. On a busy machine all of them are slow.
-PATIENT_SECONDS: Final = 20.0
+# The timeout for probing a master that is in use. A slower master is abandoned if another one is ready.
+PROBE_TIMEOUT_SECONDS: Final = 3.0
+# The timeout while no master has answered at all. On a busy machine all of them are slow.
+LONG_TIMEOUT_SECONDS: Final = 20.0
 # How long to wait for an election among masters that answer but are not ready.
 _ELECTION_SECONDS: Final = 5.0
-# The next master is asked when the one before has not answered within this time.
+# The next master is probed when the previous one has not answered within this time.
 _STAGGER_SECONDS: Final = 0.25
+# The interval at which the masters that have connections are probed.
 _CHECK_SECONDS: Final = 2.0
 CHUNK_BYTES: Final = 1 << 16
+# Linux's number for RLIMIT_LOCKS, which Python's `resource` module lacks.
 _RLIMIT_LOCKS: Final = 10
 _NOT_READY: Final = "it has no contact with a majority of masters"
 
 
 @contextlib.contextmanager
-def untrusted() -> Iterator[None]:
-    """Tags this process as a relay. A master on this machine trusts its owner's processes, but not those."""
+def marked_as_relay() -> Iterator[None]:
+    """Marks this process as a relay during the block, so that its connections get no implicit trust.
+
+    A master lets local processes of its own system user in without credentials. Any local user can connect
+    through a relay, so the master exempts processes whose soft RLIMIT_LOCKS is 0. Linux ignores that limit.
+    """
     if not IS_LINUX:
         yield
         return
@@ -43,18 +54,21 @@ def untrusted() -> Iterator[None]:
 
 async def connect(master: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     """Opens a TCP connection to a master. Raises: OSError."""
-    async with asyncio.timeout(PATIENT_SECONDS):
+    async with asyncio.timeout(LONG_TIMEOUT_SECONDS):
         return await asyncio.open_connection(*host_and_port(master))
 
 
-async def pass_on(peer: socket.socket, first: bytes, master: str) -> None:
-    """Copies bytes both ways until the master closes. `first` came from `peer` before. Raises: OSError."""
+async def relay_bytes(client: socket.socket, first: bytes, master: str) -> None:
+    """Copies bytes between a client and a master until the master closes the connection.
+
+    `first` has the bytes that were already received from the client. Raises: OSError.
+    """
     loop = asyncio.get_running_loop()
     reader, writer = await connect(master)
 
     async def to_master() -> None:
         writer.write(first)
-        while data := await loop.sock_recv(peer, CHUNK_BYTES):
+        while data := await loop.sock_recv(client, CHUNK_BYTES):
             writer.write(data)
             await writer.drain()
         # A client that has closed only its sending half still gets the response.
@@ -64,14 +78,17 @@ async def pass_on(peer: socket.socket, first: bytes, master: str) -> None:
 
     async def to_client() -> None:
         while data := await reader.read(CHUNK_BYTES):
-            await loop.sock_sendall(peer, data)
+            await loop.sock_sendall(client, data)
 
     with contextlib.closing(writer):
         await first_of(to_master(), to_client())
 
 
-async def _problem_of(master: str, seconds: float = ANSWER_SECONDS) -> str:
-    """Returns why a master cannot serve, or "". A frozen one still accepts connections, so it is asked."""
+async def _probe(master: str, seconds: float = PROBE_TIMEOUT_SECONDS) -> str:
+    """Returns why a master cannot serve, or "" if it is ready.
+
+    It sends a request, because a frozen master still accepts connections.
+    """
     try:
         async with asyncio.timeout(seconds):
             reader, writer = await asyncio.open_connection(*host_and_port(master))
@@ -82,36 +99,43 @@ async def _problem_of(master: str, seconds: float = ANSWER_SECONDS) -> str:
         return "no answer"
     except (OSError, ValueError) as error:
         return socket_error_message(error) if isinstance(error, OSError) else str(error)
-    return "" if status == [b"200"] else _NOT_READY if status == [b"500"] else "it serves no REST API"
+    if status == [b"200"]:
+        return ""
+    return _NOT_READY if status == [b"500"] else "it serves no REST API"
 
 
-class Relay:
-    """It stays with a master for as long as that one is ready. A subclass serves each connection."""
+class MasterRelay:
+    """Accepts connections and keeps using one master for as long as it is ready.
 
-    # Each takes two descriptors, and a process may have only 1,024.
+    A subclass implements `_serve`, which handles one connection.
+    """
+
+    # Each connection takes two file descriptors, and a process may be limited to 1,024.
     connections_max = 400
 
     def __init__(self, masters: Sequence[str]) -> None:
         self._masters = masters
+        # The master that was last found ready, which is probed first.
         self._preferred = ""
-        # The task of each connection, and its master once it has one.
+        # The task of each connection, and the address of its master, or "" until one is chosen.
         self._connections: dict[asyncio.Task[None], str] = {}
+        # The event loop's time at which the last connection ended.
         self._used_at = asyncio.get_running_loop().time()
 
-    def _is_wanted(self) -> bool:
+    def _should_keep_running(self) -> bool:
         return True
 
-    async def _serve(self, peer: socket.socket) -> None:
+    async def _serve(self, client: socket.socket) -> None:
         raise NotImplementedError
 
     async def serve(self, listener: socket.socket) -> None:
-        """Serves for as long as the relay is wanted. Raises: OSError."""
+        """Serves until `_should_keep_running` returns False. Raises: OSError."""
         listener.setblocking(False)
         accepting = asyncio.create_task(self._accept(listener))
         try:
-            while not accepting.done() and self._is_wanted():
+            while not accepting.done() and self._should_keep_running():
                 await asyncio.sleep(_CHECK_SECONDS)
-                await asyncio.gather(*map(self._check, set(self._connections.values()) - {""}))
+                await asyncio.gather(*map(self._check_master, set(self._connections.values()) - {""}))
             if accepting.done():
                 accepting.result()
         finally:
@@ -119,78 +143,88 @@ class Relay:
                 task.cancel()
             await asyncio.wait((accepting, *self._connections))
 
-    async def _master_for_this(self) -> str:
+    async def _assign_master(self) -> str:
         """Chooses the master of the current task's connection, or returns "" if none answers."""
         task = asyncio.current_task()
         assert task is not None
-        master = self._connections[task] = (await self._choose())[0]
+        master = self._connections[task] = (await self._choose_master())[0]
         return master
 
-    async def _check(self, master: str) -> None:
-        """Ends the connections to a master that has failed twice, if another is ready. Watches would hang."""
-        if await _problem_of(master) and await _problem_of(master):
-            other, problem = await self._choose(but=master)
+    async def _check_master(self, master: str) -> None:
+        """Closes the connections to a master that fails two probes, if another master is ready.
+
+        Otherwise the clients' watches would hang.
+        """
+        if await _probe(master) and await _probe(master):
+            other, problem = await self._choose_master(excluded=master)
             if other and not problem:
-                for task in [task for task, its in self._connections.items() if its == master]:
+                for task in [
+                    task for task, task_master in self._connections.items() if task_master == master
+                ]:
                     task.cancel()
 
-    async def _choose(self, but: str = "") -> tuple[str, str]:
-        """Returns a ready master and "". Else it returns one that at least answers, or "", and why."""
+    async def _choose_master(self, excluded: str = "") -> tuple[str, str]:
+        """Probes all masters except `excluded`, and returns an address and a description of the problem.
+
+        If a master is ready, the problem is "". Otherwise the address is that of a master that at least
+        answers, or "".
+        """
         now = asyncio.get_running_loop().time
         began = now()
-        waiting = [
-            each for each in sorted(self._masters, key=lambda each: each != self._preferred) if each != but
+        unprobed = [
+            each
+            for each in sorted(self._masters, key=lambda each: each != self._preferred)
+            if each != excluded
         ]
-        problems = dict.fromkeys(waiting, "no answer")
+        problems = dict.fromkeys(unprobed, "no answer")
 
-        async def ask(master: str) -> str:
-            """Returns the master once it is ready, or "" if it fails."""
-            while problem := await _problem_of(master, PATIENT_SECONDS):
+        async def probe_until_ready(master: str) -> str:
+            """Returns the master's address once it is ready, or "" if it does not answer."""
+            while problem := await _probe(master, LONG_TIMEOUT_SECONDS):
                 problems[master] = problem
                 if problem != _NOT_READY:
                     return ""
                 await asyncio.sleep(_STAGGER_SECONDS)
             return master
 
-        asked: set[asyncio.Task[str]] = set()
+        probes: set[asyncio.Task[str]] = set()
         try:
-            while waiting or asked:
-                if waiting:
-                    asked.add(asyncio.create_task(ask(waiting.pop(0))))
+            while unprobed or probes:
+                if unprobed:
+                    probes.add(asyncio.create_task(probe_until_ready(unprobed.pop(0))))
                 elif _NOT_READY in problems.values() and now() > began + _ELECTION_SECONDS:
                     break
-                done, asked = await asyncio.wait(
-                    asked, timeout=_STAGGER_SECONDS, return_when=asyncio.FIRST_COMPLETED
+                done, probes = await asyncio.wait(
+                    probes, timeout=_STAGGER_SECONDS, return_when=asyncio.FIRST_COMPLETED
                 )
                 for task in done:
                     if ready := task.result():
                         self._preferred = ready
                         return ready, ""
         finally:
-            for task in asked:
+            for task in probes:
                 task.cancel()
         listed = "; ".join(f"{master}: {why}" for master, why in problems.items())
-        return next(
-            (each for each in problems if problems[each] == _NOT_READY), ""
-        ), f"no master answers: {listed}"
+        answering = next((master for master, problem in problems.items() if problem == _NOT_READY), "")
+        return answering, f"no master answers: {listed}"
 
     async def _accept(self, listener: socket.socket) -> None:
         loop = asyncio.get_running_loop()
         while True:
             try:
-                peer, _ = await loop.sock_accept(listener)
+                client, _ = await loop.sock_accept(listener)
             except OSError as error:
-                # The client has left already, or no descriptor is free just now.
+                # The client has disconnected already, or no file descriptor is free just now.
                 print(f"cannot accept a connection: {error}", file=sys.stderr)
                 await asyncio.sleep(_STAGGER_SECONDS)
                 continue
             if len(self._connections) >= self.connections_max:
-                peer.close()
+                client.close()
                 continue
-            task = asyncio.create_task(self._serve(peer))
+            task = asyncio.create_task(self._serve(client))
             self._connections[task] = ""
-            task.add_done_callback(self._ended)
+            task.add_done_callback(self._on_connection_done)
 
-    def _ended(self, task: "asyncio.Task[None]") -> None:
+    def _on_connection_done(self, task: "asyncio.Task[None]") -> None:
         del self._connections[task]
         self._used_at = asyncio.get_running_loop().time()

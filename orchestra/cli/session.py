@@ -1,4 +1,10 @@
-"""Session: the options, the client and the output of one run of a verb."""
+"""The context that every command of the command line receives: flags, arguments, API client and output.
+
+`main.py` creates one Session for each command line. A command that makes only a few quick requests (a "short
+read") first runs without an event loop, on a blocking socket, because importing asyncio takes longer than the
+requests. If that turns out not to be sufficient, it is run again on asyncio with the same Session. A "master"
+is a control plane server.
+"""
 
 import sys
 import time
@@ -9,10 +15,10 @@ from typing import TYPE_CHECKING, Any, TextIO, TypeVar, cast
 
 from orchestra.base.errors import UsageError
 from orchestra.base.system.portability import IS_LINUX
-from orchestra.cli.config import Settings, credentials_of
-from orchestra.cli.errors import is_unreached, sentences
-from orchestra.cli.flags import Parsed
-from orchestra.cli.sink import put
+from orchestra.cli.config import ConnectionSettings, credentials_of
+from orchestra.cli.errors import format_error, is_connection_failure
+from orchestra.cli.flags import ParsedArguments
+from orchestra.cli.sink import write_text
 from orchestra.client.credentials import Credentials
 
 if TYPE_CHECKING:
@@ -22,11 +28,11 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-# Requests that `gather` has open at once.
+# How many requests `gather` has in flight at once.
 _CONCURRENT_REQUESTS_MAX = 16
 
-_NO_SERVER = (
-    "No server was named, so this machine was asked. To name a cluster's masters, use one of:",
+_NO_SERVER_ADVICE = (
+    "No server was named, so this machine was tried. To name a cluster's masters, use one of:",
     "  --server=HOST:PORT",
     "  export ORCHESTRA_SERVER=HOST:PORT",
     "  orchestra config set-context home --server=HOST:PORT && orchestra config use-context home",
@@ -44,34 +50,39 @@ class Session:
 
     def __init__(
         self,
-        parsed: Parsed,
-        settings: Settings,
+        parsed: ParsedArguments,
+        settings: ConnectionSettings,
         *,
         verb: str = "",
         out: TextIO | None = None,
         err: TextIO | None = None,
     ) -> None:
         self._verb = verb
+        # Has an attribute with the value of each of the command's flags and of the global flags.
         self.options: Any = parsed.options
-        self.words = parsed.words
-        self.trailing = parsed.trailing
-        self.given = parsed.given
+        # The positional arguments after the command's name.
+        self.arguments = parsed.arguments
+        # The arguments after `--`, if the command takes a command to run and there is a `--`.
+        self.trailing_arguments = parsed.trailing_arguments
+        # The long names of the flags that appear on the command line.
+        self.given_flags = parsed.given_flags
         self.settings = settings
         self.out = out or sys.stdout
         self.err = err or sys.stderr
         self._client: Client | None = None
-        # What calls the master while the line runs without an event loop.
-        self.reader: BlockingReader | None = None
+        # The client during a short read, and None otherwise.
+        self.blocking_reader: BlockingReader | None = None
+        # The server's warnings that have been printed.
         self._warned: set[str] = set()
-        # The hints that were printed without an event loop. A line that is run again does not repeat them.
+        # The hints that were printed during a short read. A second run on asyncio does not repeat them.
         self._hinted: set[str] = set()
         self._custom_kinds: list[CustomKind] | None = None
 
     @property
     def client(self) -> "Client":
-        """The connection to the master; closed with the session. Within `blocking` it has only reads."""
-        if self.reader is not None:
-            return cast("Client", self.reader)
+        """The API client, which is closed with the session. During a short read it has only read methods."""
+        if self.blocking_reader is not None:
+            return cast("Client", self.blocking_reader)
         if self._client is None:
             from orchestra.client import Client
 
@@ -80,19 +91,19 @@ class Session:
                 self.settings.server,
                 credentials=self.credentials,
                 field_manager=self._field_manager,
-                on_warning=self._pass_on,
+                on_warning=self._print_server_warning,
                 **({"deadline_seconds": seconds} if seconds else {}),
             )
         return self._client
 
-    def _pass_on(self, warning: str) -> None:
-        """Prints a master's warning. As with kubectl, one that many calls get is printed once."""
+    def _print_server_warning(self, warning: str) -> None:
+        """Prints a warning from the server. As with kubectl, a repeated warning is printed only once."""
         if warning not in self._warned:
             self._warned.add(warning)
             self.warn(f"Warning: {warning}")
 
     async def custom_kinds(self) -> "list[CustomKind]":
-        """The served versions of the cluster's custom kinds, which it asks for once. Raises: ApiError."""
+        """Returns the served versions of the custom resources, which are fetched once. Raises: ApiError."""
         if self._custom_kinds is None:
             from orchestra.objects.kinds.served import CustomKind
 
@@ -107,39 +118,39 @@ class Session:
 
     @cached_property
     def credentials(self) -> Credentials:
-        """Of this command. Raises: OrchestraError."""
+        """The credentials with which this command authenticates. Raises: OrchestraError."""
         return credentials_of(self.options, self.settings.server)
 
     @contextmanager
     def blocking(self, reader: "BlockingReader") -> Iterator[None]:
-        """Reads with `reader`, which needs no event loop, until the end of the block."""
-        self.reader = reader
+        """Makes `reader`, which needs no event loop, the session's client until the end of the block."""
+        self.blocking_reader = reader
         try:
             yield
         finally:
-            self.reader = None
+            self.blocking_reader = None
             reader.close()
 
-    def need_event_loop(self) -> None:
-        """Ends a short read that has printed nothing yet, so that the line is run again on asyncio."""
-        if self.reader is not None:
+    def require_event_loop(self) -> None:
+        """Aborts a short read, so that the command is run again on asyncio. Call it before printing."""
+        if self.blocking_reader is not None:
             from orchestra.aio.rpc.blocking import BlockingCallError
 
             raise BlockingCallError("the answer takes more than short reads")
 
     async def gather(self, requests: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
-        """The results of concurrent requests; without an event loop they are made one after another."""
-        if self.reader is not None:
+        """Runs requests concurrently, or during a short read one after another. Returns their results."""
+        if self.blocking_reader is not None:
             return [await request for request in requests]
         import asyncio
 
         limit = asyncio.Semaphore(_CONCURRENT_REQUESTS_MAX)
 
-        async def one(request: Coroutine[Any, Any, T]) -> T:
+        async def limited(request: Coroutine[Any, Any, T]) -> T:
             async with limit:
                 return await request
 
-        return await asyncio.gather(*map(one, requests))
+        return await asyncio.gather(*map(limited, requests))
 
     async def close(self) -> None:
         """Closes the connection, if there is one."""
@@ -147,14 +158,14 @@ class Session:
         if client is not None:
             await client.close()
 
-    def sentences(self, error: Exception) -> list[str]:
-        """The lines for standard error.
+    def error_lines(self, error: Exception) -> list[str]:
+        """Returns the lines to print on standard error for an error.
 
-        Explains --server if none was given and no master runs on this machine.
+        They explain --server if no server was configured and no master runs on this machine.
         """
-        lines = sentences(error)
-        if not self.settings.server_named and is_unreached(error):
-            lines += _NO_SERVER
+        lines = format_error(error)
+        if not self.settings.is_server_configured and is_connection_failure(error):
+            lines += _NO_SERVER_ADVICE
         return lines
 
     @property
@@ -164,28 +175,28 @@ class Session:
 
     @property
     def cluster_flags(self) -> list[str]:
-        """The flags of this command that have chosen its cluster."""
+        """The --context and --server flags of this command line, to repeat in commands that are suggested."""
         given = ((name, getattr(self.options, name)) for name in ("context", "server"))
         return [f"--{name}={value}" for name, value in given if value]
 
-    def take_no_words(self) -> None:
-        """Checks that there are no arguments. Raises: UsageError."""
-        if self.words:
-            raise UsageError(f"unexpected args: {' '.join(self.words)}")
+    def reject_arguments(self) -> None:
+        """Checks that there are no positional arguments. Raises: UsageError."""
+        if self.arguments:
+            raise UsageError(f"unexpected args: {' '.join(self.arguments)}")
 
-    def one_word(self, what: str) -> str:
-        """The only argument. Raises: UsageError."""
-        if len(self.words) != 1:
-            raise UsageError(f"exactly one {what} is required, got {len(self.words)}")
-        return self.words[0]
+    def single_argument(self, what: str) -> str:
+        """Returns the only positional argument. `what` names it in the error. Raises: UsageError."""
+        if len(self.arguments) != 1:
+            raise UsageError(f"exactly one {what} is required, got {len(self.arguments)}")
+        return self.arguments[0]
 
-    def say(self, text: str) -> None:
+    def print_line(self, text: str) -> None:
         """Prints a line on standard output and flushes."""
         self.write(text + "\n")
 
     def write(self, text: str) -> None:
         """Prints text on standard output and flushes."""
-        put(self.out, text)
+        write_text(self.out, text)
 
     def warn(self, text: str) -> None:
         """Prints a line on standard error."""
@@ -197,7 +208,7 @@ class Session:
         """Prints a hint on standard error, unless --quiet is given."""
         if not getattr(self.options, "quiet", False) and text not in self._hinted:
             self.warn(text)
-            if self.reader is not None:
+            if self.blocking_reader is not None:
                 self._hinted.add(text)
 
     def warn_all(self, lines: Iterable[str]) -> None:
@@ -206,9 +217,9 @@ class Session:
             self.warn(line)
 
     def now_ns(self) -> int:
-        """The wall time to compute ages with: the master's, once it has answered.
+        """Returns the current time in nanoseconds since the epoch, for computing the ages of objects.
 
-        Units: ns since the epoch.
+        It follows the master's clock once the master has responded.
         """
-        connection = self.reader or self._client
+        connection = self.blocking_reader or self._client
         return time.time_ns() if connection is None else connection.now_ns()

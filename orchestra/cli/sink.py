@@ -1,4 +1,7 @@
-"""Writes text and bytes to standard output, with clear errors for a full disk or a closed pipe."""
+"""Writes the command line's text and bytes to standard output, with clear errors if that fails.
+
+A closed pipe raises BrokenPipeError on every system, and other failures, such as a full disk, OrchestraError.
+"""
 
 import errno
 from collections.abc import Iterator
@@ -10,38 +13,38 @@ from orchestra.base.system.portability import IS_WINDOWS
 
 
 @contextmanager
-def _telling() -> Iterator[None]:
+def _translating_errors() -> Iterator[None]:
     try:
         yield
     except BrokenPipeError:
         raise
     except OSError as error:
         if IS_WINDOWS and error.errno == errno.EINVAL:
-            # That is how Windows reports a pipe whose reader has gone.
+            # That is how Windows reports a pipe whose reader has exited.
             raise BrokenPipeError from error
         raise OrchestraError(f"cannot write to standard output: {error.strerror}") from error
 
 
-def put(out: TextIO, text: str) -> None:
+def write_text(out: TextIO, text: str) -> None:
     """Writes text and flushes.
 
-    Raises: BrokenPipeError if the reader has gone, OrchestraError for any other failure.
+    Raises: BrokenPipeError if the pipe's reader has exited, OrchestraError for any other failure.
     """
-    with _telling():
+    with _translating_errors():
         out.write(text)
         out.flush()
 
 
-class Sink:
-    """Writes bytes to a stream; as text if it has no binary buffer, as in tests."""
+class ByteWriter:
+    """Writes bytes to a text stream's binary buffer, or decodes them if it has none, as in tests."""
 
     def __init__(self, stream: TextIO) -> None:
         self._stream = stream
         self._buffer = getattr(stream, "buffer", None)
 
     def write(self, data: bytes) -> None:
-        """Writes and flushes. Raises: as put()."""
-        with _telling():
+        """Writes and flushes. Raises: BrokenPipeError, OrchestraError."""
+        with _translating_errors():
             if self._buffer is not None:
                 self._stream.flush()
                 self._buffer.write(data)

@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import Any
 
 from orchestra.aio.rpc.engine import ENGINE_VARIABLE, GRPCIO
-from orchestra.cli.line import Line
-from orchestra.cli.main import read_line
+from orchestra.cli.line import Invocation
+from orchestra.cli.main import parse_command_line
 from scripts.chaos_scenarios.network import Network
 from tests.integration.clusters import PATIENT_COMMAND
 from tests.waiting import DEADLINE_SECONDS, until_blocking
@@ -45,8 +45,8 @@ def run_in_process(*words: str) -> str:
     out = io.StringIO()
     # The flag would keep `get` from reading on a blocking socket, as it does for users.
     patience = () if "get" in words else (PATIENT_COMMAND,)
-    line = read_line([*patience, *words], out=out)
-    assert isinstance(line, Line), f"not a valid command: {words}"
+    line = parse_command_line([*patience, *words], out=out)
+    assert isinstance(line, Invocation), f"not a valid command: {words}"
     code = line.run_blocking() if line.is_short_read else None
     if code is None:
         code = asyncio.run(line.run())

@@ -85,7 +85,7 @@ def commands(verb: str) -> Iterator[Command]:
     """A verb and its subcommands."""
 
     def inside(command: Command) -> Iterator[Command]:
-        if command.run is not None or command.process is not None:
+        if command.run is not None or command.run_standalone is not None:
             yield command
         for sub in command.commands:
             yield from inside(sub)
@@ -151,12 +151,12 @@ async def test_no_command_line_crashes(verb: str, tmp_path: Path, monkeypatch: p
 @pytest.mark.parametrize("verb", ["master", "agent"])
 def test_no_process_crashes_on_invalid_flags(verb: str) -> None:
     for words in absurd(verb):
-        line = main.read_line(words, out=io.StringIO(), err=io.StringIO())
+        line = main.parse_command_line(words, out=io.StringIO(), err=io.StringIO())
         if isinstance(line, int):
             assert line == 2
             continue
         with suppress(OrchestraError):
             if verb == "master":
-                master.settings_of(line.session.options, line.session.given)
+                master.settings_of(line.session.options, line.session.given_flags)
             else:
-                agent.settings_of(line.session.options, line.session.given)
+                agent.settings_of(line.session.options, line.session.given_flags)

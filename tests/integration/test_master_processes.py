@@ -164,7 +164,7 @@ async def test_a_master_splits_while_it_runs_and_stops_its_processes(tmp_path):
     flags = f"--data-dir={tmp_path} --listen={at} --metrics-listen={metrics} --processes=3 {PATIENT}"
     parsed = parse(FLAGS, flags.split())
     live, stop = (
-        LiveSettings(replace(settings_of(parsed.options, parsed.given), split_nodes=2)),
+        LiveSettings(replace(settings_of(parsed.options, parsed.given_flags), split_nodes=2)),
         asyncio.Event(),
     )
     backend = await open_embedded(live.value)

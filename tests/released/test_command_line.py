@@ -16,4 +16,4 @@ def test_every_line_is_understood(release: Path) -> None:
         assert (command.name, rest) == (words, [])
         for form in forms:
             parsed = parse((*command.flags, *GLOBALS), form.split(" "))
-            assert (len(parsed.given), parsed.words) == (1, []), f"{words} {form}"
+            assert (len(parsed.given_flags), parsed.arguments) == (1, []), f"{words} {form}"

@@ -37,7 +37,7 @@ def commands(path: Path) -> list[list[str]]:
 def test_commands_are_understood(path: Path) -> None:
     for words in commands(path):
         command, rest = find_command(words)
-        assert command.run or command.process, words
+        assert command.run or command.run_standalone, words
         parse((*command.flags, *GLOBALS), rest)
 
 

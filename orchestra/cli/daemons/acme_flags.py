@@ -1,4 +1,8 @@
-"""The flags for certificates from an ACME authority, which `orchestra master` and `orchestra up` share."""
+"""The flags for getting TLS certificates from an ACME certificate authority, such as Let's Encrypt.
+
+`orchestra master` converts them to settings. `orchestra up` takes the same flags, and passes them on to the
+masters (control plane servers) that it starts. `options` has an attribute with the value of each flag.
+"""
 
 import os
 import re
@@ -29,11 +33,16 @@ FLAGS = (
     Flag("acme-ca-file", "The certificate authorities of --acme-directory (PEM; default: the public ones)."),
     Flag("acme-email", "An address at which the ACME authority can reach you (default: none)."),
     Flag("acme-eab-file", "A file with KEY_ID:HMAC_KEY, for an authority that needs an external account."),
-    Flag("acme-unlimited", "Do not keep to Let's Encrypt's limits of orders and certificates.", shape="bool"),
+    Flag(
+        "acme-unlimited",
+        "Do not stay within Let's Encrypt's rate limits for orders and certificates.",
+        type="bool",
+    ),
 )
 
 
-def _binding(path: str) -> tuple[str, str]:
+def _read_account_binding(path: str) -> tuple[str, str]:
+    """Reads the key ID and the HMAC key of an external account binding (EAB)."""
     try:
         with open(path, encoding="ascii", errors="replace") as file:
             found = re.fullmatch(r"([!-~]+):([\w-]+=*)", file.read(4096).strip(), re.ASCII)
@@ -46,26 +55,31 @@ def _binding(path: str) -> tuple[str, str]:
     return found[1], found[2]
 
 
-def acme_of(options: Any) -> AcmeSettings | None:
-    """The settings that these flags describe, or None if ACME is off. Raises: UsageError."""
+def acme_settings(options: Any) -> AcmeSettings | None:
+    """Returns the settings that these flags describe, or None if ACME is off. Raises: UsageError."""
     directory = options.acme_directory or os.environ.get(_VARIABLE) or LETS_ENCRYPT
     _check_directory(directory)
     if options.acme_email and not re.fullmatch(r"[^@\s,]+@[^@\s,]+", options.acme_email):
         raise UsageError("--acme-email takes one address, such as ada@example.org")
-    ca_file = options.acme_ca_file and str(Path(options.acme_ca_file).absolute())
+    ca_file = str(Path(options.acme_ca_file).absolute()) if options.acme_ca_file else ""
     try:
         if ca_file:
             ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(ca_file)
     except OSError as error:
         why = "it has no certificate in PEM" if isinstance(error, ssl.SSLError) else error.strerror
         raise UsageError(f"--acme-ca-file: cannot use {ca_file}: {why}") from None
-    binding = _binding(options.acme_eab_file) if options.acme_eab_file else ("", "")
+    binding = _read_account_binding(options.acme_eab_file) if options.acme_eab_file else ("", "")
     settings = AcmeSettings(directory, ca_file, options.acme_email, *binding, not options.acme_unlimited)
     return None if directory == "off" else settings
 
 
-def passed_on(options: Any) -> list[str]:
-    """The flags that were given, for a master's command line. Raises: UsageError."""
-    acme_of(options)
-    given = {flag.name: value for flag in FLAGS if (value := getattr(options, flag.attribute))}
-    return [f"--{name}={Path(it).absolute() if name.endswith('-file') else it}" for name, it in given.items()]
+def master_arguments(options: Any) -> list[str]:
+    """Validates the flags, and returns those that are set as arguments for a master. Raises: UsageError."""
+    acme_settings(options)
+    arguments = []
+    for flag in FLAGS:
+        if value := getattr(options, flag.attribute):
+            if flag.name.endswith("-file"):
+                value = Path(value).absolute()
+            arguments.append(f"--{flag.name}={value}")
+    return arguments

@@ -1,4 +1,8 @@
-"""The flags of `orchestra master` that give the cluster one address, for kubeconfigs that need no plugin."""
+"""The flags of `orchestra master` that give all masters (control plane servers) one common address.
+
+That address is a virtual IP that moves between the masters, a DNS name, or a load balancer. A kubeconfig can
+then name a single server and still survive the loss of a master. `master_flags.py` includes these flags.
+"""
 
 from dataclasses import replace
 from ipaddress import ip_address
@@ -11,13 +15,14 @@ from orchestra.master.settings import MasterSettings, host_of
 from orchestra.objects.names import dns_subdomain
 from orchestra.objects.network.ranges import pool_networks
 
+# One of each IP family.
 _VIRTUAL_IPS_MAX: Final = 2
 
 
-def parse_virtual_ips(words: list[str]) -> tuple[str, ...]:
+def parse_virtual_ips(values: list[str]) -> tuple[str, ...]:
     """Returns the addresses of --virtual-ip in their canonical form. Raises: UsageError."""
     found = []
-    for word in words:
+    for word in values:
         try:
             ip = ip_address(word)
         except ValueError:
@@ -27,7 +32,7 @@ def parse_virtual_ips(words: list[str]) -> tuple[str, ...]:
         is_special = ip.is_loopback or ip.is_multicast or ip.is_unspecified or ip.is_link_local
         if is_special or "%" in word or getattr(ip, "ipv4_mapped", None):
             raise UsageError(
-                f"--virtual-ip: {word} cannot move: choose an unused one of the masters' network"
+                f"--virtual-ip: {word} cannot move: choose an unused address of the masters' network"
             )
         found.append(str(ip))
     if len(set(found)) > _VIRTUAL_IPS_MAX:
@@ -37,23 +42,24 @@ def parse_virtual_ips(words: list[str]) -> tuple[str, ...]:
 
 def parse_cluster_address(text: str) -> tuple[str, int]:
     """Returns the host of --cluster-address, and its port or 0. Raises: UsageError."""
-    wrong = UsageError(f'--cluster-address takes HOST or HOST:PORT, such as api.example.com; got "{text}"')
+    invalid = UsageError(f'--cluster-address takes HOST or HOST:PORT, such as api.example.com; got "{text}"')
     host = text
     port = 0
     if text.count(":") == 1 or "]:" in text:
         host, _, digits = text.rpartition(":")
         if not (digits.isascii() and digits.isdecimal() and len(digits) < 6 and 0 < int(digits) < 65536):
-            raise wrong
+            raise invalid
         port = int(digits)
     try:
         ip = ip_address(host.removeprefix("[").removesuffix("]"))
     except ValueError:
         name = host.lower()
+        # `dns_subdomain` returns a description of the problem if the name is invalid.
         if dns_subdomain(name) or name.rpartition(".")[2].isdecimal():
-            raise wrong from None
+            raise invalid from None
         return name, port
     if ip.is_unspecified or ip.is_multicast or "%" in host:
-        raise wrong
+        raise invalid
     return str(ip), port
 
 
@@ -61,30 +67,30 @@ FLAGS = (
     Flag(
         "virtual-ip",
         "An unused address of the masters' network, or one of each IP family. One ready master holds it at a "
-        "time and serves the API there. Give all masters the same.",
-        shape="list",
+        "time and serves the API there. Give all masters the same value.",
+        type="list",
         check=parse_virtual_ips,
     ),
     Flag(
         "cluster-address",
         "The address for kubeconfigs, which leads to a working master: a DNS name of all masters, or a load "
-        "balancer (HOST[:PORT]; default: --virtual-ip). Give all masters the same.",
+        "balancer (HOST[:PORT]; default: --virtual-ip). Give all masters the same value.",
         check=parse_cluster_address,
     ),
 )
 
 
 def with_addresses(settings: MasterSettings, virtual_ip: list[str], cluster_address: str) -> MasterSettings:
-    """Returns the settings with both flags, and with their hosts in the certificate. Raises: UsageError."""
+    """Adds both flags to the settings, and their hosts to the certificate's names. Raises: UsageError."""
     virtual_ips = parse_virtual_ips(virtual_ip)
     if not virtual_ips and not cluster_address:
         return settings
     own_port = settings.listen.rpartition(":")[2]
     if settings.listen.startswith("unix:") or not int(own_port):
         raise UsageError("--virtual-ip and --cluster-address need a fixed TCP port in --listen")
-    of_masters = (settings.listen, settings.advertise, *settings.initial_cluster.values())
+    master_addresses = (settings.listen, settings.advertise, *settings.initial_cluster.values())
     for ip in virtual_ips:
-        if ip in (host_of(each).strip("[]") for each in of_masters):
+        if ip in (host_of(each).strip("[]") for each in master_addresses):
             raise UsageError(f"--virtual-ip: {ip} is the address of a master: choose an unused one")
         if any(ip_address(ip) in block for block in pool_networks(settings.ranges.pool)):
             raise UsageError(f"--virtual-ip: {ip} is in --load-balancer-pool, so a Service could get it too")

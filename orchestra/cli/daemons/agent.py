@@ -1,6 +1,9 @@
-"""`orchestra agent`: turns the flags into AgentSettings and runs the agent.
+"""Implements `orchestra agent`, which runs a node: converts the flags to AgentSettings, and starts the agent.
 
-It imports little, since agents run on small machines.
+The agent is Orchestra's equivalent of the kubelet and kube-proxy, and a "master" is a control plane server. A
+"join string" is the output of `orchestra token create`: a bootstrap token together with the masters'
+addresses. `options` has an attribute with the value of each flag, and `given_flags` has the names of the
+flags that were set explicitly. Most imports are lazy, because agents run on machines with little memory.
 """
 
 import asyncio
@@ -15,7 +18,7 @@ from orchestra.base import log as logging
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.daemons.flag_sources import CONFIG, FlagSources
-from orchestra.cli.daemons.reloading import Configuration
+from orchestra.cli.daemons.reloading import DaemonConfiguration
 from orchestra.cli.flags import IMAGES, METRICS_LISTEN, NETWORK, REGISTRIES, Flag
 from orchestra.cli.session import Session
 from orchestra.security.auth.tokens import JOIN_VARIABLE, JoinString, is_join_string, parse_join_string
@@ -24,9 +27,9 @@ if TYPE_CHECKING:
     from orchestra_agent.node.pressure import Signal
     from orchestra_agent.settings import AgentSettings
 
-# The wait before the second restart; each further one waits twice as long.
+# The delay before a container's second restart. It doubles with each further restart.
 _RESTART_FIRST_MS = 10_000
-# What the agent's parts read at each use, or are told of.
+# The flags that SIGHUP can change. The agent's components read them at each use, or are notified of a change.
 RELOADABLE = (
     "labels",
     "eviction-hard",
@@ -38,29 +41,32 @@ RELOADABLE = (
 )
 
 
-def process(session: Session) -> int:
-    """Runs an agent."""
-    if session.words:
-        raise UsageError(f"agent takes no arguments, got {session.words[0]!r}")
-    sources = FlagSources("agent", FLAGS, session.options, session.given)
+def run_agent_command(session: Session) -> int:
+    """Runs an agent until it is stopped, or with --reset removes its data. Returns the exit code."""
+    if session.arguments:
+        raise UsageError(f"agent takes no arguments, got {session.arguments[0]!r}")
+    sources = FlagSources("agent", FLAGS, session.options, session.given_flags)
     if session.options.reset:
         from orchestra_agent.daemon.reset import reset
         from orchestra_agent.network.rootless import user_namespace
 
         options = sources.read().options
         logging.configure(options.v + 1)
+        # The files and processes of a rootless agent belong to its user namespace.
         user_namespace.enter_for(_data_dir(options))
-        asyncio.run(reset(_data_dir(options), session.say, _node_log_dir(options)))
+        asyncio.run(reset(_data_dir(options), session.print_line, _node_log_dir(options)))
         return 0
-    config = Configuration(sources, settings_of, RELOADABLE)
+    config = DaemonConfiguration(sources, settings_of, RELOADABLE)
     options = config.options
     if options.token and not is_join_string(options.token):
-        # 0.3.0 took any text here.
+        # Only a warning, because version 0.3.0 accepted any text here.
         session.warn("warning: --token is ignored: it takes the whole string of `orchestra token create`")
     from orchestra.aio.lifetime import run_until_stopped
     from orchestra_agent.main import run_agent
     from orchestra_agent.runtime.spawner.linux.process_tags import tag_as_relay
 
+    # A master trusts local processes of its own system user. Exempt the agent, which relays connections of
+    # others.
     tag_as_relay(True)
     if os.geteuid():
         from orchestra_agent.network.rootless.setup import enter_namespaces
@@ -75,30 +81,33 @@ def process(session: Session) -> int:
     return run_until_stopped(main, with_parent=options.with_parent)
 
 
-def _name(options: Any) -> str:
+def _node_name(options: Any) -> str:
     return options.name or os.uname().nodename.split(".")[0].lower()
 
 
 def _data_dir(options: Any) -> Path:
-    return Path(options.data_dir or f"./orchestra-agent-{_name(options)}").absolute()
+    return Path(options.data_dir or f"./orchestra-agent-{_node_name(options)}").absolute()
 
 
 def _node_log_dir(options: Any) -> Path | None:
-    """Only the machine's own agent writes to /var/log unasked: others may share the machine, or be tests."""
+    """Returns the directory for log shippers, or None.
+
+    Only the machine's installed agent writes to /var/log by default. Other agents may share the machine, or
+    run in tests.
+    """
     from orchestra.hosts.services.layout import AGENT, DATA_DIRS
     from orchestra_agent.node import user_ids
 
     if options.node_log_dir:
         return None if options.node_log_dir == "none" else _data_dir(options) / str(options.node_log_dir)
-    return (
-        Path("/var/log")
-        if _data_dir(options) == Path(DATA_DIRS[AGENT]) and not user_ids.machine_user()
-        else None
-    )
+    if _data_dir(options) == Path(DATA_DIRS[AGENT]) and not user_ids.machine_user():
+        # The agent uses the system service's data directory, and runs as the machine's root.
+        return Path("/var/log")
+    return None
 
 
-def settings_of(options: Any, given: set[str]) -> "AgentSettings":
-    """The settings that the flags describe.
+def settings_of(options: Any, given_flags: set[str]) -> "AgentSettings":
+    """Validates the flags, and returns the settings that they describe.
 
     Raises: UsageError.
     """
@@ -111,11 +120,11 @@ def settings_of(options: Any, given: set[str]) -> "AgentSettings":
         raise UsageError("--max-container-restart-period must be at least 1ms")
     if options.shutdown_grace_period_critical_pods > options.shutdown_grace_period:
         raise UsageError("--shutdown-grace-period-critical-pods is a part of --shutdown-grace-period")
-    name = _valid_name(_name(options))
-    join = _join_string(options, given)
+    name = _valid_name(_node_name(options))
+    join = _join_string(options, given_flags)
     return AgentSettings(
         name=name,
-        masters=_addresses(_masters(options, given, join)),
+        masters=_addresses(_masters(options, given_flags, join)),
         data_dir=_data_dir(options),
         address=options.address,
         capacity=_quantities("--capacity", options.capacity),
@@ -123,7 +132,7 @@ def settings_of(options: Any, given: set[str]) -> "AgentSettings":
         metrics_listen=options.metrics_listen,
         health_port=_health_port(options.health_port),
         eviction=_thresholds(options.eviction_hard),
-        labels=_pairs("--labels", options.labels),
+        labels=_parse_pairs("--labels", options.labels),
         runtime=options.runtime,
         network=options.network,
         ignores_images=options.images == "ignore",
@@ -151,7 +160,7 @@ def _reboot_command(options: Any) -> Sequence[str]:
     from orchestra_agent.node.reboots import default_command
 
     text = options.reboot_command
-    # The agents of `orchestra up` are guests on their machine.
+    # The agents of `orchestra up`, which have --with-parent, must not reboot the user's machine.
     if options.with_parent or text == "none":
         return ()
     try:
@@ -160,63 +169,64 @@ def _reboot_command(options: Any) -> Sequence[str]:
         raise UsageError(f"--reboot-command: {error}") from None
 
 
-def _join_string(options: Any, given: set[str]) -> JoinString | None:
+def _join_string(options: Any, given_flags: set[str]) -> JoinString | None:
     token = options.token if is_join_string(options.token) else ""
     text = options.join or token or os.environ.get(JOIN_VARIABLE, "")
-    return parse_join_string(text) if text or "join" in given else None
+    return parse_join_string(text) if text or "join" in given_flags else None
 
 
-def _masters(options: Any, given: set[str], join: JoinString | None) -> Sequence[str]:
-    """Those of --master, of the join string, or of the agent's last run."""
+def _masters(options: Any, given_flags: set[str], join: JoinString | None) -> Sequence[str]:
+    """Returns the masters' addresses: from --master, else the join string, else the agent's last run."""
     from orchestra_agent.masters.identity.files import IdentityFiles
 
-    named: list[str] = options.master
-    if "master" in given:
-        return named
+    from_flag: list[str] = options.master
+    if "master" in given_flags:
+        return from_flag
     if join is not None and join.masters:
         return join.masters
     # The agent reports a damaged file when it starts.
     with contextlib.suppress(OSError, ValueError):
         state = IdentityFiles(_data_dir(options)).load_state()
-        if state.masters and state.joined_by != ",".join(named):
+        # Prefer the saved addresses, unless the agent first joined at the default address of --master.
+        if state.masters and state.joined_by != ",".join(from_flag):
             return state.masters.split(",")
-    return named
+    return from_flag
 
 
 def _valid_name(name: str) -> str:
     from orchestra.objects.names import dns_subdomain
 
-    if wrong := dns_subdomain(name):
-        raise UsageError(f'the node name "{name}" is not valid: {wrong}')
+    if problem := dns_subdomain(name):
+        raise UsageError(f'the node name "{name}" is not valid: {problem}')
     return name
 
 
-def _addresses(words: Sequence[str]) -> tuple[str, ...]:
+def _addresses(values: Sequence[str]) -> tuple[str, ...]:
     from orchestra.aio.rpc.channel import check_address
 
-    return tuple(check_address(address) for address in words if address)
+    return tuple(check_address(address) for address in values if address)
 
 
-def _thresholds(words: list[str]) -> "dict[Signal, str]":
+def _thresholds(values: list[str]) -> "dict[Signal, str]":
     from orchestra_agent.node.pressure import parse_thresholds
 
-    return parse_thresholds(words)
+    return parse_thresholds(values)
 
 
-def _check_labels(words: list[str]) -> None:
-    """A master refuses an agent with a wrong label, so a reload would cost the node its session."""
+def _check_labels(values: list[str]) -> None:
+    """Validates --labels. A master rejects an invalid label, so reloading one would disconnect the node."""
     from orchestra.objects.names import label_value, qualified_name, self_assigned_node_label
 
-    for key, value in _pairs("--labels", words).items():
-        if wrong := qualified_name(key) or label_value(value):
-            raise UsageError(f'"{key}={value}" is not valid: {wrong}')
-        if wrong := self_assigned_node_label(key):
-            raise UsageError(wrong)
+    for key, value in _parse_pairs("--labels", values).items():
+        if problem := qualified_name(key) or label_value(value):
+            raise UsageError(f'"{key}={value}" is not valid: {problem}')
+        if problem := self_assigned_node_label(key):
+            raise UsageError(problem)
 
 
-def _pairs(flag: str, words: list[str]) -> dict[str, str]:
+def _parse_pairs(flag: str, values: list[str]) -> dict[str, str]:
     pairs = {}
-    for word in words:
+    for word in values:
         key, equals, value = word.partition("=")
         if not key or not equals:
             raise UsageError(f'{flag} takes KEY=VALUE,..., got "{word}"')
@@ -224,10 +234,10 @@ def _pairs(flag: str, words: list[str]) -> dict[str, str]:
     return pairs
 
 
-def _quantities(flag: str, words: list[str]) -> dict[str, str]:
+def _quantities(flag: str, values: list[str]) -> dict[str, str]:
     from orchestra.objects.quantity import NANO, parse_quantity
 
-    found = _pairs(flag, words)
+    found = _parse_pairs(flag, values)
     for name, text in found.items():
         try:
             amount = parse_quantity(text)
@@ -253,7 +263,8 @@ def _log_size(text: str) -> int:
 def _port_range(text: str) -> tuple[int, int]:
     low, _, high = text.partition("-")
     try:
-        first, last = int(low), int(high)
+        first = int(low)
+        last = int(high)
     except ValueError:
         raise UsageError(f'--port-range takes FIRST-LAST, got "{text}"') from None
     if not 1024 <= first <= last <= 65535:
@@ -267,9 +278,9 @@ def _health_port(port: int) -> int:
     return port
 
 
-def _proxy_ports(words: list[str]) -> dict[int, int]:
+def _proxy_ports(values: list[str]) -> dict[int, int]:
     found: dict[int, int] = {}
-    for pair in _pairs("--proxy-ports", words).items():
+    for pair in _parse_pairs("--proxy-ports", values).items():
         if not all(text.isdecimal() and len(text) < 6 and 0 < int(text) < 1 << 16 for text in pair):
             raise UsageError(f'--proxy-ports takes two ports from 1 to 65535, got "{"=".join(pair)}"')
         if int(pair[1]) in found.values():
@@ -284,7 +295,7 @@ FLAGS = (
     Flag(
         "master",
         "The masters' addresses (HOST:PORT,...), in place of those in the join string.",
-        shape="list",
+        type="list",
         default=["127.0.0.1:7070"],
         check=_addresses,
     ),
@@ -302,7 +313,7 @@ FLAGS = (
     Flag(
         "container-log-max-files",
         "The maximum number of log files for each run of a container.",
-        shape="int",
+        type="int",
         default=5,
     ),
     Flag(
@@ -315,26 +326,26 @@ FLAGS = (
         "capacity",
         "The node's capacity, also of extended resources (cpu=4,memory=8Gi,pods=110,example.com/dongle=2; "
         "default: the machine's).",
-        shape="list",
-        pair="=",
+        type="list",
+        pair_separator="=",
         check=partial(_quantities, "--capacity"),
     ),
     Flag(
         "reserved",
         "The part of the capacity that is reserved for the system (cpu=500m,memory=512Mi).",
-        shape="list",
-        pair="=",
+        type="list",
+        pair_separator="=",
         check=partial(_quantities, "--reserved"),
     ),
     Flag(
         "eviction-hard",
         "Thresholds below which pods are evicted (memory.available<100Mi,nodefs.available<10%; "
         "also nodefs.inodesFree, pid.available).",
-        shape="list",
-        pair="<",
+        type="list",
+        pair_separator="<",
         check=_thresholds,
     ),
-    Flag("labels", "Labels of the node (k=v,...).", shape="list", pair="=", check=_check_labels),
+    Flag("labels", "Labels of the node (k=v,...).", type="list", pair_separator="=", check=_check_labels),
     Flag("runtime", "How pods are isolated.", default="auto", choices=("auto", "host", "namespaces")),
     NETWORK,
     IMAGES,
@@ -353,50 +364,50 @@ FLAGS = (
     ),
     Flag(
         "proxy-ports",
-        "Other ports of this node for those of Ingresses and Gateways (80=8000,443=8001).",
-        shape="list",
-        pair="=",
+        "Maps the ports of Ingresses and Gateways to other ports of this node (80=8000,443=8001).",
+        type="list",
+        pair_separator="=",
         check=_proxy_ports,
     ),
     Flag(
         "max-container-restart-period",
         "The maximum delay before a failing container is restarted.",
-        shape="duration",
+        type="duration",
         default=300.0,
     ),
     METRICS_LISTEN,
     Flag(
         "health-port",
-        "Where load balancers read /healthz, as with kube-proxy. 0 closes it, and port 10249 too.",
-        shape="int",
+        "The port for load balancers' /healthz, as with kube-proxy. 0 disables it, and also port 10249.",
+        type="int",
         default=10256,
         check=_health_port,
     ),
     Flag(
         "shutdown-grace-period",
         "How long the shutdown of the machine waits for pods to end.",
-        shape="duration",
+        type="duration",
         default=60.0,
     ),
     Flag(
         "shutdown-grace-period-critical-pods",
-        "The part of it for pods with system- priority classes, which end last.",
-        shape="duration",
+        "The part of --shutdown-grace-period for pods with system-* priority classes, which stop last.",
+        type="duration",
         default=10.0,
     ),
     Flag(
         "reboot-command",
         "The command that reboots this machine for `orchestra node reboot`, or none (default: "
-        "systemctl reboot as systemd's unit, else none).",
+        "systemctl reboot if the agent runs as a systemd unit, else none).",
     ),
-    Flag("stop-pods", "Stop the pods when the agent stops.", shape="bool"),
+    Flag("stop-pods", "Stop the pods when the agent stops.", type="bool"),
     Flag(
         "reset",
         "Stop the agent's pods and remove all its data but persistent volumes, then exit. It needs "
         "the agent's --name or --data-dir, and the agent must not be running.",
-        shape="bool",
+        type="bool",
     ),
-    Flag("with-parent", "Stop when standard input is closed.", shape="bool"),
+    Flag("with-parent", "Stop when standard input is closed.", type="bool"),
 )
 
 COMMANDS = (
@@ -412,6 +423,6 @@ COMMANDS = (
     # To remove the node from the cluster, run orchestra delete node pi-kitchen, and then on its machine
     orchestra agent --name pi-kitchen --reset
     """,
-        process=process,
+        run_standalone=run_agent_command,
     ),
 )

@@ -1,4 +1,8 @@
-"""The flags for scheduled backups, and for the S3-like store that `master` and `snapshot` share."""
+"""The flags of `orchestra master` for scheduled backups of the cluster.
+
+`orchestra snapshot` and `orchestra fleet` share S3_FLAGS, which describe an S3-compatible object store.
+`options` has an attribute with the value of each flag.
+"""
 
 import re
 import time
@@ -14,7 +18,9 @@ if TYPE_CHECKING:
     from orchestra.objects.schedules import Schedule
 
 S3_FLAGS = (
-    Flag("s3-endpoint", "For backups in s3://: the store, such as https://s3.eu-west-1.amazonaws.com."),
+    Flag(
+        "s3-endpoint", "For backups in s3://: the object store, such as https://s3.eu-west-1.amazonaws.com."
+    ),
     Flag("s3-region", "The region of the bucket.", default="us-east-1"),
     Flag(
         "s3-credentials-file",
@@ -26,37 +32,39 @@ FLAGS = (
     Flag("backup-to", "Where scheduled backups go: a folder, or s3://BUCKET/FOLDER (default: no backups)."),
     Flag("backup-schedule", 'When to back up: "30 2 * * *", @hourly or "@every 6h".', default="@daily"),
     Flag("backup-time-zone", "The time zone of --backup-schedule, such as Europe/Berlin (default: UTC)."),
-    Flag("backup-keep", "How many scheduled backups to keep; 0 keeps all.", shape="int", default=7),
-    Flag("backup-images", "Scheduled backups also hold the images that were pushed.", shape="bool"),
-    Flag("backup-volumes", "Scheduled backups also hold the data of all volumes.", shape="bool"),
+    Flag("backup-keep", "How many scheduled backups to keep; 0 keeps all.", type="int", default=7),
+    Flag("backup-images", "Scheduled backups also hold the images that were pushed.", type="bool"),
+    Flag("backup-volumes", "Scheduled backups also hold the data of all volumes.", type="bool"),
     *S3_FLAGS,
 )
 
 
-def backups_of(options: Any) -> BackupSettings | None:
-    """None without --backup-to. Raises: OrchestraError."""
+def backup_settings(options: Any) -> BackupSettings | None:
+    """Returns the settings that the flags describe, or None without --backup-to. Raises: OrchestraError."""
     if not options.backup_to:
-        _refuse(options, FLAGS, "--backup-to, a folder or s3://BUCKET/FOLDER")
+        _reject_flags(options, FLAGS, "--backup-to, a folder or s3://BUCKET/FOLDER")
         return None
     if options.backup_keep < 0:
         raise UsageError("--backup-keep must not be negative; 0 keeps all")
     location = location_of(options.backup_to, options)
     if isinstance(location, Path):
-        _refuse(options, S3_FLAGS, "--backup-to s3://BUCKET/FOLDER")
+        _reject_flags(options, S3_FLAGS, "--backup-to s3://BUCKET/FOLDER")
         location = location.absolute()
         if Path(options.key_file or options.data_dir).absolute().is_relative_to(location):
             raise UsageError(f"--backup-to: {location} holds the master's keys: name a folder without them")
     elif not location.credentials_file:
-        # A file can be mended while the master runs, but its environment cannot.
+        # Fail now if the environment has no credentials. Unlike a file, it cannot be fixed while the master
+        # runs.
         load_credentials("")
     return BackupSettings(
         _schedule(options), location, options.backup_keep, options.backup_images, options.backup_volumes
     )
 
 
-def _refuse(options: Any, flags: tuple[Flag, ...], needed: str) -> None:
+def _reject_flags(options: Any, flags: tuple[Flag, ...], needed: str) -> None:
+    """Raises UsageError if one of the flags is set. `needed` names the missing flag that they depend on."""
     for flag in flags:
-        if getattr(options, flag.attribute) != flag.start:
+        if getattr(options, flag.attribute) != flag.default_value:
             raise UsageError(f"--{flag.name} needs {needed}")
 
 

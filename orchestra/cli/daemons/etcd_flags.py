@@ -1,4 +1,9 @@
-"""The flags of `orchestra master` for a store on an etcd cluster."""
+"""The flags with which `orchestra master` stores the cluster's state in an external etcd cluster.
+
+The default is the "embedded" store, which the masters (control plane servers) replicate among themselves.
+`master_flags.py` includes these flags. `options` has an attribute with the value of each flag, and
+`given_flags` has the names of the flags that were set explicitly.
+"""
 
 import os
 import ssl
@@ -13,7 +18,7 @@ from orchestra.store.kv.etcd_access import OPEN_ACCESS, EtcdAccess
 
 EMBEDDED: Final = "embedded"
 PASSWORD_VARIABLE: Final = "ORCHESTRA_ETCD_PASSWORD"
-_FORM: Final = '"etcd://HOST:PORT,HOST:PORT,..." (with TLS "https://HOST:PORT,...")'
+_STORE_SYNTAX: Final = '"etcd://HOST:PORT,HOST:PORT,..." (with TLS "https://HOST:PORT,...")'
 _SCHEMES: Final = ("etcd://", "http://", "https://")
 _TLS_FILES: Final = ("etcd-cafile", "etcd-certfile", "etcd-keyfile")
 
@@ -36,19 +41,19 @@ FLAGS = (
 )
 
 
-def etcd_of(options: Any, given: set[str]) -> tuple[tuple[str, ...], EtcdAccess]:
-    """The addresses of the etcd cluster, none for the embedded store, and the access to it.
+def etcd_settings(options: Any, given_flags: set[str]) -> tuple[tuple[str, ...], EtcdAccess]:
+    """Returns etcd's addresses (none for the embedded store), and the TLS files and login to connect with.
 
     Raises: UsageError.
     """
     store = options.store
     if store == EMBEDDED:
         for flag in (*_TLS_FILES, "etcd-user", "etcd-password-file"):
-            if flag in given:
+            if flag in given_flags:
                 raise UsageError(f"--{flag} goes with --store=etcd://HOST:PORT")
         return (), OPEN_ACCESS
     if not store.startswith(_SCHEMES):
-        raise UsageError(f'--store is "{EMBEDDED}" or {_FORM}, got "{store}"')
+        raise UsageError(f'--store is "{EMBEDDED}" or {_STORE_SYNTAX}, got "{store}"')
     # An address without a scheme has the scheme of the previous one.
     scheme = ""
     schemes = set()
@@ -59,31 +64,31 @@ def etcd_of(options: Any, given: set[str]) -> tuple[tuple[str, ...], EtcdAccess]
         if address := part.removeprefix(scheme).removesuffix("/"):
             found.append(check_address(address))
     if not found:
-        raise UsageError(f"--store={store} names no address: {_FORM}")
+        raise UsageError(f"--store={store} names no address: {_STORE_SYNTAX}")
     if len(schemes) > 1:
         raise UsageError(f"--store={store} mixes {' and '.join(sorted(schemes))}: use one for all members")
-    return tuple(found), _access(options, scheme, [flag for flag in _TLS_FILES if flag in given])
+    return tuple(found), _access(options, scheme, [flag for flag in _TLS_FILES if flag in given_flags])
 
 
-def _access(options: Any, scheme: str, files: list[str]) -> EtcdAccess:
-    if files and scheme == "http://":
-        raise UsageError(f"--{files[0]} is for TLS: use --store=https://HOST:PORT")
+def _access(options: Any, scheme: str, tls_flags: list[str]) -> EtcdAccess:
+    if tls_flags and scheme == "http://":
+        raise UsageError(f"--{tls_flags[0]} is for TLS: use --store=https://HOST:PORT")
     if bool(options.etcd_certfile) != bool(options.etcd_keyfile):
         raise UsageError("--etcd-certfile and --etcd-keyfile need each other")
-    user, password = _user(options, os.environ)
-    tls = bool(files) or scheme == "https://"
+    user, password = _user_and_password(options, os.environ)
+    tls = bool(tls_flags) or scheme == "https://"
     return EtcdAccess(
         tls=tls,
-        authorities=_authorities(options.etcd_cafile) if tls else b"",
+        authorities=_read_authorities(options.etcd_cafile) if tls else b"",
         certificate=_read("--etcd-certfile", options.etcd_certfile),
-        key=_key(options.etcd_certfile, options.etcd_keyfile),
+        key=_read_key(options.etcd_certfile, options.etcd_keyfile),
         user=user,
         password=password,
     )
 
 
-def _authorities(path: str) -> bytes:
-    # By default the authorities that the machine trusts.
+def _read_authorities(path: str) -> bytes:
+    # By default, use the certificate authorities that the machine trusts.
     path = path or ssl.get_default_verify_paths().cafile or ""
     data = _read("--etcd-cafile", path)
     if data:
@@ -96,11 +101,11 @@ def _authorities(path: str) -> bytes:
     return data
 
 
-def _key(certificate: str, key: str) -> bytes:
+def _read_key(certificate: str, key: str) -> bytes:
     data = _read("--etcd-keyfile", key)
     if data:
         try:
-            # An empty password: OpenSSL would ask the terminal for one.
+            # Without an explicit empty password, OpenSSL would prompt for that of an encrypted key.
             ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_cert_chain(certificate, key, password="")
         except ssl.SSLError as error:
             raise UsageError(
@@ -110,7 +115,7 @@ def _key(certificate: str, key: str) -> bytes:
     return data
 
 
-def _user(options: Any, environment: Mapping[str, str]) -> tuple[str, str]:
+def _user_and_password(options: Any, environment: Mapping[str, str]) -> tuple[str, str]:
     user, colon, password = options.etcd_user.partition(":")
     if options.etcd_password_file:
         if colon:

@@ -1,4 +1,10 @@
-"""Completes the flags of `master` and `agent` from variables and a file: flag over variable over file."""
+"""Merges the flags of `orchestra master` and `orchestra agent` from their three sources.
+
+The command line takes precedence over environment variables (ORCHESTRA_AGENT_LABELS for `agent --labels`),
+and those over the YAML file of --config. Each value remembers its origin, so that an error can point to it. A
+"join string" is the secret output of `orchestra token create`, with which a machine joins a cluster; errors
+must not show it. `reloading.py` reads the sources at the start and at each SIGHUP.
+"""
 
 import contextlib
 import json
@@ -12,7 +18,7 @@ from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 from orchestra.base.errors import UsageError
-from orchestra.cli.flags import VERBOSITY, Flag, value_of
+from orchestra.cli.flags import VERBOSITY, Flag, parse_flag_value
 from orchestra.hosts.services.layout import FLAG_VARIABLE_PREFIXES
 from orchestra.security.auth.tokens import JOIN_VARIABLE, is_join_string, without_join_strings
 
@@ -21,9 +27,11 @@ CONFIG = Flag(
     "A YAML or JSON file whose keys are these flags. SIGHUP reads it again. Flags take precedence over "
     "variables (ORCHESTRA_MASTER_DATA_DIR, ORCHESTRA_AGENT_LABELS, ...), and those over the file.",
 )
-_JOINING = ("join", "token")
-_SECRET = (*_JOINING, "etcd-user")
-_NO_KEYS = {
+# Either of these flags may hold the join string.
+_JOIN_FLAGS = ("join", "token")
+_SECRET_FLAGS = (*_JOIN_FLAGS, "etcd-user")
+# The flags that a configuration file must not have, with the reason.
+_FORBIDDEN_KEYS = {
     "config": "a configuration file cannot name another one",
     "reset": "--reset removes the node's data, so only the command line takes it",
 }
@@ -32,49 +40,50 @@ _PARSE_SECONDS = 60
 
 
 class _Value(NamedTuple):
-    """A value and the place that sets it: `FILE:LINE`, `$VARIABLE`, or "" for the command line."""
+    """A flag's value and its origin: `FILE:LINE`, `$VARIABLE`, or "" for the command line."""
 
     value: Any
-    where: str = ""
+    origin: str = ""
 
 
-class Merged(NamedTuple):
-    """The flags from all sources. origins: the place of each flag that is given.
+class MergedFlags(NamedTuple):
+    """The flags from all sources."""
 
-    overridden: the keys of the file that have no effect.
-    """
-
+    # Has an attribute with the value of each flag.
     options: Any
+    # The origin of each flag that is set explicitly, as in _Value, by the flag's name.
     origins: Mapping[str, str]
+    # The keys of the file that have no effect, because a variable or the command line overrides them.
     overridden: tuple[str, ...] = ()
 
     def value(self, name: str) -> Any:
         """The value of a flag."""
         return getattr(self.options, name.replace("-", "_"))
 
-    def taking(self, names: Iterable[str], other: "Merged") -> "Merged":
-        """These flags, with the other's values for the names."""
+    def with_values_from(self, names: Iterable[str], other: "MergedFlags") -> "MergedFlags":
+        """Returns a copy in which the named flags have the values from `other`."""
         taken = {name.replace("-", "_"): other.value(name) for name in names}
         return self._replace(options=SimpleNamespace(**vars(self.options) | taken))
 
     @contextlib.contextmanager
-    def explaining(self) -> Iterator[None]:
-        """Adds to a UsageError where the flags that it names were set, and takes secrets out of it."""
+    def annotating_errors(self) -> Iterator[None]:
+        """Prefixes a UsageError with the origins of the flags that it mentions, and redacts secrets."""
         try:
             yield
         except UsageError as error:
             message = str(error)
             places = dict.fromkeys(filter(None, map(self.origins.get, re.findall(r"--([a-z-]+)", message))))
-            for name in filter(self.origins.get, _SECRET):
+            for name in filter(self.origins.get, _SECRET_FLAGS):
                 for word in filter(None, _as_list(self.value(name))):
                     message = re.sub(rf"(?<![\w-]){re.escape(word)}(?![\w-])", "…", message)
             raise _error(", ".join(places), message) from None
 
 
 class FlagSources:
-    """The command line and the variables of a process, which stay, and its file, which may change.
+    """The sources of a process's flags. Only the file can change, so each `read` parses it again.
 
-    path: of the file, "" without one. warnings: about variables that name no flag. Raises: UsageError.
+    `role` is "master" or "agent". `options` and `given_flags` are the values of all flags and the names of
+    those on the command line. Raises: UsageError for an invalid variable.
     """
 
     def __init__(
@@ -82,29 +91,38 @@ class FlagSources:
         role: str,
         flags: Iterable[Flag],
         options: Any,
-        given: Iterable[str],
+        given_flags: Iterable[str],
         environment: Mapping[str, str] = os.environ,
     ) -> None:
         self.flags = _by_name(flags)
+        # Messages about variables that have the prefix but name no flag.
         self.warnings: list[str] = []
         self._options = options
-        self._line = {name: _Value(getattr(options, name.replace("-", "_"))) for name in given}
+        self._command_line = {name: _Value(getattr(options, name.replace("-", "_"))) for name in given_flags}
         self._variables = dict(self._read_variables(FLAG_VARIABLE_PREFIXES[role], environment))
         self._has_join_variable = bool(environment.get(JOIN_VARIABLE))
-        self.path: str = (self._variables | self._line).get("config", _Value("")).value
+        # The path of the configuration file, or "".
+        self.path: str = (self._variables | self._command_line).get("config", _Value("")).value
 
-    def read(self) -> Merged:
+    def read(self) -> MergedFlags:
         """Reads the file, and merges the sources. Blocks. Raises: UsageError."""
-        values = written = _values(self.flags, _read_file(self.path)) if self.path else {}
+        values = written = _validated_entries(self.flags, _read_file(self.path)) if self.path else {}
         if self._has_join_variable:
             values = _without_join(values)
-        for higher in (self._variables, self._line):
+        for higher in (self._variables, self._command_line):
             # A join string has two flags: the higher source wins, whichever it uses.
-            values = (values if _without_join(higher) == higher else _without_join(values)) | higher
+            # A join string in a higher source replaces that of a lower one, even if they use different flags.
+            if _without_join(higher) != higher:
+                values = _without_join(values)
+            values = values | higher
         found = {name.replace("-", "_"): each.value for name, each in values.items()}
         options = SimpleNamespace(**vars(self._options) | found)
-        lost = (name for name in written if name not in values or values[name].value != written[name].value)
-        return Merged(options, {name: each.where for name, each in values.items()}, tuple(lost))
+        overridden_keys = (
+            name for name in written if name not in values or values[name].value != written[name].value
+        )
+        return MergedFlags(
+            options, {name: each.origin for name, each in values.items()}, tuple(overridden_keys)
+        )
 
     def _read_variables(self, prefix: str, environment: Mapping[str, str]) -> Iterator[tuple[str, _Value]]:
         known = {prefix + flag.attribute.upper(): flag for flag in self.flags.values()}
@@ -112,32 +130,34 @@ class FlagSources:
             if not text or not variable.startswith(prefix):
                 continue
             flag = known.get(variable)
-            where = f"${variable}"
+            origin = f"${variable}"
             if flag is None:
-                # No error: a Service named orchestra-master gives pods such variables.
-                near = _nearest(variable.removeprefix(prefix), self.flags)
+                # Only a warning: a Service named orchestra-master gives pods variables with this prefix.
+                near = _closest_name(variable.removeprefix(prefix), self.flags)
                 hint = f", did you mean ${prefix}{self.flags[near].attribute.upper()}?" if near else ""
-                self.warnings.append(f"{where} names no flag and is ignored{hint}")
+                self.warnings.append(f"{origin} names no flag and is ignored{hint}")
             elif flag.name == "reset":
-                raise _error(where, _NO_KEYS[flag.name])
+                raise _error(origin, _FORBIDDEN_KEYS[flag.name])
             else:
-                yield flag.name, _checked(flag, text, where)
+                yield flag.name, _validated_value(flag, text, origin)
 
 
-def check_values(flags: Iterable[Flag], values: Mapping[str, object], where: str) -> None:
-    """Checks what is to become a configuration file, perhaps of another machine: each value by itself.
+def check_values(flags: Iterable[Flag], values: Mapping[str, object], origin: str) -> None:
+    """Validates the entries of a future configuration file, which may be meant for another machine.
 
-    Raises: UsageError, which starts with `where`, for an unknown key or a bad value.
+    It checks each value separately, and not their combination.
+
+    Raises: UsageError, which starts with `origin`, for an unknown key or a bad value.
     """
-    _values(_by_name(flags), ((where, str(key), value) for key, value in values.items()))
+    _validated_entries(_by_name(flags), ((origin, str(key), value) for key, value in values.items()))
 
 
 def _by_name(flags: Iterable[Flag]) -> dict[str, Flag]:
     return {flag.name: flag for flag in (*flags, VERBOSITY)}
 
 
-def _error(where: str, message: str) -> UsageError:
-    return UsageError(without_join_strings(f"{where}: {message}" if where else message))
+def _error(origin: str, message: str) -> UsageError:
+    return UsageError(without_join_strings(f"{origin}: {message}" if origin else message))
 
 
 def _as_list(value: Any) -> list[Any]:
@@ -148,54 +168,58 @@ def _without_join(values: Mapping[str, _Value]) -> dict[str, _Value]:
     return {
         name: each
         for name, each in values.items()
-        if name not in _JOINING or not is_join_string(",".join(_as_list(each.value)))
+        if name not in _JOIN_FLAGS or not is_join_string(",".join(_as_list(each.value)))
     }
 
 
-def _values(flags: Mapping[str, Flag], entries: Iterable[tuple[str, str, object]]) -> dict[str, _Value]:
+def _validated_entries(
+    flags: Mapping[str, Flag], entries: Iterable[tuple[str, str, object]]
+) -> dict[str, _Value]:
+    """Converts and validates entries, each an origin, a key and a value. Empty values count as unset."""
     found = {}
-    for where, key, value in entries:
+    for origin, key, value in entries:
         if key not in flags:
-            raise _error(where, _unknown(key, flags))
-        if key in _NO_KEYS:
-            raise _error(where, _NO_KEYS[key])
+            raise _error(origin, _unknown_key_message(key, flags))
+        if key in _FORBIDDEN_KEYS:
+            raise _error(origin, _FORBIDDEN_KEYS[key])
         if value not in (None, "", [], {}):
-            found[key] = _checked(flags[key], value, where)
+            found[key] = _validated_value(flags[key], value, origin)
     return found
 
 
-def _nearest(word: str, names: Iterable[str]) -> str:
+def _closest_name(word: str, names: Iterable[str]) -> str:
     import difflib
 
     return "".join(difflib.get_close_matches(word.lower().replace("_", "-"), names, 1, 0.7))
 
 
-def _unknown(key: str, names: Iterable[str]) -> str:
-    near = _nearest(key, names)
-    # A forgotten space makes a secret a part of its key.
+def _unknown_key_message(key: str, names: Iterable[str]) -> str:
+    near = _closest_name(key, names)
+    # Show the key only if it looks harmless: in `token:SECRET`, with the space missing, the key includes the
+    # secret.
     shown = f' "{key}"' if re.fullmatch(r"[A-Za-z_-]+", key) and (near or len(key) < 16) else ""
     return f"unknown key{shown}" + (f', did you mean "{near}"?' if near else ": keys are the names of flags")
 
 
-def _checked(flag: Flag, written: object, where: str) -> _Value:
+def _validated_value(flag: Flag, written: object, origin: str) -> _Value:
     try:
         value = _convert(flag, written)
         if flag.check is not None and value:
             flag.check(value)
     except (ValueError, UsageError) as error:
         message = str(error)
-        raise _error(where, message if f"--{flag.name}" in message else f"{flag.name}: {message}") from None
-    return _Value(value, where)
+        raise _error(origin, message if f"--{flag.name}" in message else f"{flag.name}: {message}") from None
+    return _Value(value, origin)
 
 
 def _convert(flag: Flag, written: object) -> Any:
-    if flag.shape not in ("list", "array"):
-        return value_of(flag, _text(written))
+    if flag.type not in ("list", "array"):
+        return parse_flag_value(flag, _text(written))
     if isinstance(written, Mapping):
-        if not flag.pair:
+        if not flag.pair_separator:
             raise ValueError("takes a list, not a map")
-        return [f"{_text(key)}{flag.pair}{_text(value)}" for key, value in written.items()]
-    return [part for each in _as_list(written) for part in _as_list(value_of(flag, _text(each)))]
+        return [f"{_text(key)}{flag.pair_separator}{_text(value)}" for key, value in written.items()]
+    return [part for each in _as_list(written) for part in _as_list(parse_flag_value(flag, _text(each)))]
 
 
 def _text(written: object) -> str:
@@ -205,8 +229,9 @@ def _text(written: object) -> str:
         return str(written).lower()
     text = "" if written is None else str(written).strip()
     if not text.isprintable():
-        if odd := next((each for each in text if each > "\x9f" and not each.isprintable()), ""):
-            raise ValueError(f"has the space or invisible character U+{ord(odd):04X}: type it again")
+        # Pasted text may have a no-break space or the like. The control characters end at U+009F.
+        if invisible := next((each for each in text if each > "\x9f" and not each.isprintable()), ""):
+            raise ValueError(f"has the space or invisible character U+{ord(invisible):04X}: type it again")
         raise ValueError("must be one line, without control characters")
     return text
 
@@ -225,6 +250,10 @@ def _read_bytes(path: str) -> bytes:
 
 
 def _read_file(path: str) -> list[tuple[str, str, object]]:
+    """Returns the origin, the key and the value of each entry of a configuration file.
+
+    A child process parses it, so that the long-running process does not load a YAML parser.
+    """
     try:
         parser = subprocess.run(
             [sys.executable, "-P", "-m", "orchestra.hosts.services.flag_file"],

@@ -1,4 +1,9 @@
-"""The flags of `orchestra master` for unattended reboots, rebalancing, and nodes by demand."""
+"""The flags of `orchestra master` for unattended node reboots, pod rebalancing, and the node autoscaler.
+
+The node autoscaler ("nodes by demand") runs a user's program, the provider, to add and remove machines. A
+"shape" is a type of machine that the provider can add, like a node group. `master_flags.py` includes these
+flags. `options` has an attribute with the value of each flag.
+"""
 
 import os
 from pathlib import Path
@@ -9,7 +14,7 @@ from orchestra.cli.flags import Flag
 from orchestra.master.settings import DemandSettings, MaintenanceSettings
 
 FLAGS = (
-    Flag("auto-reboot", "Reboot nodes that have /run/reboot-required, one at a time.", shape="bool"),
+    Flag("auto-reboot", "Reboot nodes that have /run/reboot-required, one at a time.", type="bool"),
     Flag(
         "reboot-window",
         'When --auto-reboot may act ("sat,sun 02:00-05:00 Europe/Berlin"; days and zone are optional; '
@@ -17,30 +22,30 @@ FLAGS = (
     ),
     Flag(
         "rebalance-interval",
-        "Move one pod this often, while another node suits one better; 0: never.",
-        shape="duration",
+        "The interval at which one pod is moved, as long as another node suits a pod better; 0: never.",
+        type="duration",
     ),
     Flag(
-        "node-provider", "The command that adds and removes nodes by demand. It reads JSON on standard input."
+        "node-provider", "The command that adds and removes nodes on demand. It reads JSON on standard input."
     ),
     Flag("node-shapes", "The YAML file with the shapes of the nodes that --node-provider can add."),
     Flag(
         "node-idle-time",
         "How long a node of a removable shape has to be unneeded before it is drained.",
-        shape="duration",
+        type="duration",
         default=600.0,
     ),
     Flag(
         "node-provider-timeout",
-        "How long --node-provider may run, an ordered node may take to join, and a drain may last.",
-        shape="duration",
+        "How long --node-provider may run, a requested node may take to join, and a drain may last.",
+        type="duration",
         default=900.0,
     ),
 )
 
 
-def maintenance_of(options: Any) -> MaintenanceSettings:
-    """Returns the settings that these flags describe, and raises UsageError for a wrong one."""
+def maintenance_settings(options: Any) -> MaintenanceSettings:
+    """Returns the settings that these flags describe. Raises: UsageError."""
     if options.rebalance_interval and options.rebalance_interval < 1:
         raise UsageError("--rebalance-interval must be 0 or at least 1s, such as 5m")
     window = None
@@ -51,10 +56,13 @@ def maintenance_of(options: Any) -> MaintenanceSettings:
             window = parse_window(options.reboot_window)
         except ValueError as error:
             raise UsageError(f"--reboot-window: {error}") from None
-    return MaintenanceSettings(options.auto_reboot, window, options.rebalance_interval, _demand_of(options))
+    return MaintenanceSettings(
+        options.auto_reboot, window, options.rebalance_interval, _autoscaler_settings(options)
+    )
 
 
-def _demand_of(options: Any) -> DemandSettings | None:
+def _autoscaler_settings(options: Any) -> DemandSettings | None:
+    """Returns the settings of the node autoscaler, or None if it is off. Raises: UsageError."""
     if not options.node_provider and not options.node_shapes:
         return None
     if not options.node_provider or not options.node_shapes:

@@ -1,4 +1,8 @@
-"""`orchestra master`: runs a master."""
+"""Implements `orchestra master`, which runs a control plane server until it is stopped.
+
+One master has the API server, the store, the scheduler and the controllers. Its flags are in
+`master_flags.py`. They may also come from environment variables and from a file, which SIGHUP reloads.
+"""
 
 import asyncio
 
@@ -7,22 +11,24 @@ from orchestra.base.startup.lazy_x509 import import_x509
 from orchestra.cli.command import Command
 from orchestra.cli.daemons.flag_sources import FlagSources
 from orchestra.cli.daemons.master_flags import FLAGS, RELOADABLE, settings_of
-from orchestra.cli.daemons.reloading import Configuration
+from orchestra.cli.daemons.reloading import DaemonConfiguration
 from orchestra.cli.session import Session
 
 
-def process(session: Session) -> int:
-    """Runs a master."""
-    if session.words:
-        raise UsageError(f"master takes no words, got {session.words[0]!r}")
+def run_master_command(session: Session) -> int:
+    """Runs a master until it is stopped. Returns the exit code."""
+    if session.arguments:
+        raise UsageError(f"master takes no arguments, got {session.arguments[0]!r}")
+    # Import `cryptography.x509` with a slow part left out, before another module imports it in full.
     import_x509()
-    sources = FlagSources("master", FLAGS, session.options, session.given)
-    config = Configuration(sources, settings_of, RELOADABLE)
+    sources = FlagSources("master", FLAGS, session.options, session.given_flags)
+    config = DaemonConfiguration(sources, settings_of, RELOADABLE)
     from orchestra.aio.lifetime import run_until_stopped
     from orchestra.master.run import run_master
 
     if not config.live.value.etcd:
-        # `run_master` would import it too, but by then the cycle collector runs, which slows imports.
+        # The built-in store. `run_master` would import it too, but by then Python's cycle collector is
+        # enabled, which slows imports.
         import orchestra.master.embedded_backend  # noqa: F401
 
     async def main(stop: asyncio.Event) -> int:
@@ -43,7 +49,7 @@ COMMANDS = (
     # A master that agents on other machines can reach
     orchestra master --listen 10.0.0.1:7070 --data-dir /var/lib/orchestra
 
-    # The first of three masters. Run the others alike, each with its own --name and --listen
+    # The first of three masters. Run the other two likewise, each with its own --name and --listen
     orchestra master --name m1 --listen 10.0.0.1:7070 --token "$SECRET" \\
       --initial-cluster m1=10.0.0.1:7071,m2=10.0.0.2:7071,m3=10.0.0.3:7071
 
@@ -57,6 +63,6 @@ COMMANDS = (
     orchestra master --listen 10.0.0.1:7070 --store https://10.0.0.1:2379,https://10.0.0.2:2379 \\
       --etcd-cafile ca.crt --etcd-user orchestra --etcd-password-file password
     """,
-        process=process,
+        run_standalone=run_master_command,
     ),
 )

@@ -1,4 +1,10 @@
-"""The flags of `orchestra master`, and their conversion to MasterSettings."""
+"""The flags of `orchestra master` (a control plane server), and their conversion to MasterSettings.
+
+The other `*_flags` modules contribute groups of flags. By default the masters keep the cluster's state in an
+"embedded" store, which they replicate with Raft over their peer addresses; the alternative is an external
+etcd. `options` has an attribute with the value of each flag, and `given_flags` has the names of the flags
+that were set explicitly.
+"""
 
 from collections.abc import Mapping
 from pathlib import Path
@@ -15,7 +21,7 @@ from orchestra.cli.daemons import (
     security_flags,
 )
 from orchestra.cli.daemons.etcd_flags import FLAGS as ETCD_FLAGS
-from orchestra.cli.daemons.etcd_flags import etcd_of
+from orchestra.cli.daemons.etcd_flags import etcd_settings
 from orchestra.cli.daemons.flag_sources import CONFIG
 from orchestra.cli.flags import METRICS_LISTEN, NODE_EVICTION_GRACE, NODE_LEASE, Flag
 from orchestra.master.settings import (
@@ -38,7 +44,7 @@ _EMBEDDED_ONLY = (
     "backup-to",
     "watch-progress-notify-interval",
 )
-# What Gate.reconfigure takes.
+# The flags that SIGHUP can change in a running master.
 RELOADABLE = (
     "audit-level",
     "audit-log-path",
@@ -81,8 +87,8 @@ FLAGS = (
         "initial-cluster",
         "The peer addresses of all masters of a new cluster, this one included "
         "(m1=HOST:PORT,m2=HOST:PORT,...). Give all masters the same list.",
-        shape="list",
-        pair="=",
+        type="list",
+        pair_separator="=",
         check=lambda words: initial_cluster(words),  # noqa: PLW0108 - it is defined below
     ),
     Flag(
@@ -93,10 +99,10 @@ FLAGS = (
         "join",
         "Join a running cluster: the string of `orchestra token create --role master` "
         "(else $ORCHESTRA_JOIN), or the API addresses of its masters (HOST:PORT,...).",
-        shape="list",
+        type="list",
         check=security_flags.check_join,
     ),
-    Flag("learner", "With --join: stay a learner until `orchestra member promote`.", shape="bool"),
+    Flag("learner", "With --join: stay a non-voting member until `orchestra member promote`.", type="bool"),
     Flag(
         "etcd-listen",
         "The address on which to serve etcd's v3 API (HOST:PORT; default: none).",
@@ -105,21 +111,21 @@ FLAGS = (
     Flag(
         "watch-progress-notify-interval",
         "How often idle watches of etcd's API get a progress notification, if they ask for it.",
-        shape="duration",
+        type="duration",
         default=PROGRESS_SECONDS,
     ),
     Flag(
         "processes",
-        "How many processes the master runs as: 1, 2 to give the control plane one of its own, or more, of "
-        "which the rest serve the API. With auto it is one until the cluster is large, if the machine has "
-        "the cores and the memory for more.",
+        "How many processes the master runs as. With 2, the controllers and the scheduler get their own; "
+        "further ones serve the API. With auto it is one process until the cluster is large, and then more "
+        "if the machine has the cores and the memory.",
         default="1",
         check=lambda text: _processes(text),  # noqa: PLW0108 - it is defined below
     ),
     Flag(
         "history-interval",
-        "How often the leader samples what pods and nodes use, for the dashboard's plots; 0: never.",
-        shape="duration",
+        "How often the leader samples the usage of pods and nodes, for the dashboard's plots; 0: never.",
+        type="duration",
         default=HISTORY_SECONDS,
     ),
     *network_flags.FLAGS,
@@ -131,27 +137,28 @@ FLAGS = (
     *security_flags.FLAGS,
     NODE_EVICTION_GRACE,
     NODE_LEASE,
-    Flag("with-parent", "Stop when standard input is closed.", shape="bool"),
+    Flag("with-parent", "Stop when standard input is closed.", type="bool"),
 )
 
 
-def settings_of(options: Any, given: set[str]) -> MasterSettings:
-    """Converts and checks the flags. Raises: UsageError, with a correction."""
-    join = security_flags.take_join_string(options, given)
+def settings_of(options: Any, given_flags: set[str]) -> MasterSettings:
+    """Validates the flags, and returns the settings that they describe. Raises: UsageError."""
+    join = security_flags.apply_join_string(options, given_flags)
     if options.node_eviction_grace < 0:
         raise UsageError("--node-eviction-grace must not be negative")
     if options.node_lease < 1:
         raise UsageError("--node-lease must be at least 1s: agents could not renew a shorter one in time")
     if options.watch_progress_notify_interval <= 0:
         raise UsageError("--watch-progress-notify-interval must be more than 0, such as 10m")
+    # `dns_subdomain` returns a description of the problem if the name is invalid.
     if dns_subdomain(options.name):
         raise UsageError(
             f'--name takes lower case letters, digits, "-" and ".", such as m1; got "{options.name}"'
         )
-    etcd, etcd_access = _etcd(options, given)
+    etcd, etcd_access = _validated_etcd_settings(options, given_flags)
     initial = initial_cluster(options.initial_cluster)
-    _combination(options, given, initial)
-    peer_listen, peer_advertise = _peer(options, initial)
+    _check_flag_combination(options, given_flags, initial)
+    peer_listen, peer_advertise = _peer_addresses(options, initial)
     if (peer_listen or etcd) and is_wildcard(options.listen) and not options.advertise:
         raise UsageError(
             f"--listen={options.listen} means all addresses of this machine: set --advertise HOST:PORT to "
@@ -167,23 +174,24 @@ def settings_of(options: Any, given: set[str]) -> MasterSettings:
         listen=_address("--listen", options.listen),
         node_eviction_grace_ms=int(options.node_eviction_grace * 1000),
         node_lease_ms=int(options.node_lease * 1000),
-        advertise=_reachable("--advertise", options.advertise) if options.advertise else "",
+        advertise=_reachable_address("--advertise", options.advertise) if options.advertise else "",
         peer_listen=peer_listen,
         peer_advertise=peer_advertise,
         initial_cluster=initial,
         initial_cluster_token=options.initial_cluster_token,
-        join=tuple(_reachable("--join", address) for address in options.join),
+        join=tuple(_reachable_address("--join", address) for address in options.join),
         learner=options.learner,
         etcd_listen=_address("--etcd-listen", options.etcd_listen) if options.etcd_listen else "",
         progress_seconds=options.watch_progress_notify_interval,
         metrics_listen=_address("--metrics-listen", options.metrics_listen) if options.metrics_listen else "",
-        maintenance=maintenance_flags.maintenance_of(options),
+        maintenance=maintenance_flags.maintenance_settings(options),
         etcd=etcd,
         etcd_access=etcd_access,
-        ranges=network_flags.asked_ranges(options),
-        acme=acme_flags.acme_of(options),
-        backups=backup_flags.backups_of(options),
+        ranges=network_flags.requested_ranges(options),
+        acme=acme_flags.acme_settings(options),
+        backups=backup_flags.backup_settings(options),
         processes=_processes(options.processes),
+        # The number of nodes at which the master splits into several processes, or 0 for never.
         split_nodes=SPLIT_NODES if options.processes == "auto" else 0,
         history_seconds=options.history_interval,
     )
@@ -198,7 +206,7 @@ def settings_of(options: Any, given: set[str]) -> MasterSettings:
 
 
 def _processes(text: str) -> int:
-    """The number of processes, or 0 for auto."""
+    """Parses --processes. Returns 0 for auto."""
     if text == "auto":
         return 0
     if text not in map(str, range(1, PROCESSES_MAX + 1)):
@@ -206,21 +214,21 @@ def _processes(text: str) -> int:
     return int(text)
 
 
-def _etcd(options: Any, given: set[str]) -> tuple[tuple[str, ...], EtcdAccess]:
-    addresses, access = etcd_of(options, given)
+def _validated_etcd_settings(options: Any, given_flags: set[str]) -> tuple[tuple[str, ...], EtcdAccess]:
+    addresses, access = etcd_settings(options, given_flags)
     if addresses:
         for flag in _EMBEDDED_ONLY:
-            if flag in given:
+            if flag in given_flags:
                 raise UsageError(
                     f"--{flag} is for the embedded store, and cannot be used with --store={options.store}"
                 )
     for address in addresses:
-        _reachable("--store", address)
+        _reachable_address("--store", address)
     return addresses, access
 
 
 def initial_cluster(words: list[str]) -> dict[str, str]:
-    """Peer addresses by name. Raises: UsageError."""
+    """Parses --initial-cluster, and returns the peer address of each master by name. Raises: UsageError."""
     found: dict[str, str] = {}
     for word in words:
         name, equals, address = word.partition("=")
@@ -230,15 +238,15 @@ def initial_cluster(words: list[str]) -> dict[str, str]:
             raise UsageError(f"--initial-cluster names {name} twice")
         if dns_subdomain(name):
             raise UsageError(f'--initial-cluster: "{name}" is not a valid name')
-        address = _reachable("--initial-cluster", address)
-        other = next((known for known, where in found.items() if where == address), "")
+        address = _reachable_address("--initial-cluster", address)
+        other = next((known for known, known_address in found.items() if known_address == address), "")
         if other:
             raise UsageError(f"--initial-cluster gives {other} and {name} the same address {address}")
         found[name] = address
     return found
 
 
-def _combination(options: Any, given: set[str], initial: Mapping[str, str]) -> None:
+def _check_flag_combination(options: Any, given_flags: set[str], initial: Mapping[str, str]) -> None:
     if initial and options.join:
         raise UsageError(
             "--initial-cluster is for a new cluster and --join for a running one: use one of them"
@@ -255,8 +263,8 @@ def _combination(options: Any, given: set[str], initial: Mapping[str, str]) -> N
         raise UsageError("--learner needs --join")
 
 
-def _peer(options: Any, initial: Mapping[str, str]) -> tuple[str, str]:
-    """The address to listen on for other masters, and the one that they use."""
+def _peer_addresses(options: Any, initial: Mapping[str, str]) -> tuple[str, str]:
+    """Returns the peer address to listen on, and the one to advertise. A single master has "" for both."""
     own = initial.get(options.name, "")
     listen = options.peer_listen or own
     if not listen:
@@ -281,8 +289,8 @@ def _address(flag: str, address: str) -> str:
         raise UsageError(f"{flag}: {error}") from None
 
 
-def _reachable(flag: str, address: str) -> str:
-    """Checks an address that other machines use."""
+def _reachable_address(flag: str, address: str) -> str:
+    """Validates and returns an address that other machines connect to."""
     _address(flag, address)
     if is_wildcard(address):
         raise UsageError(f"{flag}: {address} cannot be connected to: use an address of the machine")

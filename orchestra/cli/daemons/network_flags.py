@@ -1,4 +1,8 @@
-"""The flags for the cluster's address ranges, which `orchestra master` and `orchestra up` share."""
+"""The flags for the cluster's address ranges and DNS domain.
+
+`orchestra master` converts them to settings. `orchestra up` takes the same flags, and passes them on to the
+masters (control plane servers) that it starts. `options` has an attribute with the value of each flag.
+"""
 
 from collections.abc import Callable
 from typing import Any, TypeVar
@@ -16,12 +20,12 @@ FLAGS = (
         "The addresses of a new cluster's pods: an IPv4 range, an IPv6 range, or both (default: "
         "10.244.0.0/16, or the next range that this machine does not use; it grows with the cluster).",
         check=ranges.parse_pod_cidrs,
-        shape="list",
+        type="list",
     ),
     Flag(
         "service-cidr",
-        "The same for the cluster IPs of Services (default: 10.96.0.0/16).",
-        shape="list",
+        "The cluster IPs of a new cluster's Services, written like --pod-cidr (default: 10.96.0.0/16).",
+        type="list",
         check=ranges.parse_service_cidrs,
     ),
     Flag("cluster-domain", f"The DNS domain of a new cluster (default: {DEFAULT_DOMAIN})."),
@@ -30,19 +34,19 @@ FLAGS = (
         "Free addresses of the nodes' network for Services of type LoadBalancer: CIDRs, ranges FIRST-LAST or "
         "single addresses. The cluster keeps the pool that it was given last.",
         check=lambda words: ranges.parse_pool(",".join(words)),
-        shape="list",
+        type="list",
     ),
 )
 
 
-def asked_ranges(options: Any) -> ranges.ClusterRanges:
-    """Converts and checks the flags. Raises: UsageError."""
+def requested_ranges(options: Any) -> ranges.ClusterRanges:
+    """Returns the ranges that the flags request. Those that are not set are empty. Raises: UsageError."""
     pool = ",".join(options.load_balancer_pool)
-    _parsed("--load-balancer-pool", ranges.parse_pool, pool)
-    asked = ranges.ClusterRanges(
-        _parsed("--pod-cidr", ranges.parse_pod_cidrs, options.pod_cidr) or (),
-        _parsed("--service-cidr", ranges.parse_service_cidrs, options.service_cidr) or (),
-        _parsed(
+    _parse_flag("--load-balancer-pool", ranges.parse_pool, pool)
+    requested = ranges.ClusterRanges(
+        _parse_flag("--pod-cidr", ranges.parse_pod_cidrs, options.pod_cidr) or (),
+        _parse_flag("--service-cidr", ranges.parse_service_cidrs, options.service_cidr) or (),
+        _parse_flag(
             "--cluster-domain",
             lambda text: ranges.parse_domain(text.removesuffix(".")),
             options.cluster_domain,
@@ -50,19 +54,25 @@ def asked_ranges(options: Any) -> ranges.ClusterRanges:
         or "",
         pool,
     )
-    if why := ranges.conflict(asked):
+    if why := ranges.conflict(requested):
         raise UsageError(why)
-    return asked
+    return requested
 
 
-def passed_on(options: Any) -> list[str]:
-    """The flags that were given, for a master's command line. Raises: UsageError."""
-    asked = asked_ranges(options)
-    values = (ranges.joined(asked.pods), ranges.joined(asked.services), asked.domain, asked.pool)
+def master_arguments(options: Any) -> list[str]:
+    """Validates the flags, and returns those that are set as arguments for a master. Raises: UsageError."""
+    requested = requested_ranges(options)
+    values = (
+        ranges.joined(requested.pods),
+        ranges.joined(requested.services),
+        requested.domain,
+        requested.pool,
+    )
     return [f"--{flag.name}={value}" for flag, value in zip(FLAGS, values, strict=True) if value]
 
 
-def _parsed(flag: str, parse: Callable[[Any], T], value: Any) -> T | None:
+def _parse_flag(flag: str, parse: Callable[[Any], T], value: Any) -> T | None:
+    """Parses a flag's value, or returns None if it is empty. Raises: UsageError."""
     try:
         return parse(value) if value else None
     except ValueError as problem:

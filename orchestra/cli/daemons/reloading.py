@@ -1,4 +1,8 @@
-"""Reads the configuration of a master or an agent: at its start, and again at each SIGHUP."""
+"""Reads the configuration of `orchestra master` or `orchestra agent` at the start, and again at each SIGHUP.
+
+FlagSources merges the command line, environment variables and a configuration file. This module converts the
+result to the daemon's settings, and publishes them in a LiveSettings, whose subscribers see each change.
+"""
 
 import asyncio
 import contextlib
@@ -11,17 +15,18 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.base import log as logging
 from orchestra.base.errors import OrchestraError
 from orchestra.base.live_settings import LiveSettings
-from orchestra.cli.daemons.flag_sources import FlagSources, Merged
+from orchestra.cli.daemons.flag_sources import FlagSources, MergedFlags
 
 T = TypeVar("T")
 log = logging.get_logger("config")
 
 
-class Configuration(Generic[T]):
-    """Holds the flags in force and the settings that are made of them. It also sets the log's level.
+class DaemonConfiguration(Generic[T]):
+    """Holds the effective flags, and in `live` the settings made from them. It also sets the log level.
 
-    A reload takes only the flags in `reloadable`, which the followers of `live` can apply. Wrong flags raise
-    OrchestraError at the start.
+    `settings_of` converts the flags' values, and the names of those that are set, to settings. A reload
+    changes only the flags in `reloadable`; the others need a restart. Invalid flags raise OrchestraError at
+    the start.
     """
 
     def __init__(
@@ -30,44 +35,45 @@ class Configuration(Generic[T]):
         self._sources = sources
         self._settings_of = settings_of
         self._reloadable = {"v", *reloadable}
-        self._in_force = sources.read()
+        self._effective = sources.read()
         logging.configure(self.options.v + 1)
         for warning in sources.warnings:
             log.warning(warning)
-        self.live = LiveSettings(self._settings(self._in_force))
+        self.live = LiveSettings(self._settings(self._effective))
 
     @property
     def options(self) -> Any:
-        """The flags in force."""
-        return self._in_force.options
+        """The effective flags, with an attribute for each."""
+        return self._effective.options
 
-    def _settings(self, merged: Merged) -> T:
-        with merged.explaining():
-            # A copy, because a join string fills in other options.
+    def _settings(self, merged: MergedFlags) -> T:
+        with merged.annotating_errors():
+            # A copy, because the conversion may fill in further options from a join token.
             return self._settings_of(copy.copy(merged.options), set(merged.origins))
 
     async def reload(self) -> None:
-        """Takes what can change from the file, or nothing if the next start would refuse the file."""
+        """Applies the file's reloadable flags, or nothing if the next start would reject the file."""
         path = self._sources.path
-        before = self._in_force
+        before = self._effective
         try:
             wanted = await asyncio.to_thread(self._sources.read)
+            # Validate the whole file, including the flags that only a restart applies.
             await asyncio.to_thread(self._settings, wanted)
-            after = before.taking(self._reloadable, wanted)
+            after = before.with_values_from(self._reloadable, wanted)
             settings = await asyncio.to_thread(self._settings, after)
         except OrchestraError as error:
             log.error("the configuration is wrong: keeping the settings in force", why=error)
             return
-        self._in_force = after
+        self._effective = after
         logging.configure(self.options.v + 1)
         self.live.set(settings)
-        if waiting := self._differences(after, wanted):
-            log.warning("these changes need a restart", keys=waiting)
+        if unapplied := self._differences(after, wanted):
+            log.warning("these changes need a restart", keys=unapplied)
         if wanted.overridden:
             log.warning("flags or variables override these keys", keys=",".join(wanted.overridden))
         log.info("reloaded", file=path, changed=self._differences(before, after) or "nothing")
 
-    def _differences(self, one: Merged, other: Merged) -> str:
+    def _differences(self, one: MergedFlags, other: MergedFlags) -> str:
         return ",".join(name for name in self._sources.flags if one.value(name) != other.value(name))
 
     @contextlib.asynccontextmanager
@@ -75,12 +81,12 @@ class Configuration(Generic[T]):
         """Reloads at each SIGHUP during the block. Without a file the signal keeps its usual meaning."""
         async with Supervisor("config") as supervisor:
             if self._sources.path:
-                asked = listen_for_hangups()
-                supervisor.start("reload", lambda: self._reload_when(asked))
+                hangup = listen_for_hangups()
+                supervisor.start("reload", lambda: self._reload_at_each(hangup))
             yield
 
-    async def _reload_when(self, asked: asyncio.Event) -> None:
+    async def _reload_at_each(self, hangup: asyncio.Event) -> None:
         while True:
-            await asked.wait()
-            asked.clear()
+            await hangup.wait()
+            hangup.clear()
             await self.reload()

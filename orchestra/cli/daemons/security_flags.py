@@ -1,4 +1,9 @@
-"""The flags of `orchestra master` about who is let in, and their part of MasterSettings."""
+"""The flags of `orchestra master` for authentication, joining, per-client limits and the audit log.
+
+`master_flags.py` includes them. A "join string" is the output of `orchestra token create`: a bootstrap token
+together with the addresses of the cluster's masters (control plane servers). `options` has an attribute with
+the value of each flag, and `given_flags` has the names of the flags that were set explicitly.
+"""
 
 import os
 from dataclasses import replace
@@ -15,8 +20,8 @@ from orchestra.security.auth.limits import CallerLimits
 from orchestra.security.auth.tokens import JOIN_VARIABLE, JoinString, is_join_string, parse_join_string
 
 _SECRET_CHARS_MIN = 16
-_LIMITS = CallerLimits()
-_AUDIT = AuditSettings()
+_DEFAULT_LIMITS = CallerLimits()
+_DEFAULT_AUDIT = AuditSettings()
 
 FLAGS = (
     INSECURE,
@@ -27,72 +32,77 @@ FLAGS = (
     ),
     Flag("key-file", f"The file for this master's keys (default: {key_file.NAME} in the data directory)."),
     Flag(
-        "tls-san", "More names and addresses for the certificate, for clients that check one.", shape="list"
+        "tls-san", "Additional DNS names and IP addresses for the master's serving certificate.", type="list"
     ),
     Flag(
         "trust-local",
-        "Let root and this user call from this machine without credentials.",
-        shape="bool",
+        "Let root and the master's own system user connect from this machine without credentials.",
+        type="bool",
         default=True,
     ),
     Flag(
         "caller-requests",
-        "Requests a second of each caller; 0 for no limit.",
-        shape="int",
-        default=_LIMITS.requests_per_second,
+        "The maximum requests per second of each caller; 0 for no limit.",
+        type="int",
+        default=_DEFAULT_LIMITS.requests_per_second,
     ),
     Flag(
         "caller-streams",
-        "Open watches and streams of each caller; 0 for no limit.",
-        shape="int",
-        default=_LIMITS.streams,
+        "The maximum number of open watches and streams of each caller; 0 for no limit.",
+        type="int",
+        default=_DEFAULT_LIMITS.streams,
     ),
     Flag(
         "caller-objects",
-        "Objects of a kind in a namespace, beyond which only a cluster-admin creates more; 0 for no limit.",
-        shape="int",
-        default=_LIMITS.objects,
+        "The number of objects of one kind in a namespace above which only a cluster-admin may create more; "
+        "0 for no limit.",
+        type="int",
+        default=_DEFAULT_LIMITS.objects,
     ),
-    Flag("audit-level", "What the audit log records.", default=_AUDIT.level, choices=LEVELS),
+    Flag("audit-level", "What the audit log records.", default=_DEFAULT_AUDIT.level, choices=LEVELS),
     Flag("audit-log-path", "The audit log (default: audit.log in the data directory)."),
     Flag(
         "audit-log-maxsize",
-        "The MiB at which the audit log is rotated.",
-        shape="int",
-        default=_AUDIT.bytes_max >> 20,
+        "The size in MiB at which the audit log is rotated.",
+        type="int",
+        default=_DEFAULT_AUDIT.bytes_max >> 20,
     ),
     Flag(
-        "audit-log-maxbackup", "How many rotated audit logs are kept.", shape="int", default=_AUDIT.files - 1
+        "audit-log-maxbackup",
+        "How many rotated audit logs are kept.",
+        type="int",
+        default=_DEFAULT_AUDIT.files - 1,
     ),
 )
 
 
 def check_join(words: list[str]) -> None:
-    """Raises UsageError for a damaged join string, so that it is not taken for a master's address."""
+    """Raises UsageError for a damaged join string, so that it is not mistaken for a master's address."""
     text = ",".join(words)
     if is_join_string(text) or "@" in text:
         parse_join_string(text)
 
 
-def take_join_string(options: Any, given: set[str]) -> JoinString | None:
-    """Finds the join string, and fills in the options that it makes unnecessary. Raises: OrchestraError."""
-    texts = (
-        ",".join(options.join),
-        options.token,
-        "" if options.initial_cluster else os.environ.get(JOIN_VARIABLE, ""),
-    )
-    # The variable holds nothing else. Ignoring a damaged one would start a new cluster.
-    text = next(filter(is_join_string, texts), texts[2])
+def apply_join_string(options: Any, given_flags: set[str]) -> JoinString | None:
+    """Returns the join string, if there is one, and sets defaults in `options` that suit a joining master.
+
+    Raises: OrchestraError.
+    """
+    from_join_flag = ",".join(options.join)
+    from_variable = "" if options.initial_cluster else os.environ.get(JOIN_VARIABLE, "")
+    # The flags may hold other things, but the variable only a join string. So it is parsed even if it does
+    # not look like one: ignoring a damaged one would start a new cluster.
+    text = next(filter(is_join_string, (from_join_flag, options.token, from_variable)), from_variable)
     if not text:
         return None
     join = parse_join_string(text)
-    if text == texts[0] or not options.join:
+    if text == from_join_flag or not options.join:
         options.join = list(join.masters)
     if not options.join:
         raise UsageError("the join string names no master: give it as --token, with --join HOST:PORT")
-    if "name" not in given:
+    if "name" not in given_flags:
         options.name = os.uname().nodename.split(".")[0].lower()
-    if "listen" not in given and not all(map(is_loopback, options.join)):
+    if "listen" not in given_flags and not all(map(is_loopback, options.join)):
         options.listen = options.listen.replace("127.0.0.1", "0.0.0.0")
     port = options.listen.rpartition(":")[2]
     if port.isdecimal() and int(port):
@@ -103,6 +113,7 @@ def take_join_string(options: Any, given: set[str]) -> JoinString | None:
 
 
 def _own_host(masters: list[str]) -> str:
+    """Returns the local address from which this machine reaches the masters."""
     from orchestra_agent.node.address import source_address
 
     host = source_address(masters)
@@ -114,7 +125,7 @@ def _own_host(masters: list[str]) -> str:
 
 
 def with_security(settings: MasterSettings, options: Any, join: JoinString | None) -> MasterSettings:
-    """Returns the settings with these flags' part, and raises UsageError if the flags conflict."""
+    """Returns the settings with these flags applied. Raises: UsageError."""
     secret = "" if join else options.token
     if options.insecure and (join or secret):
         raise UsageError("--insecure is for an open cluster, which takes no join string and no --token")
@@ -127,7 +138,7 @@ def with_security(settings: MasterSettings, options: Any, join: JoinString | Non
         raise UsageError(
             f"--token needs at least {_SECRET_CHARS_MIN} characters: make one with `openssl rand -hex 16`"
         )
-    # Imported here, so that `import_x509` can run first.
+    # Imported here, so that `master.py` can first load the X.509 library in a faster way.
     from orchestra.security.pki.certificates import alternative_name
 
     for name in options.tls_san:
@@ -145,20 +156,23 @@ def with_security(settings: MasterSettings, options: Any, join: JoinString | Non
     if options.audit_log_path and not Path(options.audit_log_path).parent.is_dir():
         raise UsageError(f"--audit-log-path: there is no directory {Path(options.audit_log_path).parent}")
 
-    def place(named: str, name: str) -> Path | None:
-        return Path(named) if named else None if settings.etcd else settings.data_dir / name
+    def file_path(flag_value: str, default_name: str) -> Path | None:
+        if flag_value:
+            return Path(flag_value)
+        # With an external etcd, the master keeps no such file by default.
+        return None if settings.etcd else settings.data_dir / default_name
 
     return replace(
         settings,
         insecure=options.insecure,
-        key_file=place(options.key_file, key_file.NAME),
+        key_file=file_path(options.key_file, key_file.NAME),
         join_string=join,
         founding_token=secret,
         tls_names=tuple(options.tls_san),
         trusts_local=options.trust_local,
         caller_limits=limits,
         audit=AuditSettings(
-            place(options.audit_log_path, "audit.log"),
+            file_path(options.audit_log_path, "audit.log"),
             options.audit_level,
             options.audit_log_maxsize << 20,
             options.audit_log_maxbackup + 1,

@@ -1,4 +1,4 @@
-"""The flags of commands that build images."""
+"""The flags of `orchestra push` and `orchestra up` for building a container image from a local folder."""
 
 from pathlib import Path
 
@@ -7,28 +7,33 @@ from orchestra.cli.flags import Flag
 from orchestra.cli.session import Session
 
 BASE = Flag("base", "The image to build on (default: none, the program uses the node's python3, sh or libc).")
-INCLUDE = Flag("include", "A path in the folder to send although it is ignored, such as .env.", shape="array")
+INCLUDE = Flag(
+    "include", "A path in the folder to include although it is ignored, such as .env.", type="array"
+)
 PYTHON = Flag(
-    "python", "The nodes' version of Python, such as 3.12 (default: the base's, or what each node reports)."
+    "python", "The Python version to build for, such as 3.12 (default: the base image's, or each node's)."
 )
 BUILDER = Flag(
     "builder",
-    "What builds the folder's Dockerfile; none sends the folder without reading it (default: "
-    "$ORCHESTRA_BUILDER, or the first that works).",
+    "The tool that builds the folder's Dockerfile; none packs the folder and ignores the Dockerfile "
+    "(default: $ORCHESTRA_BUILDER, or the first tool that works).",
     default="auto",
     choices=("auto", "docker", "podman", "buildah", "none"),
 )
 PLATFORM = Flag(
     "platform",
-    "What to build for, such as linux/arm64,linux/amd64 (default: the binary's platform, or else those of "
-    "the cluster's nodes).",
-    shape="list",
+    "The platforms to build for, such as linux/arm64,linux/amd64 (default: the binary's platform, or else "
+    "those of the cluster's nodes).",
+    type="list",
 )
 
 
 def registries_file(session: Session) -> Path:
-    """Only the default may be missing. Raises: UsageError."""
+    """Returns the path of --registries, the file with the mirrors and credentials of registries.
+
+    Raises: UsageError if the flag is given and the file does not exist. The default file may be missing.
+    """
     path = Path(session.options.registries)
-    if "registries" in session.given and not path.exists():
+    if "registries" in session.given_flags and not path.exists():
         raise UsageError(f"--registries: there is no file {path}")
     return path.absolute()

@@ -1,4 +1,8 @@
-"""Lists and removes what the masters' registry holds."""
+"""Opens the image registry that is built into the masters (control plane servers).
+
+It also lists and removes that registry's images, for `orchestra image` with --masters. A reference to such an
+image has no host.
+"""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -22,15 +26,16 @@ class Tag(NamedTuple):
     size_bytes: int
 
 
-def masters_registry(session: Session, own_server: str = "") -> Registry:
+def masters_registry(session: Session, up_server: str = "") -> Registry:
     """Returns the masters' registry, reached with the command's server and credentials.
 
-    `own_server` names the masters of `up` instead, which need no credentials.
+    `up_server` has the addresses of the masters that `orchestra up` has started. They are used instead, and
+    need no credentials.
     """
-    credentials = Credentials() if own_server else session.credentials
+    credentials = Credentials() if up_server else session.credentials
     addresses = [
         check_address(each.strip())
-        for each in (own_server or session.settings.server).split(",")
+        for each in (up_server or session.settings.server).split(",")
         if each.strip()
     ]
     return Registry(
@@ -39,22 +44,23 @@ def masters_registry(session: Session, own_server: str = "") -> Registry:
 
 
 async def list_tags(session: Session) -> list[Tag]:
-    """Lists the tags of all repositories. It raises RegistryError or FormatError."""
+    """Lists the tags of all repositories. Raises: RegistryError, FormatError."""
     async with masters_registry(session) as registry:
         repositories = await registry.repositories()
         tags = await session.gather(map(registry.tags, repositories))
         found = await session.gather(
-            _tag(registry, repository, tag)
-            for repository, own in zip(repositories, tags, strict=True)
-            for tag in own
+            _fetch_tag(registry, repository, tag)
+            for repository, repository_tags in zip(repositories, tags, strict=True)
+            for tag in repository_tags
         )
     return sorted(filter(None, found))
 
 
-async def _tag(registry: Registry, repository: str, tag: str) -> Tag | None:
-    """None if it was removed meanwhile."""
+async def _fetch_tag(registry: Registry, repository: str, tag: str) -> Tag | None:
+    """Fetches a tag's digest and size. Returns None if the tag has been removed meanwhile."""
     digest = ""
     sizes = {}
+    # If the tag is a multi-platform index, the loop appends the digests of its manifests.
     versions = [tag]
     for version in versions:
         try:
@@ -73,7 +79,7 @@ async def _tag(registry: Registry, repository: str, tag: str) -> Tag | None:
 
 
 async def remove_all(session: Session, references: Sequence[Reference]) -> list[str]:
-    """Removes tags, and by its digest an image with all its tags. Returns a line for each failure."""
+    """Removes each tag, or for a digest the image with all its tags. Returns a line for each failure."""
     failures = []
     async with masters_registry(session) as registry:
         for each in references:
@@ -86,5 +92,5 @@ async def remove_all(session: Session, references: Sequence[Reference]) -> list[
                 absent = f"the masters do not have {each}: see orchestra image ls --masters"
                 failures.append(f"error: {absent if error.status == 404 else error}")
             else:
-                session.say(f"masters: {each} removed")
+                session.print_line(f"masters: {each} removed")
     return failures

@@ -1,4 +1,9 @@
-"""What `push`, `up --watch` and `image save|load` share. It imports aiohttp: import it late."""
+"""Pushes and finds container images, for `orchestra push`, `up --watch`, `image save` and `image load`.
+
+Images are pushed to the registry that is built into the masters (control plane servers). A reference to an
+image there has no host. A `Recipe` describes how to build an image, and a `Workplace` is the scratch space of
+one command, which also prints its progress. This module imports aiohttp, which is slow, so import it lazily.
+"""
 
 import os
 import re
@@ -32,21 +37,24 @@ if TYPE_CHECKING:
     from orchestra.pb import core
 
 
-def name_with_masters(reference: Reference) -> Reference:
-    """Nodes ask the masters only for names without a host."""
+def name_in_masters_registry(reference: Reference) -> Reference:
+    """Returns the name under which the masters store an image.
+
+    It has no host, because nodes ask the masters only for such names.
+    """
     if not reference.host:
         return reference
     if reference.host == DOCKER_HUB:
         return reference._replace(host="", repository=reference.repository.removeprefix("library/"))
-    # Podman gives that host to what it builds.
+    # Podman gives this host to the images that it builds.
     if reference.host == "localhost":
         return reference._replace(host="")
     host = "-".join(re.findall("[a-z0-9]+", reference.host.lower()))
     return reference._replace(host="", repository=f"{host}/{reference.repository}")
 
 
-def platforms_of(words: Sequence[str]) -> list[Platform]:
-    """Returns the platforms that the words name, sorted. A wrong word raises UsageError."""
+def parse_platforms(words: Sequence[str]) -> list[Platform]:
+    """Parses the values of --platform, and returns them sorted. Raises: UsageError."""
     found = set()
     for word in words:
         if not (parts := re.fullmatch(r"linux/(\w+)(?:/(v[\d.]+))?", word)):
@@ -56,32 +64,36 @@ def platforms_of(words: Sequence[str]) -> list[Platform]:
 
 
 def nodes_of(objects: Sequence["core.Node"]) -> list[Node]:
-    """Returns what nodes say about themselves. One that no agent has registered is left out."""
+    """Returns each node's properties that matter for a build. Nodes without an architecture are left out."""
     from orchestra.objects.pods.isolation import NAMESPACES, RUNTIME_LABEL
 
     found = []
     for each in objects:
-        own = each.metadata.labels
-        name = f"{each.status.nodeInfo.architecture}/{own.get(labels.VARIANT, '')}"
+        node_labels = each.metadata.labels
+        name = f"{each.status.nodeInfo.architecture}/{node_labels.get(labels.VARIANT, '')}"
         if parts := re.fullmatch(r"([a-z0-9]+)/(v\d)?", name):
-            target = Target.labelled(Platform("linux", *parts.groups("")).normalized(), own)
-            found.append(Node(each.metadata.name, target, own.get(RUNTIME_LABEL, NAMESPACES) == NAMESPACES))
+            target = Target.labelled(Platform("linux", *parts.groups("")).normalized(), node_labels)
+            found.append(
+                Node(each.metadata.name, target, node_labels.get(RUNTIME_LABEL, NAMESPACES) == NAMESPACES)
+            )
     return found
 
 
 @dataclass
-class Shipping:
+class RegistryAccess:
     """The registries that one command talks to. Methods raise OrchestraError and OSError."""
 
     session: Session
+    # The masters' registry.
     masters: Registry
-    place: Workplace
+    workplace: Workplace
+    # Closes the other registries that `find` opens.
     _stack: AsyncExitStack
-    # The client of the masters of `up`, in place of the command's.
+    # The API client for the cluster that `orchestra up` has started, in place of the session's.
     _client: "Client | None" = None
 
     async def cluster(self) -> Cluster:
-        """Returns the nodes that the cluster has now."""
+        """Lists the nodes that images are built for."""
         from orchestra.objects.kinds import NODE
 
         try:
@@ -90,29 +102,32 @@ class Shipping:
             return Cluster(why_none="you may not list the cluster's nodes")
 
     def _builder(self, source: Path) -> str:
-        """Returns the builder that the user has chosen, or "".
+        """Returns the Dockerfile builder that the user has chosen, such as "podman", or "" for automatic.
 
-        The variable serves many folders, so it names a builder only for one that is to be built by its file.
+        $ORCHESTRA_BUILDER applies to all folders, so a builder named there is ignored for a folder without a
+        Dockerfile, and with flags that ask for a build without one.
         """
         options = self.session.options
         name = os.environ.get("ORCHESTRA_BUILDER") or "auto"
-        if BUILDER.name in self.session.given:
+        if BUILDER.name in self.session.given_flags:
             name = options.builder
         elif name not in BUILDER.choices:
             raise UsageError(f"$ORCHESTRA_BUILDER is {name!r}: write one of {', '.join(BUILDER.choices)}")
         elif name != NO_BUILDER and (
             not dockerfile_in(source)
-            or any((options.base, options.python, options.include, self.session.trailing))
+            or any((options.base, options.python, options.include, self.session.trailing_arguments))
         ):
             return ""
         return "" if name == "auto" else name
 
     async def recipe(self, source: Path, platforms: Sequence[Platform] = ()) -> Recipe:
-        """Returns how the flags say that `source` is built."""
+        """Returns the recipe for building `source` according to the flags."""
         options = self.session.options
         if options.python and not re.fullmatch(r"3\.\d+", options.python):
             raise UsageError(f"--python: write {options.python!r} as 3.12")
-        recipe = Recipe(source, self.session.trailing or (), options.include, platforms, options.python)
+        recipe = Recipe(
+            source, self.session.trailing_arguments or (), options.include, platforms, options.python
+        )
         recipe = recipe._replace(builder=self._builder(source), find_cluster=self.cluster)
         if not options.base:
             return recipe
@@ -121,7 +136,7 @@ class Shipping:
         return recipe._replace(base=base, base_is_from_masters=not name.host)
 
     async def send(self, image: Image, name: Reference) -> str:
-        """Stores an image with the masters. Returns how much has travelled, in words."""
+        """Pushes an image to the masters. Returns a phrase that states how much data was sent."""
         try:
             sent = await transfers.send(image, self.masters, name)
         except RegistryError as error:
@@ -135,7 +150,11 @@ class Shipping:
     async def find(
         self, name: Reference, platforms: Sequence[Platform], *, may_lack: bool = False
     ) -> tuple[Reference, Image]:
-        """Looks where a node would. The name that it returns has no host if the masters have the image."""
+        """Finds an image as a node would: at the masters, and then at its own registry or a mirror.
+
+        Returns its name, which has no host if the masters have the image, and the image. With `may_lack`, the
+        image only has to exist for one of the platforms.
+        """
         from orchestra.images.distribution.helpers import saved_logins
         from orchestra.images.distribution.registries import load_registries
 
@@ -143,23 +162,24 @@ class Shipping:
         if not name.host:
             try:
                 return name, await transfers.find(
-                    self.masters, name.repository, name.version, platforms, self.place, may_lack=may_lack
+                    self.masters, name.repository, name.version, platforms, self.workplace, may_lack=may_lack
                 )
             except RegistryError as error:
-                if not error.status and not self.session.settings.server_named:
-                    self.place.say(f"no master answers on this machine: looking for {name.qualified()}")
+                if not error.status and not self.session.settings.is_server_configured:
+                    self.workplace.say(f"no master answers on this machine: looking for {name.qualified()}")
                 elif error.status != 404:
                     raise
                 errors.append(str(error))
         for each in load_registries(registries_file(self.session)).places(name.qualified()):
             saved = await saved_logins(each.host, each.repository, errors.append)
             logins = filter(None, (each.endpoints[0].login, *saved))
+            # Try each login, and then anonymous access, for as long as the registry refuses them.
             for login in (*logins, None):
                 registry = Registry([replace(endpoint, login=login) for endpoint in each.endpoints])
                 await self._stack.enter_async_context(registry)
                 try:
                     image = await transfers.find(
-                        registry, each.repository, name.version, platforms, self.place, may_lack=may_lack
+                        registry, each.repository, name.version, platforms, self.workplace, may_lack=may_lack
                     )
                 except RegistryError as error:
                     errors.append(str(error))
@@ -171,13 +191,17 @@ class Shipping:
 
 
 @asynccontextmanager
-async def shipping(
-    session: Session, say: Callable[[str], None], own_server: str = "", own_client: "Client | None" = None
-) -> AsyncIterator[Shipping]:
-    """Opens the masters' registry and a workplace for one command. It raises OrchestraError.
+async def open_registry_access(
+    session: Session,
+    print_progress: Callable[[str], None],
+    up_server: str = "",
+    up_client: "Client | None" = None,
+) -> AsyncIterator[RegistryAccess]:
+    """Opens the masters' registry and the scratch space for one command. Raises: OrchestraError.
 
-    `own_server` and `own_client` reach the masters of `up`, in place of the command's server.
+    `print_progress` gets the progress messages. `up_server` and `up_client` reach the masters that `orchestra
+    up` has started, in place of the session's server.
     """
-    with workplace(say) as place:
-        async with masters_registry(session, own_server) as masters, AsyncExitStack() as stack:
-            yield Shipping(session, masters, place, stack, own_client)
+    with workplace(print_progress) as place:
+        async with masters_registry(session, up_server) as masters, AsyncExitStack() as stack:
+            yield RegistryAccess(session, masters, place, stack, up_client)

@@ -1,6 +1,12 @@
 """Builds a cluster's entries for a kubeconfig: chooses the server, and finds or creates the credentials.
 
-`orchestra config kubeconfig` calls it, and so does `renewal.py` when a cluster has been made again.
+`orchestra config kubeconfig` calls it, and so does `renewal.py` when a cluster has been recreated. The server
+is the cluster's common address, or a single master (control plane server), or else the "forwarder": a local
+TCP proxy to whichever master is ready, which the kubeconfig's credential plugin starts. A "profile" is the
+private file with the masters' addresses and the user's credentials, which the plugin and the forwarder read.
+
+An "open" cluster has neither TLS nor authentication. The "owner" is the system user whom a master on the same
+machine lets in without credentials. kubectl needs credentials, so the owner gets an admin user with a token.
 """
 
 import asyncio
@@ -38,11 +44,11 @@ from orchestra.security.auth.tokens import token_id
 if TYPE_CHECKING:
     from orchestra.client import Client
 
-# Below the ports of Services, of containers and of outgoing connections.
+# The ports for forwarders. They are outside the ranges of node ports and of ephemeral ports.
 _PORTS: Final = range(16_000, 18_000)
-# A virtual IP that is moving answers again within this time.
+# How long to wait for the cluster's address. A virtual IP that is moving answers again within this time.
 _ADDRESS_SECONDS: Final = 8.0
-# Every client that runs plugins knows this version. lightkube refuses v1.
+# The API version of ExecCredential. Every client that runs plugins knows v1beta1, but lightkube rejects v1.
 _PLUGIN_VERSION: Final = "v1beta1"
 _HOW_TO_GET_ADDRESS: Final = "start the masters with --virtual-ip or --cluster-address"
 _INSTALL_HINT: Final = (
@@ -57,19 +63,19 @@ _START_PLUGIN: Final = (
 )
 
 
-class Built(NamedTuple):
+class BuiltEntries(NamedTuple):
     """A cluster's entries, and what the user should know about them."""
 
     entries: Entries
     # The name under which the cluster knows the user; "" in an open cluster.
     user: str
-    # Sentences that say what the file depends on.
+    # Sentences for the user about where the kubeconfig works, and what it depends on.
     notes: list[str]
     needs_forwarder: bool = False
 
 
 def default_name(master: str) -> str:
-    """The name of the entries for a cluster that is known only by the address of a master."""
+    """Returns the name of the entries for a cluster that is known only by the address of a master."""
     return "orchestra" if master == DEFAULT_SERVER else re.sub(r"[^\w.]+", "-", f"orchestra-{master}")
 
 
@@ -80,17 +86,18 @@ async def build_entries(
     name: str,
     origin: Origin,
     warn: Callable[[str], None],
-) -> Built:
+) -> BuiltEntries:
     """Asks the cluster for what the entries need, and saves the profile if they have one.
 
-    `origin` has the user's choice of the server. Raises: OrchestraError.
+    `name` is the name of the entries, and `origin` has the flags with which the user has chosen the server.
+    Raises: OrchestraError.
     """
     user = (await client.whoami()).name
     is_open = user == UNSECURED.name
     is_owner = user.startswith(LOCAL_PREFIX)
     authorities = b"" if is_open else await client.authorities()
     if is_open:
-        # Clients refuse a plugin that gives them nothing.
+        # A dummy token: clients reject a plugin that returns no credentials.
         profile = Profile(masters, token="open")
     elif is_owner:
         user = f"kubectl-{user.removeprefix(LOCAL_PREFIX)}@{socket.gethostname()}"
@@ -100,31 +107,36 @@ async def build_entries(
         profile = Profile(
             masters, 0, token.strip(), credentials.certificate.decode(), credentials.key.decode()
         )
-        # Another local cluster could not give the same credentials.
+        # These entries cannot be renewed automatically: a later local cluster would not accept the
+        # credentials.
         origin = origin._replace(local_master="")
     shown_user = "" if is_open else user
 
     cluster_address = (await client.version()).cluster_address
     server = masters[0] if origin.direct or len(masters) == 1 else ""
     if cluster_address and not origin.direct and not origin.masters:
-        if problem := await _problem_of(cluster_address, authorities):
+        if problem := await _probe_address(cluster_address, authorities):
             warn(f"warning: the cluster's address {cluster_address} is not used, because {problem}")
         else:
             server = cluster_address
 
     if server:
         if is_owner:
-            # Only so that the next run finds the token. Clusters that have the same address get two files.
+            # Saved only so that the next run finds the token. The file is named after the token, so clusters
+            # with the same address get separate files.
             save_profile(_profile_path([token_id(profile.token)])[0], profile)
-        cluster = _cluster(server, authorities, is_in_certificate=server == cluster_address)
+        cluster = _cluster_entry(server, authorities, is_in_certificate=server == cluster_address)
         entries = Entries(name, cluster, _static_user(profile) if authorities else {}, origin=origin)
-        return Built(entries, shown_user, [_static_note(server, server == cluster_address)])
+        return BuiltEntries(entries, shown_user, [_static_note(server, server == cluster_address)])
 
+    # The constant False is part of the checksum, and so of the names of existing profiles.
     path, checksum = _profile_path([name, user, sorted(masters), False])
-    profile = _forwarded(profile, path, checksum, is_open=is_open)
+    profile = _with_forwarder(profile, path, checksum, is_open=is_open)
     save_profile(path, profile)
     forwarder = f"{HOST}:{profile.port}"
-    cluster = _cluster(forwarder, authorities or profile.own_certificate.encode(), is_in_certificate=True)
+    cluster = _cluster_entry(
+        forwarder, authorities or profile.own_certificate.encode(), is_in_certificate=True
+    )
     notes = [
         f"{forwarder} leads to whichever master works: {', '.join(masters)}",
         f"The file works only on this computer: it needs {sys.executable} and {path}.",
@@ -132,7 +144,7 @@ async def build_entries(
     ]
     if not cluster_address:
         notes.append(f"For one that also survives the loss of a master, {_HOW_TO_GET_ADDRESS}.")
-    return Built(Entries(name, cluster, _plugin_user(path), origin=origin), shown_user, notes, True)
+    return BuiltEntries(Entries(name, cluster, _plugin_user(path), origin=origin), shown_user, notes, True)
 
 
 def _static_note(server: str, is_cluster_address: bool) -> str:
@@ -142,8 +154,8 @@ def _static_note(server: str, is_cluster_address: bool) -> str:
     return f"The file names only {server}. It needs no plugin, and works {where}."
 
 
-async def _problem_of(address: str, authorities: bytes) -> str:
-    """Says why a client on this computer could not use the cluster's address, or returns ""."""
+async def _probe_address(address: str, authorities: bytes) -> str:
+    """Returns why a client on this computer could not use the cluster's address, or "" if it could."""
     host, port = host_and_port(address)
     tls = ssl.create_default_context(cadata=authorities.decode()) if authorities else None
     problem = "no answer"
@@ -168,7 +180,7 @@ async def _problem_of(address: str, authorities: bytes) -> str:
 
 
 async def _owners_token(client: "Client", user: str, warn: Callable[[str], None]) -> str:
-    """Returns the token of the owner's one user. Only when that token is lost does it make another."""
+    """Returns the saved token of the owner's admin user. If it is lost, replaces the user with a new one."""
     ids = {
         each.id
         for each in await client.list_credentials()
@@ -189,25 +201,26 @@ def _profile_path(identity: Sequence[object]) -> tuple[str, int]:
     return os.path.abspath(os.path.join(os.path.expanduser(FOLDER), f"{checksum:08x}.json")), checksum
 
 
-def _encoded(pem: bytes) -> str:
+def _base64(pem: bytes) -> str:
     return base64.b64encode(pem).decode()
 
 
-def _cluster(address: str, authorities: bytes, *, is_in_certificate: bool) -> dict[str, str]:
+def _cluster_entry(address: str, authorities: bytes, *, is_in_certificate: bool) -> dict[str, str]:
     if not authorities:
         return {"server": f"http://{address}"}
-    cluster = {"server": f"https://{address}", "certificate-authority-data": _encoded(authorities)}
+    cluster = {"server": f"https://{address}", "certificate-authority-data": _base64(authorities)}
     if is_in_certificate or address.startswith(f"{HOST}:"):
         return cluster
-    # A master's certificate lacks an address that is new, or that a router translates.
+    # The master's certificate may lack this address, if it is new or a router translates it. Every master's
+    # certificate has this fixed name.
     return {**cluster, "tls-server-name": CLUSTER_TLS_NAME}
 
 
 def _static_user(profile: Profile) -> dict[str, str]:
     user = {
         "token": profile.token,
-        "client-certificate-data": _encoded(profile.certificate.encode()),
-        "client-key-data": _encoded(profile.key.encode()),
+        "client-certificate-data": _base64(profile.certificate.encode()),
+        "client-key-data": _base64(profile.key.encode()),
     }
     return {key: value for key, value in user.items() if value}
 
@@ -229,8 +242,12 @@ def _plugin_user(path: str) -> dict[str, object]:
     }
 
 
-def _forwarded(profile: Profile, path: str, checksum: int, *, is_open: bool) -> Profile:
-    """Adds what the forwarder needs. It keeps what earlier files and running clients rely on."""
+def _with_forwarder(profile: Profile, path: str, checksum: int, *, is_open: bool) -> Profile:
+    """Returns the profile with a free port for the forwarder, and for an open cluster a certificate.
+
+    It keeps the port and the certificate of an earlier profile at `path`, because existing kubeconfigs and
+    running clients rely on them. `checksum` determines where the search for a port starts.
+    """
     before = Profile([])
     with contextlib.suppress(OrchestraError):
         before = load_profile(path)
@@ -249,6 +266,7 @@ def _forwarded(profile: Profile, path: str, checksum: int, *, is_open: bool) -> 
     others = (_PORTS[(checksum + step) % len(_PORTS)] for step in range(len(_PORTS)))
     for port in (*filter(None, [before.port]), *(each for each in others if each not in taken)):
         with contextlib.suppress(PortTaken):
+            # It raises PortTaken unless the port is free or has this profile's forwarder.
             ask_forwarder(path, port, 5.0)
             return profile._replace(port=port)
     raise OrchestraError(f"no port from {_PORTS[0]} to {_PORTS[-1]} is free for the forwarder: add --direct")

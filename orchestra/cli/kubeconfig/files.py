@@ -1,4 +1,9 @@
-"""Adds, reads and removes a cluster's entries in a kubeconfig file, and keeps everything else there."""
+"""Adds, reads and removes a cluster's entries in a kubeconfig file, and preserves everything else in it.
+
+Orchestra marks the entries that it writes with an extension, and changes no others unless the user passes
+--overwrite. `orchestra config kubeconfig` and `renewal.py` call this module. A "master" is a control plane
+server.
+"""
 
 import contextlib
 import os
@@ -19,7 +24,7 @@ from orchestra.objects.syntax.encodings import decode_text
 from orchestra.objects.syntax.tree import Unreadable
 from orchestra.objects.syntax.yaml_writer import yaml_text
 
-# An entry with this extension is Orchestra's to replace.
+# The extension that marks an entry as written by Orchestra, which may therefore replace it.
 _MARK: Final = {"name": MARK_NAME, "extension": {"written-by": "orchestra config kubeconfig"}}
 # The name of the extension in which a cluster's entry keeps its Origin.
 _ORIGIN: Final = f"{MARK_NAME}/origin"
@@ -28,43 +33,44 @@ _LOCK_SECONDS: Final = 5.0
 
 
 class Origin(NamedTuple):
-    """What entries were made from, so that they can be made again for a cluster's successor."""
+    """How entries were generated, so that they can be generated again when the cluster is recreated."""
 
-    # The address of a master on this machine, if the user is its owner or the cluster is open.
+    # The address of a master on this machine, if it lets the user in without credentials, and otherwise "".
     local_master: str = ""
-    # The context of Orchestra whose credentials they have.
+    # The context in Orchestra's own configuration file from which the credentials were taken.
     context: str = ""
-    # The flags --direct and --master.
+    # The flags --direct and --master of `orchestra config kubeconfig`.
     direct: bool = False
     masters: Sequence[str] = ()
 
 
 class Entries(NamedTuple):
-    """A cluster, a user and a context of one name. Without a namespace, the context keeps the one it has."""
+    """A kubeconfig's cluster, user and context, which all have the same name."""
 
     name: str
     cluster: Mapping[str, Any]
     user: Mapping[str, Any]
+    # The context's namespace. With "", an existing context keeps its namespace.
     namespace: str = ""
     # None in entries that version 0.5.0 has written.
     origin: Origin | None = None
 
 
-def _checked(content: Any) -> dict[str, Any]:
+def _validated_kubeconfig(content: Any) -> dict[str, Any]:
     """Returns the content of a file if it has the structure of a kubeconfig. Raises: ValueError."""
     content = {} if content is None else content
     if not isinstance(content, dict) or content.get("kind", "Config") != "Config":
-        raise ValueError("it is no kubeconfig")
+        raise ValueError("it is not a kubeconfig")
     for part in _PARTS:
         listed = content.get(f"{part}s") or []
         if not isinstance(listed, list) or not all(
             isinstance(each, dict) and isinstance(each.get(part) or {}, dict) for each in listed
         ):
-            raise ValueError(f"its {part}s are no list of entries")
+            raise ValueError(f"its {part}s are not a list of entries")
     return content
 
 
-def _is_ours(value: Mapping[str, Any] | None) -> bool:
+def _is_written_by_orchestra(value: Mapping[str, Any] | None) -> bool:
     extensions = (value or {}).get("extensions")
     return isinstance(extensions, list) and _MARK in extensions
 
@@ -91,28 +97,30 @@ def _origin_of(cluster: Mapping[str, Any]) -> Origin | None:
     return None
 
 
-def merged(content: Any, entries: Entries, *, overwrite: bool = False, use: bool = True) -> dict[str, Any]:
+def with_entries(
+    content: Any, entries: Entries, *, overwrite: bool = False, use: bool = True
+) -> dict[str, Any]:
     """Returns a kubeconfig with these entries. `use` makes their context the current one.
 
     Raises: ValueError.
     """
-    content = _checked(content)
+    content = _validated_kubeconfig(content)
     name = entries.name
-    made = {"apiVersion": "v1", "kind": "Config", **content}
+    updated = {"apiVersion": "v1", "kind": "Config", **content}
     if use:
-        made["current-context"] = name
+        updated["current-context"] = name
     context = {"cluster": name, "user": name}
     for part, new in (("cluster", entries.cluster), ("user", entries.user), ("context", context)):
         listed = content.get(f"{part}s") or []
         old = next((each.get(part) or {} for each in listed if each.get("name") == name), None)
-        is_ours = _is_ours(old)
-        if old is not None and not is_ours and not overwrite:
+        is_replaceable = _is_written_by_orchestra(old)
+        if old is not None and not is_replaceable and not overwrite:
             raise ValueError(f'it has another {part} named "{name}": add --name NAME, or --overwrite')
-        # Users set these themselves, as with `kubectl config set-context`.
+        # Keep the fields that users set themselves, for example with `kubectl config set-context`.
         kept = {
             key: old[key]
             for key in ("namespace", "proxy-url", "extensions")
-            if is_ours and old and key in old
+            if is_replaceable and old and key in old
         }
         value = {"extensions": [_MARK], **kept, **new}
         if part == "cluster" and entries.origin is not None:
@@ -121,27 +129,31 @@ def merged(content: Any, entries: Entries, *, overwrite: bool = False, use: bool
             value["namespace"] = entries.namespace
         entry = {"name": name, part: value}
         others = [entry if each.get("name") == name else each for each in listed]
-        made[f"{part}s"] = others if old is not None else [*others, entry]
-    return made
+        updated[f"{part}s"] = others if old is not None else [*others, entry]
+    return updated
 
 
-def without(content: Any, name: str) -> dict[str, Any]:
+def without_entries(content: Any, name: str) -> dict[str, Any]:
     """Returns a kubeconfig without Orchestra's entries of this name. Raises: ValueError."""
-    made = dict(_checked(content))
+    updated = dict(_validated_kubeconfig(content))
     for part in _PARTS:
-        listed = made.get(f"{part}s") or []
-        made[f"{part}s"] = [
-            each for each in listed if each.get("name") != name or not _is_ours(each.get(part))
+        listed = updated.get(f"{part}s") or []
+        updated[f"{part}s"] = [
+            each
+            for each in listed
+            if each.get("name") != name or not _is_written_by_orchestra(each.get(part))
         ]
-    if made.get("current-context") == name and all(each.get("name") != name for each in made["contexts"]):
-        made["current-context"] = ""
-    return made
+    if updated.get("current-context") == name and all(
+        each.get("name") != name for each in updated["contexts"]
+    ):
+        updated["current-context"] = ""
+    return updated
 
 
 def _read(file: str) -> dict[str, Any]:
     try:
         with open(os.path.expanduser(file), "rb") as opened:
-            return _checked(read_value(opened.read(BYTES_MAX + 1)))
+            return _validated_kubeconfig(read_value(opened.read(BYTES_MAX + 1)))
     except Unreadable as problem:
         raise OrchestraError(f"{file}:{problem.line}: {problem.message}") from None
     except (OSError, ValueError) as problem:
@@ -153,20 +165,22 @@ def current_context(file: str) -> str:
     return str(_read(file).get("current-context") or "")
 
 
-def own_entries(file: str) -> list[Entries]:
+def read_orchestra_entries(file: str) -> list[Entries]:
     """Reads the clusters and users that Orchestra has written into a file. Raises: OrchestraError."""
     content = _read(file)
     users = {str(each.get("name")): each.get("user") for each in content.get("users") or []}
-    return [
-        Entries(name, each["cluster"], users[name], origin=_origin_of(each["cluster"]))
-        for each in content.get("clusters") or []
-        if _is_ours(each.get("cluster")) and _is_ours(users.get(name := str(each.get("name"))))
-    ]
+    found = []
+    for entry in content.get("clusters") or []:
+        name = str(entry.get("name"))
+        cluster = entry.get("cluster")
+        if _is_written_by_orchestra(cluster) and _is_written_by_orchestra(users.get(name)):
+            found.append(Entries(name, cluster, users[name], origin=_origin_of(cluster)))
+    return found
 
 
 def merge_into(file: str, entries: Entries, *, overwrite: bool = False, use: bool = True) -> list[str]:
     """Writes the entries into a file, and returns remarks for the user. Raises: OrchestraError."""
-    content, remarks = _rewrite(file, partial(merged, entries=entries, overwrite=overwrite, use=use))
+    content, remarks = _rewrite(file, partial(with_entries, entries=entries, overwrite=overwrite, use=use))
     before = (content or {}).get("current-context")
     if use and before and before != entries.name:
         remarks.append(f"To go back to the earlier cluster: kubectl config use-context {before}")
@@ -175,29 +189,31 @@ def merge_into(file: str, entries: Entries, *, overwrite: bool = False, use: boo
 
 def remove_from(file: str, name: str) -> list[str]:
     """Removes Orchestra's entries of a name, and returns remarks for the user. Raises: OrchestraError."""
-    return _rewrite(file, partial(without, name=name))[1]
+    return _rewrite(file, partial(without_entries, name=name))[1]
 
 
 def _rewrite(file: str, change: Callable[[Any], dict[str, Any]]) -> tuple[Any, list[str]]:
     """Changes a file under kubectl's lock. Returns its earlier content, and remarks. Raises: OrchestraError.
 
-    A file that cannot be understood stays as it is. Comments do not survive, so a file with some is copied.
+    A file that cannot be parsed is left as it is. Rewriting loses comments, so a file that has any is backed
+    up first.
     """
-    given = Path(os.path.expanduser(file))
-    path = file_to_replace(given)
+    unresolved_path = Path(os.path.expanduser(file))
+    path = file_to_replace(unresolved_path)
     remarks = []
     try:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        with _locked(given):
+        with _locked(unresolved_path):
             data = b""
             with contextlib.suppress(FileNotFoundError), path.open("rb") as opened:
                 data = opened.read(BYTES_MAX + 1)
             content = read_value(data)
-            made = change(content)
-            text = yaml_text(made).encode()
-            if read_value(text) != made:
+            updated = change(content)
+            text = yaml_text(updated).encode()
+            # Make sure that the user's other entries survive the round trip through YAML.
+            if read_value(text) != updated:
                 raise ValueError("it has a value that would change")
-            if made == content:
+            if updated == content:
                 text = data
             elif re.search(r"(?m)(^|\s)#", decode_text(data)):
                 copy = path.with_name(f"{path.name}.{time.strftime('%Y%m%d-%H%M%S')}.bak")

@@ -1,7 +1,12 @@
-"""Passes connections from a port of 127.0.0.1 to a master that is ready, for a kubeconfig with a plugin.
+"""The forwarder: a background process that relays a port of 127.0.0.1 to whichever master is ready.
 
-It passes TLS on unopened, so clients still verify the master, and a stranger who connects gains nothing.
-It exits when it has been idle for a while and no process that has run the plugin is left.
+It lets a kubeconfig, which names one server, use a cluster with several masters (control plane servers). The
+kubeconfig's credential plugin (`plugin.py`) starts it with the path of a "profile", the file that has the
+port and the masters' addresses. It does not terminate TLS, so clients still verify the master, and another
+local user who connects gains no access. The exception is an insecure cluster, whose masters have no TLS:
+there the forwarder terminates it, because clients run a plugin only for an HTTPS server.
+
+It exits when it has been idle for a while and all processes that have run the plugin have exited.
 """
 
 import asyncio
@@ -16,14 +21,22 @@ from orchestra.aio.waiting import first_of
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.portability import IS_WINDOWS
 from orchestra.cli.kubeconfig.profiles import HOST, RENEWAL_SECONDS, clients_folder, greeting, load_profile
-from orchestra.cli.relay import CHUNK_BYTES, PATIENT_SECONDS, Relay, connect, pass_on, untrusted
+from orchestra.cli.relay import (
+    CHUNK_BYTES,
+    LONG_TIMEOUT_SECONDS,
+    MasterRelay,
+    connect,
+    marked_as_relay,
+    relay_bytes,
+)
 
-# It is longer than clients keep their credentials, so a client that comes back runs the plugin first.
+# Longer than clients cache their credentials. So a client that returns after the forwarder has exited runs
+# the plugin first, which starts a new forwarder.
 IDLE_SECONDS: Final = 5 * RENEWAL_SECONDS
 
 
 def has_living_clients(path: str) -> bool:
-    """Whether a process that has run the profile's plugin still runs. Forgets those that have ended."""
+    """Whether a process that has run the profile's plugin still runs. Removes the records of the others."""
     if IS_WINDOWS:
         # There the plugin's parent is the launcher of a virtual environment, and the client is unknown.
         return True
@@ -39,8 +52,8 @@ def has_living_clients(path: str) -> bool:
     return found
 
 
-class Forwarder(Relay):
-    """Serves one profile."""
+class Forwarder(MasterRelay):
+    """The relay for one profile."""
 
     def __init__(self, path: str) -> None:
         self._path = path
@@ -52,7 +65,8 @@ class Forwarder(Relay):
         with socket.create_server((HOST, self._profile.port)) as listener:
             await self.serve(listener)
 
-    def _is_wanted(self) -> bool:
+    def _should_keep_running(self) -> bool:
+        """Reloads the profile, and returns whether the forwarder is still needed."""
         try:
             profile = load_profile(self._path)
         except OrchestraError:
@@ -64,53 +78,59 @@ class Forwarder(Relay):
         was_used = asyncio.get_running_loop().time() < self._used_at + IDLE_SECONDS
         return has_living_clients(self._path) or bool(self._connections) or was_used
 
-    async def _serve(self, peer: socket.socket) -> None:
+    async def _serve(self, client: socket.socket) -> None:
         loop = asyncio.get_running_loop()
         hello = greeting(self._path)
-        # A broken connection needs no word here: its client says so, or tries again.
-        with peer, contextlib.suppress(OSError):
-            peer.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            async with asyncio.timeout(PATIENT_SECONDS):
-                first = await loop.sock_recv(peer, CHUNK_BYTES)
+        # A broken connection is not logged here: the client reports it, or retries.
+        with client, contextlib.suppress(OSError):
+            client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            async with asyncio.timeout(LONG_TIMEOUT_SECONDS):
+                first = await loop.sock_recv(client, CHUNK_BYTES)
             if first == hello:
-                self._is_wanted()
-                await loop.sock_sendall(peer, hello)
-                master, problem = await self._choose()
+                # The plugin checks the forwarder. Reload the profile, echo the greeting, and add the problem
+                # if no master answers.
+                self._should_keep_running()
+                await loop.sock_sendall(client, hello)
+                master, problem = await self._choose_master()
                 if not master:
-                    await loop.sock_sendall(peer, problem.encode())
-            elif first.startswith(b"\x16") and (master := await self._master_for_this()):
-                await (self._pass_on_without_tls if self._profile.own_key else pass_on)(peer, first, master)
+                    await loop.sock_sendall(client, problem.encode())
+            elif first.startswith(b"\x16"):
+                # That byte is the record type of a TLS handshake.
+                master = await self._assign_master()
+                if master:
+                    relay = self._relay_without_tls if self._profile.own_key else relay_bytes
+                    await relay(client, first, master)
 
-    async def _pass_on_without_tls(self, peer: socket.socket, first: bytes, master: str) -> None:
-        """Does what `pass_on` does for an open cluster: TLS ends here. `first` begins the handshake."""
+    async def _relay_without_tls(self, client: socket.socket, first: bytes, master: str) -> None:
+        """Terminates TLS, and relays plain text to an insecure master. `first` begins the handshake."""
         loop = asyncio.get_running_loop()
         profile = self._profile
         reader, writer = await connect(master)
         tls = _Tls(profile.own_certificate, profile.own_key)
-        # Both directions send to the client.
-        sending = asyncio.Lock()
+        # Both tasks send to the client, and TLS records must stay in order.
+        send_lock = asyncio.Lock()
 
-        async def up() -> None:
+        async def to_master() -> None:
             data = first
             while data:
-                writer.write(tls.opened(data))
+                writer.write(tls.decrypt(data))
                 if tls.has_output:
-                    async with sending:
-                        await loop.sock_sendall(peer, tls.sealed(b""))
+                    async with send_lock:
+                        await loop.sock_sendall(client, tls.encrypt(b""))
                 await writer.drain()
-                data = await loop.sock_recv(peer, CHUNK_BYTES)
+                data = await loop.sock_recv(client, CHUNK_BYTES)
 
-        async def down() -> None:
+        async def to_client() -> None:
             while data := await reader.read(CHUNK_BYTES):
-                async with sending:
-                    await loop.sock_sendall(peer, tls.sealed(data))
+                async with send_lock:
+                    await loop.sock_sendall(client, tls.encrypt(data))
 
         with contextlib.closing(writer):
-            await first_of(up(), down())
+            await first_of(to_master(), to_client())
 
 
 class _Tls:
-    """The server's end of TLS, in memory, in front of an open cluster. Its methods raise ssl.SSLError."""
+    """The server side of a TLS connection, on in-memory buffers. Its methods raise ssl.SSLError."""
 
     def __init__(self, certificate: str, key: str) -> None:
         from orchestra.aio.rpc.contract import Tls
@@ -124,11 +144,11 @@ class _Tls:
 
     @property
     def has_output(self) -> bool:
-        """Whether TLS itself has something to send."""
+        """Whether TLS has messages of its own to send, such as those of the handshake."""
         return bool(self._outgoing.pending)
 
-    def opened(self, received: bytes) -> bytes:
-        """Returns the plain text that has become complete."""
+    def decrypt(self, received: bytes) -> bytes:
+        """Takes bytes from the client, and returns the plain text of the records that are now complete."""
         self._incoming.write(received)
         parts = []
         with contextlib.suppress(ssl.SSLWantReadError):
@@ -136,15 +156,15 @@ class _Tls:
                 parts.append(part)
         return b"".join(parts)
 
-    def sealed(self, data: bytes) -> bytes:
-        """Returns what to send for a plain text."""
+    def encrypt(self, data: bytes) -> bytes:
+        """Encrypts `data`, and returns all bytes that are waiting to be sent to the client."""
         while data:
             data = data[self._tls.write(data) :]
         return self._outgoing.read()
 
 
 async def _main(path: str) -> None:
-    with untrusted():
+    with marked_as_relay():
         await Forwarder(path).run()
 
 

@@ -15,17 +15,19 @@ def _named_paths(environment: Mapping[str, str]) -> list[str]:
 
 
 def default_path(environment: Mapping[str, str]) -> str:
-    """Returns the file whose entries win in kubectl: the first of KUBECONFIG that exists."""
+    """Returns the file whose entries take precedence in kubectl: the first of KUBECONFIG that exists."""
     named = _named_paths(environment)
     return next(filter(os.path.exists, named), named[0])
 
 
-def paths_with_own_entries(environment: Mapping[str, str]) -> list[str]:
+def paths_with_orchestra_entries(environment: Mapping[str, str]) -> list[str]:
     """Returns the files of KUBECONFIG, and the default file, that may have entries which Orchestra wrote."""
     found = []
     for path in dict.fromkeys((*_named_paths(environment), *_named_paths({}))):
-        # Reading a pipe could block. A file that cannot be read is no kubeconfig that this user relies on.
-        if os.path.isfile(expanded := os.path.expanduser(path)):
+        expanded = os.path.expanduser(path)
+        # Only regular files, because reading a pipe could block. An unreadable file is skipped, since the
+        # user's kubectl cannot use it either.
+        if os.path.isfile(expanded):
             with contextlib.suppress(OSError), open(expanded, "rb") as file:
                 if MARK_NAME.encode() in file.read():
                     found.append(path)

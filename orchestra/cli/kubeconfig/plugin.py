@@ -1,7 +1,11 @@
 """The credential plugin that a kubeconfig names: `python -m orchestra.cli.kubeconfig.plugin PROFILE`.
 
-Each run of kubectl waits for it, so it imports almost nothing. Source: Kubernetes, "client-go credential
-plugins".
+The "profile" is a private file with the user's credentials and the addresses of the cluster's masters
+(control plane servers). The plugin makes sure that the profile's "forwarder" runs, a local TCP proxy to
+whichever master is ready, and then prints the credentials. Each run of kubectl waits for it, so it imports
+almost nothing.
+
+Source: Kubernetes, "client-go credential plugins".
 """
 
 import json
@@ -16,7 +20,8 @@ from orchestra.base.system.portability import IS_WINDOWS
 from orchestra.cli.kubeconfig.profiles import HOST, RENEWAL_SECONDS, clients_folder, greeting, load_profile
 
 API_GROUP: Final = "client.authentication.k8s.io"
-# A kubeconfig sets it to the version of the ExecCredential that it expects. Those of 0.5.0 expect v1.
+# A kubeconfig sets this variable to the version of the ExecCredential that it expects. Kubeconfigs written by
+# Orchestra 0.5.0 do not set it, and expect v1.
 VERSION_VARIABLE: Final = "ORCHESTRA_EXEC_CREDENTIAL_VERSION"
 _WAIT_SECONDS: Final = 30.0
 _ANSWER_BYTES_MAX: Final = 4096
@@ -29,20 +34,23 @@ class PortTaken(OrchestraError):
 
 
 def ask_forwarder(path: str, port: int, seconds: float = _WAIT_SECONDS) -> str | None:
-    """Returns "" if the profile's forwarder reaches a master, else why not, and None if none runs.
+    """Checks the forwarder of the profile at `path`.
+
+    Returns None if nothing listens on the port, "" if the forwarder reaches a master, and otherwise the
+    reason why it does not.
 
     Raises: PortTaken.
     """
     hello = greeting(path)
-    with socket.socket() as peer:
-        # Windows tries a closed port for seconds.
-        peer.settimeout(0.5)
-        if peer.connect_ex((HOST, port)):
+    with socket.socket() as connection:
+        # Windows retries a connection to a closed port for seconds.
+        connection.settimeout(0.5)
+        if connection.connect_ex((HOST, port)):
             return None
-        peer.settimeout(seconds)
+        connection.settimeout(seconds)
         try:
-            peer.sendall(hello)
-            with peer.makefile("rb") as answer:
+            connection.sendall(hello)
+            with connection.makefile("rb") as answer:
                 if answer.readline(len(hello)) == hello:
                     try:
                         return answer.read(_ANSWER_BYTES_MAX).decode(errors="replace")
@@ -55,10 +63,12 @@ def ask_forwarder(path: str, port: int, seconds: float = _WAIT_SECONDS) -> str |
 
 
 def _start_forwarder(path: str) -> None:
-    """Starts it apart from the client, whose terminal, pipes and folder it must not hold."""
+    """Starts the forwarder detached from the client's terminal, pipes and working directory."""
     import subprocess
 
-    apart: dict[str, Any] = {"creationflags": _DETACHED} if IS_WINDOWS else {"start_new_session": True}
+    detach_options: dict[str, Any] = (
+        {"creationflags": _DETACHED} if IS_WINDOWS else {"start_new_session": True}
+    )
     with open(f"{path}.log", "wb") as log:
         subprocess.Popen(
             [sys.executable, "-P", "-m", "orchestra.cli.kubeconfig.forwarder", path],
@@ -66,7 +76,7 @@ def _start_forwarder(path: str) -> None:
             stdout=log,
             stderr=log,
             cwd=os.path.dirname(path),
-            **apart,
+            **detach_options,
         )
 
 
@@ -102,9 +112,9 @@ def credential(path: str) -> dict[str, Any]:
             "%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + RENEWAL_SECONDS)
         ),
     }
-    given = {key: value for key, value in status.items() if value}
+    set_fields = {key: value for key, value in status.items() if value}
     version = os.environ.get(VERSION_VARIABLE) or "v1"
-    return {"apiVersion": f"{API_GROUP}/{version}", "kind": "ExecCredential", "status": given}
+    return {"apiVersion": f"{API_GROUP}/{version}", "kind": "ExecCredential", "status": set_fields}
 
 
 if __name__ == "__main__":

@@ -1,4 +1,8 @@
-"""What the plugin and the forwarder need to know of one cluster, in a file that only its user reads."""
+"""Reads and writes profiles: private JSON files with one cluster's addresses and a user's credentials.
+
+`orchestra config kubeconfig` writes a profile. Two programs read it: the kubeconfig's credential plugin, and
+the "forwarder", a local TCP proxy to whichever master (control plane server) is ready.
+"""
 
 import contextlib
 import json
@@ -10,20 +14,22 @@ from orchestra.base.errors import OrchestraError
 
 FOLDER: Final = "~/.orchestra/kubeconfig"
 HOST: Final = "127.0.0.1"
-# A client asks for its credentials again after this time, and so starts a forwarder that has died.
+# The credentials expire after this time. The client then runs the plugin again, which restarts a forwarder
+# that has died.
 RENEWAL_SECONDS: Final = 60
 
 
 class Profile(NamedTuple):
-    """A cluster's masters, and a user's credentials there. Certificates and keys are PEM."""
+    """A cluster's masters, and a user's credentials. The field names are the file's keys. Keys are PEM."""
 
     masters: list[str]
-    # The forwarder's port, or 0 if clients call a master themselves.
+    # The forwarder's port, or 0 if clients connect to a master directly.
     port: int = 0
     token: str = ""
     certificate: str = ""
     key: str = ""
-    # Clients run a plugin only for a server with TLS. For an open cluster the forwarder speaks it with these.
+    # The forwarder's own serving certificate and key, only for an insecure cluster. Its masters have no TLS,
+    # but clients run a plugin only for a server with TLS.
     own_certificate: str = ""
     own_key: str = ""
 
@@ -72,7 +78,7 @@ def delete_profile(path: str) -> None:
     except OSError as error:
         raise OrchestraError(f"cannot remove {path}: {error.strerror}") from error
     shutil.rmtree(clients_folder(path), ignore_errors=True)
-    # There is none if no forwarder has run, and Windows does not delete that of a running one.
+    # There is no log if no forwarder has run, and Windows cannot delete the log of a running forwarder.
     with contextlib.suppress(OSError):
         os.unlink(f"{path}.log")
 
@@ -83,5 +89,5 @@ def clients_folder(path: str) -> str:
 
 
 def greeting(path: str) -> bytes:
-    """Returns the line by which a plugin and the forwarder of a profile know each other."""
+    """Returns the line that a plugin sends and its forwarder echoes, to confirm that they share a profile."""
     return b"orchestra forwarder %08x\n" % zlib.crc32(os.fsencode(path))

@@ -1,9 +1,12 @@
-"""Keeps a user's kubeconfig in step with the clusters that `orchestra up` and `orchestra fleet` make and end.
+"""Updates a user's kubeconfig when `orchestra up` or `orchestra fleet` creates or removes a cluster.
 
-When a cluster ends permanently, its entries are removed, as kind and minikube do. When a new cluster takes
-the place of one that could not clean up, they get the new authority and credentials. Only entries that
-`orchestra config kubeconfig` has written are touched. No failure here stops the calling command: it is
-reported through `say`.
+`up` runs a cluster on this machine, and `fleet` on other machines over SSH. When a cluster is removed
+permanently, its entries are removed, as kind and minikube do. When a new cluster replaces one that could not
+clean up, the entries get the new CA certificate and credentials. Only entries that `orchestra config
+kubeconfig` has written are touched. No failure here stops the calling command: it is passed to `report`.
+
+A "master" is a control plane server. A "profile" is a private file with credentials, which an entry's
+credential plugin reads. An entry's `Origin` records which cluster it was generated for.
 """
 
 import base64
@@ -20,10 +23,10 @@ from orchestra.cli.kubeconfig.files import (
     Origin,
     current_context,
     merge_into,
-    own_entries,
+    read_orchestra_entries,
     remove_from,
 )
-from orchestra.cli.kubeconfig.locations import default_path, paths_with_own_entries
+from orchestra.cli.kubeconfig.locations import default_path, paths_with_orchestra_entries
 from orchestra.cli.kubeconfig.profiles import delete_profile, saved_profiles
 from orchestra.client.credentials import Credentials
 from orchestra.security.auth.model import UNSECURED
@@ -31,7 +34,7 @@ from orchestra.security.auth.model import UNSECURED
 if TYPE_CHECKING:
     from orchestra.client import Client
 
-Say = Callable[[str], None]
+Reporter = Callable[[str], None]
 
 _PEM_END: Final = b"-----END CERTIFICATE-----"
 _CONNECT_SECONDS: Final = 1.0
@@ -42,32 +45,32 @@ class KnownCluster(NamedTuple):
 
     # The addresses of its masters.
     masters: Sequence[str]
-    # The fleet's context, or "" for a cluster of `orchestra up`.
+    # The fleet's context in Orchestra's own configuration file, or "" for a cluster of `orchestra up`.
     context: str = ""
 
 
-async def renew_entries(cluster: KnownCluster, credentials: Credentials, say: Say) -> None:
-    """Rewrites the entries that were written for an earlier cluster in this one's place."""
+async def renew_entries(cluster: KnownCluster, credentials: Credentials, report: Reporter) -> None:
+    """Rewrites the entries that were written for an earlier cluster at the same address or context."""
     from orchestra.cli.kubeconfig.entries import build_entries
     from orchestra.client import Client
 
-    for file, old, origin in _entries_of(cluster, say):
+    for file, old, origin in _entries_of(cluster, report):
         try:
             async with Client(",".join(cluster.masters), credentials=credentials) as client:
                 masters = list(origin.masters or cluster.masters)
                 if await _is_current(old, client, masters):
                     continue
-                built = await build_entries(client, credentials, masters, old.name, origin, say)
+                built = await build_entries(client, credentials, masters, old.name, origin, report)
             remarks = merge_into(file, built.entries, use=False)
         except OrchestraError as error:
-            say(f'warning: the context "{old.name}" in {file} may be that of an earlier cluster: {error}')
+            report(f'warning: the context "{old.name}" in {file} may be that of an earlier cluster: {error}')
             continue
         for line in (f'the context "{old.name}" in {file} now leads to this cluster', *remarks):
-            say(line)
+            report(line)
 
 
-def warn_of_stopped_cluster(cluster: KnownCluster, say: Say) -> None:
-    """Says so if kubectl's current context leads to another local cluster, which does not run.
+def warn_of_stopped_cluster(cluster: KnownCluster, report: Reporter) -> None:
+    """Warns if kubectl's current context points to another local cluster, which is not running.
 
     The entries stay as they are, because a cluster with a data directory may start there again.
     """
@@ -75,10 +78,10 @@ def warn_of_stopped_cluster(cluster: KnownCluster, say: Say) -> None:
     # `renew_entries` has reported a file that cannot be read.
     with contextlib.suppress(OrchestraError):
         current = current_context(file)
-        for entries in own_entries(file):
+        for entries in read_orchestra_entries(file):
             master = entries.origin.local_master if entries.origin else ""
             if entries.name == current and master and _refuses_connections(_server(entries), master):
-                say(
+                report(
                     f'warning: kubectl uses the context "{current}", whose cluster at {master} does not run. '
                     f"To use this one: orchestra config kubeconfig --server={cluster.masters[0]}"
                 )
@@ -99,28 +102,28 @@ def _refuses_connections(*addresses: str) -> bool:
     return True
 
 
-def remove_entries(cluster: KnownCluster, say: Say) -> None:
+def remove_entries(cluster: KnownCluster, report: Reporter) -> None:
     """Removes the entries of a cluster that has ended, and the profiles with their credentials."""
-    for file, entries, _ in _entries_of(cluster, say):
+    for file, entries, _ in _entries_of(cluster, report):
         try:
             remarks = remove_from(file, entries.name)
             for path, profile in saved_profiles().items():
                 if path == _profile_path(entries) or profile.token == entries.user.get("token"):
                     delete_profile(path)
         except OrchestraError as error:
-            say(f'warning: cannot remove the context "{entries.name}": {error}')
+            report(f'warning: cannot remove the context "{entries.name}": {error}')
             continue
         for line in (f'removed the context "{entries.name}" from {file}', *remarks):
-            say(line)
+            report(line)
 
 
-def _entries_of(cluster: KnownCluster, say: Say) -> Iterator[tuple[str, Entries, Origin]]:
+def _entries_of(cluster: KnownCluster, report: Reporter) -> Iterator[tuple[str, Entries, Origin]]:
     """Yields the entries that belong to a cluster or to its predecessor, each with its file and origin."""
-    for file in paths_with_own_entries(os.environ):
+    for file in paths_with_orchestra_entries(os.environ):
         try:
-            found = own_entries(file)
+            found = read_orchestra_entries(file)
         except OrchestraError as error:
-            say(f"warning: {error}")
+            report(f"warning: {error}")
             continue
         for entries in found:
             origin = entries.origin or _guessed_origin(entries, cluster)
@@ -153,7 +156,7 @@ def _profile_path(entries: Entries) -> str:
 
 
 async def _is_current(entries: Entries, client: "Client", masters: Sequence[str]) -> bool:
-    """Whether the entries trust the client's cluster, and name a server that leads to it."""
+    """Whether the entries trust the CA of the client's cluster, and name a server that belongs to it."""
     profile = saved_profiles().get(_profile_path(entries))
     if (await client.whoami()).name == UNSECURED.name:
         is_trusted = bool(profile.own_key) if profile else "certificate-authority-data" not in entries.cluster
@@ -171,7 +174,7 @@ def _server(entries: Entries) -> str:
 
 def _trusts_one_of(entries: Entries, authorities: bytes) -> bool:
     trusted = b""
-    # Data that somebody has damaged trusts nothing.
+    # Damaged data counts as trusting no authority.
     with contextlib.suppress(ValueError):
         trusted = base64.b64decode(str(entries.cluster.get("certificate-authority-data", "")))
     return any(each.strip() in trusted for each in authorities.split(_PEM_END)[:-1])

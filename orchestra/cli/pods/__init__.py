@@ -1,1 +1,5 @@
-"""What verbs share to reach into a pod: its name on the line, the terminal, and archives of files."""
+"""The code that `logs`, `exec`, `attach`, `cp` and similar verbs share to work with a pod's containers.
+
+`pod_arguments.py` finds the pod that an argument names, `terminal.py` connects the user's terminal to a
+container, and `archives.py` packs and unpacks files for `cp`.
+"""

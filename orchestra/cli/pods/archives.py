@@ -1,4 +1,8 @@
-"""Packs local files into a tar stream and unpacks one safely, for `cp`."""
+"""Packs local files into a tar stream, and unpacks a tar stream safely, for `orchestra cp`.
+
+The stream to unpack comes from a container and is not trusted, so its names and links must not lead out of
+the target directory. Sparse files keep their holes.
+"""
 
 import os
 import posixpath
@@ -21,11 +25,11 @@ from orchestra.base.system.portability import (
 )
 
 BLOCK_BYTES: Final = 1 << 18
-# The limit of Linux.
+# How many symbolic links are followed in one path, as in Linux.
 _LINKS_MAX: Final = 40
 
 
-class Reading(Protocol):
+class ReadableStream(Protocol):
     """A stream to read an archive from."""
 
     def read(self, size: int) -> bytes:
@@ -33,7 +37,7 @@ class Reading(Protocol):
         ...
 
 
-class Writing(Protocol):
+class WritableStream(Protocol):
     """A stream to write an archive to."""
 
     def write(self, data: bytes) -> int:
@@ -41,44 +45,47 @@ class Writing(Protocol):
         ...
 
 
-def pack(source: Path, name: str, to: Writing, warn: Callable[[str], None], *, holes: bool = False) -> None:
+def pack(
+    source: Path, name: str, to: WritableStream, warn: Callable[[str], None], *, holes: bool = False
+) -> None:
     """Packs a file, or a directory with its content, under `name`. Symbolic links stay links.
 
-    holes: keeps holes of sparse files, in GNU tar's format. Other programs would unpack the list of holes as
-    content.
+    With `holes`, sparse files are packed in GNU tar's sparse format. Use it only for a receiver that knows
+    the format: other programs would unpack the list of holes as content.
     Raises: OSError if the source cannot be read. Unreadable files inside it are skipped with a warning.
     """
     with tarfile.open(fileobj=to, mode="w|", bufsize=BLOCK_BYTES, format=tarfile.PAX_FORMAT) as archive:  # type: ignore[call-overload]
-        for path, inside in _everything(source, name, warn):
+        for path, archive_name in _walk(source, name, warn):
             try:
-                member = archive.gettarinfo(str(path), inside)
+                member = archive.gettarinfo(str(path), archive_name)
                 if member is None:
                     warn(f"{path} is a socket: skipped")
                     continue
                 if IS_WINDOWS:
-                    _as_on_linux(member, path)
+                    _fix_windows_entry(member, path)
                 if not member.isreg():
                     archive.addfile(member)
                 else:
                     with path.open("rb") as file:
-                        pieces = _data(file, member.size) if holes else [(0, member.size)]
-                        start = _sparse(member, pieces) if pieces != [(0, member.size)] else b""
-                        archive.addfile(member, _Exactly(file, start, pieces, path))
+                        pieces = _data_ranges(file, member.size) if holes else [(0, member.size)]
+                        start = _mark_sparse(member, pieces) if pieces != [(0, member.size)] else b""
+                        archive.addfile(member, _FixedSizeReader(file, start, pieces, path))
             except OSError as error:
                 if path == source:
                     raise
                 warn(f"{path}: {error.strerror}: skipped")
 
 
-def _as_on_linux(member: tarfile.TarInfo, path: Path) -> None:
-    """Mends the entry of a file on Windows, whose mode would let everybody write and nobody execute."""
+def _fix_windows_entry(member: tarfile.TarInfo, path: Path) -> None:
+    """Fixes the entry of a Windows file, whose mode would be world-writable and not executable."""
     member.mode = 0o644 if member.isreg() and not is_executable(path, member.mode) else 0o755
     if member.issym():
         member.linkname = link_target(path)
 
 
-def _everything(path: Path, inside: str, warn: Callable[[str], None]) -> Iterator[tuple[Path, str]]:
-    yield path, inside
+def _walk(path: Path, archive_name: str, warn: Callable[[str], None]) -> Iterator[tuple[Path, str]]:
+    """Yields the path and everything below it, each with its name in the archive. Follows no links."""
+    yield path, archive_name
     if path.is_dir() and (not path.is_symlink()):
         try:
             names = sorted(os.listdir(path))
@@ -86,27 +93,28 @@ def _everything(path: Path, inside: str, warn: Callable[[str], None]) -> Iterato
             warn(f"{path}: {error.strerror}: skipped")
             return
         for name in names:
-            yield from _everything(path / name, f"{inside}/{name}", warn)
+            yield from _walk(path / name, f"{archive_name}/{name}", warn)
 
 
-def _data(file: BinaryIO, size: int) -> list[tuple[int, int]]:
+def _data_ranges(file: BinaryIO, size: int) -> list[tuple[int, int]]:
     """The (offset, size) of each part that is not a hole."""
     if not hasattr(os, "SEEK_DATA"):
         return [(0, size)]
     found: list[tuple[int, int]] = []
-    at = 0
-    while at < size:
+    offset = 0
+    while offset < size:
         try:
-            start = os.lseek(file.fileno(), at, os.SEEK_DATA)
+            start = os.lseek(file.fileno(), offset, os.SEEK_DATA)
         except OSError as error:
-            # Only a hole is left, or else the file system knows no holes.
+            # ENXIO means that only a hole is left. Any other error means that the file system does not report
+            # holes.
             return found if error.errno == ENXIO else [(0, size)]
-        at = min(os.lseek(file.fileno(), start, os.SEEK_HOLE), size)
-        found.append((start, at - start))
+        offset = min(os.lseek(file.fileno(), start, os.SEEK_HOLE), size)
+        found.append((start, offset - start))
     return found
 
 
-def _sparse(member: tarfile.TarInfo, pieces: list[tuple[int, int]]) -> bytes:
+def _mark_sparse(member: tarfile.TarInfo, pieces: list[tuple[int, int]]) -> bytes:
     """Marks a member as sparse, and returns the block that precedes its data.
 
     Source: GNU tar, "PAX Format, Version 1.0" of sparse files.
@@ -126,68 +134,76 @@ def _sparse(member: tarfile.TarInfo, pieces: list[tuple[int, int]]) -> bytes:
     return start
 
 
-class _Exactly:
-    """Reads the pieces of a file with the sizes of its header, even if the file grows meanwhile."""
+class _FixedSizeReader:
+    """Reads `prefix` and then the given (offset, size) pieces of a file.
+
+    It returns exactly as many bytes as the tar header announces, even if the file grows meanwhile.
+    """
 
     def __init__(self, file: BinaryIO, start: bytes, pieces: list[tuple[int, int]], path: Path) -> None:
         self._file = file
-        self._start = start
+        self._prefix = start
         self._pieces = pieces[::-1]
         self._path = path
 
     def read(self, size: int) -> bytes:
         """At most `size` bytes. Raises: OrchestraError if the file was truncated."""
-        # tarfile takes a short read for the end of the file.
-        parts, self._start = [self._start[:size]], self._start[size:]
+        # Fill the request completely, because tarfile treats a short read as the end of the file.
+        parts = [self._prefix[:size]]
+        self._prefix = self._prefix[size:]
         size -= len(parts[0])
         while size and self._pieces:
-            at, left = self._pieces.pop()
-            self._file.seek(at)
-            data = self._file.read(min(size, left))
-            if not data and left:
+            offset, remaining = self._pieces.pop()
+            self._file.seek(offset)
+            data = self._file.read(min(size, remaining))
+            if not data and remaining:
                 raise OrchestraError(f"{self._path} was truncated while it was copied")
-            if len(data) < left:
-                self._pieces.append((at + len(data), left - len(data)))
+            if len(data) < remaining:
+                self._pieces.append((offset + len(data), remaining - len(data)))
             size -= len(data)
             parts.append(data)
         return b"".join(parts)
 
 
-def unpack(stream: Reading, base: str, target: Path, warn: Callable[[str], None]) -> int:
+def unpack(stream: ReadableStream, base: str, target: Path, warn: Callable[[str], None]) -> int:
     """Unpacks the archive's entries below `base` to `target`. Returns their number.
 
     Nothing is written outside of `target`: links that lead out of it are skipped. Holes stay holes.
-    Raises: OrchestraError for a name that would leave `target`; Reported, after all other entries are
-    unpacked, for existing files that must not be replaced.
+    Raises: OrchestraError for a name that would leave `target`. After all other entries are unpacked, it
+    raises Reported, with a line for each existing file that must not be replaced.
     """
-    unpacking = _Unpacking(base, target, warn)
+    unpacker = _Unpacker(base, target, warn)
     count = 0
     with tarfile.open(fileobj=stream, mode="r|", bufsize=BLOCK_BYTES) as archive:  # type: ignore[call-overload]
         for member in archive:
-            unpacking.take(archive, member)
+            unpacker.unpack_entry(archive, member)
             count += 1
-    if unpacking.refused:
-        raise Reported([f"error: {line}" for line in unpacking.refused])
+    if unpacker.refused:
+        raise Reported([f"error: {line}" for line in unpacker.refused])
     return count
 
 
-def _within(path: Path, root: Path) -> bool:
+def _is_within(path: Path, root: Path) -> bool:
     return Path(os.path.realpath(path)).is_relative_to(os.path.realpath(root))
 
 
-class _Unpacking:
-    """Unpacks one archive. refused: a line for each entry that was not written."""
+class _Unpacker:
+    """Unpacks the entries of one archive."""
 
     def __init__(self, base: str, target: Path, warn: Callable[[str], None]) -> None:
         self._base = base
         self._target = target
         self._warn = warn
+        # A message for each entry that was not written because an existing file is in its way.
         self.refused: list[str] = []
-        self._closed: set[str] = set()
-        # The first spelling of each unpacked path. Paths are kept as text, because Windows' ignore case.
+        # The local paths of those entries. Entries below them are skipped too.
+        self._refused_paths: set[str] = set()
+        # The first spelling of each unpacked path, by its case-folded form. Paths are kept as text, because
+        # Path objects on Windows ignore case.
         self._spellings: dict[str, str] = {}
 
-    def _place(self, name: str) -> Path:
+    def _local_path(self, name: str) -> Path:
+        """Returns the local path for a name in the archive. Raises: OrchestraError for an unsafe name."""
         parts = posixpath.normpath(name).split("/")
         wanted = posixpath.normpath(self._base).split("/") if self._base not in ("", ".") else []
         if name.startswith("/") or ".." in name.split("/") or parts[: len(wanted)] != wanted:
@@ -198,36 +214,38 @@ class _Unpacking:
         # On Windows a backslash or a drive in a name would lead elsewhere.
         return self._target.joinpath(*map(file_name_for, rest))
 
-    def take(self, archive: tarfile.TarFile, member: tarfile.TarInfo) -> None:
+    def unpack_entry(self, archive: tarfile.TarFile, member: tarfile.TarInfo) -> None:
         """Unpacks one entry. Raises: OSError, OrchestraError."""
-        place = self._place(member.name)
-        if self._closed.intersection(map(str, place.parents)):
+        local_path = self._local_path(member.name)
+        if self._refused_paths.intersection(map(str, local_path.parents)):
             return
-        if place == self._target and member.isdir():
-            _directory(place, member)
-        elif place == self._target and member.isreg():
+        if local_path == self._target and member.isdir():
+            _make_directory(local_path, member)
+        elif local_path == self._target and member.isreg():
             # The user named this path, so links and devices are written to.
-            write_into(archive, member, place)
+            write_into(archive, member, local_path)
         # An earlier entry may be a link that leads out of the target.
-        elif place != self._target and not _within(place.parent, self._target):
+        elif local_path != self._target and not _is_within(local_path.parent, self._target):
             raise OrchestraError(f'refused: "{member.name}" would be written outside of {self._target}')
-        elif self._stays(place, member):
-            self._closed.add(str(place))
+        elif self._refuses_to_replace(local_path, member):
+            self._refused_paths.add(str(local_path))
         else:
-            if place != self._target and place.name != posixpath.basename(posixpath.normpath(member.name)):
-                self._warn(f'{SYSTEM_NAME} has no file named like "{member.name}": it is {place}')
-            self._make(archive, member, place)
+            if local_path != self._target and local_path.name != posixpath.basename(
+                posixpath.normpath(member.name)
+            ):
+                self._warn(f'{SYSTEM_NAME} has no file named like "{member.name}": it is {local_path}')
+            self._create(archive, member, local_path)
 
-    def _stays(self, place: Path, member: tarfile.TarInfo) -> bool:
-        """Whether there is something that must not be replaced, which is added to `refused`."""
-        first = self._spellings.setdefault(str(place).casefold(), str(place))
+    def _refuses_to_replace(self, local_path: Path, member: tarfile.TarInfo) -> bool:
+        """Whether the path has a file that must not be replaced. If so, adds a message to `refused`."""
+        first = self._spellings.setdefault(str(local_path).casefold(), str(local_path))
         try:
-            status = place.lstat()
+            status = local_path.lstat()
         except FileNotFoundError:
             return False
-        if first != str(place) and place.name not in os.listdir(place.parent):
+        if first != str(local_path) and local_path.name not in os.listdir(local_path.parent):
             self.refused.append(
-                f"{place}: is the same as {first} on this disk, which ignores case: not copied"
+                f"{local_path}: is the same as {first} on this disk, which ignores case: not copied"
             )
             return True
         mode = status.st_mode
@@ -236,48 +254,51 @@ class _Unpacking:
         found = kind_of_file(mode)
         if stat.S_ISLNK(mode):
             # Unpacking makes only links that stay inside, so any other one belongs to the user.
-            if _within(place, self._target) or (member.issym() and os.readlink(place) == member.linkname):
+            if _is_within(local_path, self._target) or (
+                member.issym() and os.readlink(local_path) == member.linkname
+            ):
                 return False
             found = f"a link that leads out of {self._target}"
-        self.refused.append(f"{place}: is {found}: not replaced")
+        self.refused.append(f"{local_path}: is {found}: not replaced")
         return True
 
-    def _make(self, archive: tarfile.TarFile, member: tarfile.TarInfo, place: Path) -> None:
+    def _create(self, archive: tarfile.TarFile, member: tarfile.TarInfo, local_path: Path) -> None:
         """Creates an entry.
 
         An existing file is removed first: writing to it would change its hard links too.
         """
         if member.issym() and (
-            member.linkname.startswith("/") or not _within(place.parent / member.linkname, self._target)
+            member.linkname.startswith("/")
+            or not _is_within(local_path.parent / member.linkname, self._target)
         ):
-            self._warn(f'{place}: a link to "{member.linkname}", outside of the copied files: skipped')
+            self._warn(f'{local_path}: a link to "{member.linkname}", outside of the copied files: skipped')
             return
         if not (member.isdir() or member.isreg() or member.issym() or member.islnk()):
-            self._warn(f"{place}: not a file, directory or link: skipped")
+            self._warn(f"{local_path}: not a file, directory or link: skipped")
             return
-        if place.is_symlink() or place.is_file():
-            place.unlink()
+        if local_path.is_symlink() or local_path.is_file():
+            local_path.unlink()
         if member.isdir():
-            _directory(place, member)
+            _make_directory(local_path, member)
         elif member.issym():
             try:
-                place.symlink_to(member.linkname.replace("/", os.sep))
+                local_path.symlink_to(member.linkname.replace("/", os.sep))
             except OSError as error:
                 if not IS_WINDOWS:
                     raise
                 # Links need an administrator or the developer mode there.
-                self._warn(f'{place}: a link to "{member.linkname}": {error.strerror}: skipped')
+                self._warn(f'{local_path}: a link to "{member.linkname}": {error.strerror}: skipped')
         elif member.islnk():
-            place.hardlink_to(self._place(member.linkname))
+            local_path.hardlink_to(self._local_path(member.linkname))
         else:
-            write_into(archive, member, place)
+            write_into(archive, member, local_path)
 
 
-def _directory(place: Path, member: tarfile.TarInfo) -> None:
-    if not place.is_dir():
-        place.mkdir()
+def _make_directory(local_path: Path, member: tarfile.TarInfo) -> None:
+    if not local_path.is_dir():
+        local_path.mkdir()
         # The owner must be able to write into it.
-        place.chmod(stat.S_IMODE(member.mode) & 0o777 | 0o700)
+        local_path.chmod(stat.S_IMODE(member.mode) & 0o777 | 0o700)
 
 
 def write_into(archive: tarfile.TarFile, member: tarfile.TarInfo, path: Path) -> None:
@@ -286,7 +307,7 @@ def write_into(archive: tarfile.TarFile, member: tarfile.TarInfo, path: Path) ->
     It follows links, and writes to devices, pipes and /dev/stdout. A file also gets the mode and the time.
     Raises: OSError with the path.
     """
-    stream = _own_stream(path)
+    stream = _descriptor_for(path)
     try:
         if stream is not None:
             with os.fdopen(os.dup(stream), "wb") as out:
@@ -326,8 +347,8 @@ def _write_file(archive: tarfile.TarFile, member: tarfile.TarInfo, path: Path) -
         return
 
 
-def _own_stream(path: Path) -> int | None:
-    """The descriptor that /dev/stdout and the like stand for.
+def _descriptor_for(path: Path) -> int | None:
+    """Returns the file descriptor that a path such as /dev/stdout stands for, or None for other paths.
 
     Opening the path would fail for a socket, and truncate a file that the shell appends to.
     """

@@ -1,4 +1,8 @@
-"""Connects the user's terminal to an exchange with a container, for exec, attach, run and debug."""
+"""Connects the user's terminal to a process in a container, for `exec`, `attach`, `run` and `debug`.
+
+An `Exchange` is the API client's bidirectional stream with that process: it takes input and window sizes, and
+yields output.
+"""
 
 import asyncio
 import os
@@ -12,42 +16,43 @@ from orchestra.aio.signals import on_signals
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.system.portability import IS_LINUX, IS_WINDOWS, is_terminal
 from orchestra.cli.session import Session
-from orchestra.cli.sink import Sink
+from orchestra.cli.sink import ByteWriter
 from orchestra.client import Exchange
 
-_PIECE: Final = 1 << 16
-# Windows has no signal for a new size of the window, so it is asked this often.
+_CHUNK_BYTES: Final = 1 << 16
+# Windows has no signal for a resized window, so the size is polled at this interval.
 _RESIZE_SECONDS: Final = 0.25
 
 
 def stdin_descriptor() -> int:
-    """The descriptor of standard input; /dev/null if it is closed."""
+    """Returns the file descriptor of standard input, or one of /dev/null if standard input is closed."""
     try:
         return sys.stdin.fileno()
     except (OSError, ValueError, AttributeError):
         return os.open(os.devnull, os.O_RDONLY)
 
 
-async def typed(fd: int) -> AsyncIterator[bytes]:
+async def read_input(fd: int) -> AsyncIterator[bytes]:
     """Yields input as it arrives, until the end of the file."""
     while data := await _read(fd):
         yield data
 
 
 async def _read(fd: int) -> bytes:
-    """Waits for input. A thread does where the loop cannot.
+    """Waits for input and reads it, in a thread where the event loop cannot wait for the file descriptor.
 
-    epoll refuses regular files, kqueue misses their end and refuses /dev/tty, and Windows waits for none.
+    epoll rejects regular files. kqueue misses their end, and rejects /dev/tty. Windows cannot wait for
+    standard input at all.
     """
     if IS_LINUX:
         with suppress(PermissionError, NotImplementedError):
             await _readable(fd)
-            return os.read(fd, _PIECE)
+            return os.read(fd, _CHUNK_BYTES)
     if IS_WINDOWS and is_terminal(fd):
         from orchestra.base.system import windows_console
 
         return await in_daemon_thread(partial(windows_console.read, fd))
-    return await in_daemon_thread(partial(os.read, fd, _PIECE))
+    return await in_daemon_thread(partial(os.read, fd, _CHUNK_BYTES))
 
 
 async def _readable(fd: int) -> None:
@@ -61,14 +66,14 @@ async def _readable(fd: int) -> None:
 
 
 @contextmanager
-def raw(fd: int) -> Iterator[None]:
+def raw_terminal(fd: int) -> Iterator[None]:
     """Puts the terminal into raw mode, so that the container gets all keys, also Ctrl-C.
 
     Restores it at the end.
     """
     task = asyncio.current_task()
     assert task is not None
-    # By default they end the process at once, without restoring the terminal.
+    # By default these signals would end the process at once, without restoring the terminal.
     with on_signals(("SIGTERM", "SIGHUP", "SIGBREAK"), task.cancel), _raw_mode(fd):
         yield
 
@@ -93,7 +98,7 @@ def _raw_mode(fd: int) -> Iterator[None]:
             termios.tcsetattr(fd, termios.TCSADRAIN, before)
 
 
-def size_of(fd: int) -> tuple[int, int]:
+def terminal_size(fd: int) -> tuple[int, int]:
     """The terminal's (rows, columns); zeros if the descriptor is not a terminal."""
     try:
         # On Windows only the console's output has a size.
@@ -103,30 +108,33 @@ def size_of(fd: int) -> tuple[int, int]:
     return size.lines, size.columns
 
 
-async def converse(
+async def copy_streams(
     exchange: Exchange, fd: int, write: Callable[[bytes], None], write_error: Callable[[bytes], None]
 ) -> None:
-    """Copies input to the exchange and its output to `write`, until it ends. fd -1: no input."""
+    """Copies input from `fd` to the exchange, and the exchange's output to the callbacks, until it ends.
 
-    async def give() -> None:
-        async for data in typed(fd):
+    An `fd` of -1 means that there is no input.
+    """
+
+    async def send_input() -> None:
+        async for data in read_input(fd):
             await exchange.send(data)
         await exchange.end()
 
-    async def fit() -> None:
+    async def send_window_sizes() -> None:
         resized = asyncio.Event()
-        size = size_of(fd)
+        size = terminal_size(fd)
         with on_signals(("SIGWINCH",), resized.set):
             while True:
                 await (asyncio.sleep(_RESIZE_SECONDS) if IS_WINDOWS else resized.wait())
-                before, size = size, size_of(fd)
+                before, size = size, terminal_size(fd)
                 if resized.is_set() or size != before:
                     resized.clear()
                     await exchange.resize(*size)
 
-    tasks = [asyncio.ensure_future(give())] if fd >= 0 else []
+    tasks = [asyncio.ensure_future(send_input())] if fd >= 0 else []
     if is_terminal(fd):
-        tasks.append(asyncio.ensure_future(fit()))
+        tasks.append(asyncio.ensure_future(send_window_sizes()))
     try:
         async for piece in exchange:
             if piece.data:
@@ -139,9 +147,9 @@ async def converse(
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def hold(session: Session, exchange: Exchange, fd: int, *, tty: bool) -> int | None:
+async def run_exchange(session: Session, exchange: Exchange, fd: int, *, tty: bool) -> int | None:
     """Runs an exchange to its end, with the terminal in raw mode if `tty`. Returns the exit code."""
     async with exchange:
-        with raw(fd) if tty and is_terminal(fd) else nullcontext():
-            await converse(exchange, fd, Sink(session.out).write, Sink(session.err).write)
+        with raw_terminal(fd) if tty and is_terminal(fd) else nullcontext():
+            await copy_streams(exchange, fd, ByteWriter(session.out).write, ByteWriter(session.err).write)
     return exchange.exit_code

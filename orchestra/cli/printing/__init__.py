@@ -1,4 +1,5 @@
 """Prints objects as tables, descriptions, YAML, JSON, names, jsonpath and custom columns.
 
-Pure functions of objects and a time, which know neither the client nor the flags.
+The formatting depends only on the objects and the current time, and makes no requests. Start reading at
+`output.py` for the formats of -o, and at `tables.py` for the default output of `get`.
 """

@@ -1,4 +1,7 @@
-"""Implements `-o custom-columns=NAME:.metadata.name,…` and `--sort-by`."""
+"""Implements `-o custom-columns=NAME:.metadata.name,…` and `get --sort-by`, on objects in their JSON form.
+
+Both name fields by JSONPath. `relaxed_path` parses one into steps, with braces and the first dot optional.
+"""
 
 import re
 from collections.abc import Sequence
@@ -15,6 +18,7 @@ class CustomColumns:
     def __init__(self, spec: str, *, headers: bool = True) -> None:
         if not spec:
             raise UsageError("custom-columns format specified but no custom columns given")
+        # The header and the parsed path of each column.
         self._columns = []
         for part in _split(spec):
             name, colon, path = part.partition(":")
@@ -40,23 +44,27 @@ def _split(spec: str) -> list[str]:
     parts = []
     depth = 0
     start = 0
-    for at, character in enumerate(spec):
-        depth += (character in "[(") - (character in ")]")
+    for index, character in enumerate(spec):
+        if character in "[(":
+            depth += 1
+        elif character in ")]":
+            depth -= 1
         if character == "," and not depth:
-            parts.append(spec[start:at])
-            start = at + 1
+            parts.append(spec[start:index])
+            start = index + 1
     return [*parts, spec[start:]]
 
 
-def from_file(text: str) -> str:
-    """The spec of a custom-columns-file, which has a line of headers and a line of paths."""
+def spec_from_file(text: str) -> str:
+    """Converts a custom-columns-file, which has a line of headers and a line of paths, to an inline spec."""
     lines = [line.split() for line in text.splitlines() if line.strip()]
     if len(lines) != 2 or len(lines[0]) != len(lines[1]):
         raise UsageError("a custom-columns-file has one line of headers and one of as many paths")
     return ",".join(f"{name}:{path}" for name, path in zip(*lines, strict=True))
 
 
-def _order(value: Any) -> tuple[int, Any]:
+def _sort_key(value: Any) -> tuple[int, Any]:
+    """Returns a key that sorts missing values first, then numbers and quantities, strings, and the rest."""
     if isinstance(value, bool):
         return 1, int(value)
     if isinstance(value, int | float):
@@ -65,6 +73,7 @@ def _order(value: Any) -> tuple[int, Any]:
         amount = _quantity(value)
         if amount is not None:
             return 1, amount
+        # Natural order: `pod-2` comes before `pod-10`.
         pieces = re.split(r"(\d+)", value)
         return 2, tuple((1, int(p), "") if p.isdecimal() else (0, 0, p) for p in pieces)
     return (0, 0) if value is None else (3, show(value))
@@ -85,7 +94,7 @@ def _quantity(text: str) -> int | None:
 def sort_by(expression: str, manifests: Sequence[dict[str, Any]]) -> list[int]:
     """The indexes of the manifests, sorted by the value at a path. Manifests without a value come first."""
     steps = relaxed_path(expression)
-    keys = [_order(next(iter(find(steps, data)), None)) for data in manifests]
+    keys = [_sort_key(next(iter(find(steps, data)), None)) for data in manifests]
     if manifests and all(key == (0, 0) for key in keys):
         raise UsageError(f'couldn\'t find any field with path "{expression}" in the list of objects')
     return sorted(range(len(manifests)), key=keys.__getitem__)

@@ -1,4 +1,8 @@
-"""The rows and the description of custom objects, as kubectl prints them."""
+"""Prints custom objects for `get` and `describe`, as kubectl does.
+
+A built-in kind has its columns and its description in its Strategy. CustomPrinter provides the same methods
+for a custom resource, from the printer columns of its CustomResourceDefinition.
+"""
 
 import re
 from collections.abc import Sequence
@@ -20,7 +24,7 @@ _ACRONYMS = ("API", "URL", "UID", "OSB", "GUID")
 
 
 class CustomPrinter(Strategy[ParsedObject]):
-    """Prints the objects of one version of a custom kind. It has none of the kind's rules."""
+    """Prints the objects of one version of a custom kind. It implements no defaulting or validation."""
 
     def __init__(self, kind: CustomKind, wide: bool) -> None:
         self._table = Columns(
@@ -29,9 +33,12 @@ class CustomPrinter(Strategy[ParsedObject]):
                 for each in kind.served.columns
             ]
         )
-        # The columns of a wide table stand among the others, in the order of the definition.
-        self._shown = [at for at, each in enumerate(self._table.definitions) if wide or not each["priority"]]
-        self.columns = tuple(str(self._table.definitions[at]["name"]).upper() for at in self._shown)
+        # The indexes of the columns to print. Those with a priority appear only in a wide table, but in the
+        # order of the definition and not at the end.
+        self._shown = [
+            index for index, each in enumerate(self._table.definitions) if wide or not each["priority"]
+        ]
+        self.columns = tuple(str(self._table.definitions[index]["name"]).upper() for index in self._shown)
 
     def table_row(self, obj: ParsedObject, now_ns: int) -> list[str]:
         kind = obj.custom_kind
@@ -40,7 +47,7 @@ class CustomPrinter(Strategy[ParsedObject]):
             apiVersion=kind.api_version, kind=kind.kind, metadata=obj.metadata, content=content
         )
         cells = self._table.cells(stored, now_ns)
-        return [text_of(cells[at]) for at in self._shown]
+        return [text_of(cells[index]) for index in self._shown]
 
     def describe(self, out: "Description", obj: ParsedObject, related: Sequence[ApiObject]) -> None:
         out.field("Name", obj.metadata.name)
@@ -56,18 +63,18 @@ class CustomPrinter(Strategy[ParsedObject]):
 def _describe(out: "Description", values: dict[str, Any], level: int) -> None:
     for name, value in sorted(values.items()):
         if not isinstance(value, dict | list):
-            out.field(_label(name), _text(value), level)
+            out.field(_label(name), _go_text(value), level)
             continue
         out.line(f"{_label(name)}:", level)
         for item in value if isinstance(value, list) else (value,):
             if isinstance(item, dict):
                 _describe(out, item, level + 1)
             else:
-                out.line(_text(item), level + 1)
+                out.line(_go_text(item), level + 1)
 
 
 def _label(name: str) -> str:
-    """`Base URL` for baseURL. A name with digits or dots stays as it is."""
+    """Returns the label for a field, such as `Base URL` for baseURL. Names with digits or dots are kept."""
     if not name.replace("-", "").isalpha():
         return name
     words = _WORDS.findall(name) if name.isascii() else [name]
@@ -76,13 +83,13 @@ def _label(name: str) -> str:
     )
 
 
-def _text(value: Any) -> str:
+def _go_text(value: Any) -> str:
     """A value as Go prints it."""
     match value:
         case None:
             return "<nil>"
         case list():
-            return f"[{' '.join(map(_text, value))}]"
+            return f"[{' '.join(map(_go_text, value))}]"
         case dict():
-            return f"map[{' '.join(f'{key}:{_text(item)}' for key, item in sorted(value.items()))}]"
+            return f"map[{' '.join(f'{key}:{_go_text(item)}' for key, item in sorted(value.items()))}]"
     return text_of(value)

@@ -1,4 +1,8 @@
-"""Prints the description of an object: what `describe` shows."""
+"""Formats the output of `orchestra describe`.
+
+Each kind's strategy (the class with that kind's specific behavior) writes the fields into a Description, with
+tabs between labels and values. This module adds the events, and aligns the text.
+"""
 
 from collections.abc import Sequence
 
@@ -14,7 +18,8 @@ def describe(
 ) -> str:
     """Returns the description of an object.
 
-    `related` holds the other objects that its kind asks for. `events` is None if they were not asked for.
+    `related` has the other objects that the description mentions, such as a node's pods. `events` is None if
+    the user has turned them off.
     """
     strategy = printer_of(kind_of(obj))
     out = Description(now_ns)
@@ -23,10 +28,10 @@ def describe(
         strategy.describes_events == "always" or (strategy.describes_events == "if any" and events)
     ):
         out.events(events)
-    return text_of(out)
+    return format_description(out)
 
 
-def text_of(description: Description) -> str:
+def format_description(description: Description) -> str:
     """The lines of a description, aligned."""
     sections = ("\n".join(map(printable, lines)) for lines in description.sections)
     return "\n".join(align(section) for section in sections if section) + "\n"

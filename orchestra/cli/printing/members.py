@@ -1,4 +1,7 @@
-"""Prints masters, as a table and as YAML or JSON."""
+"""Formats the members of the cluster's Raft group, for `orchestra member` and `orchestra cluster-info`.
+
+Each member is a master (control plane server).
+"""
 
 from collections.abc import Sequence
 from typing import Any
@@ -6,7 +9,7 @@ from typing import Any
 from orchestra.pb import api_v1_pb2 as api
 
 COLUMNS = ("ID", "NAME", "STATUS", "ROLE", "PEER", "API", "ETCD")
-WIDE = (*COLUMNS, "PROBLEM")
+WIDE_COLUMNS = (*COLUMNS, "PROBLEM")
 NONE = "<none>"
 UNREACHABLE = "Unreachable"
 
@@ -50,15 +53,15 @@ def name(member: api.ClusterMember) -> str:
     return f"member/{member.name or member.id}"
 
 
-def ordered(members: Sequence[api.ClusterMember]) -> list[api.ClusterMember]:
+def sorted_members(members: Sequence[api.ClusterMember]) -> list[api.ClusterMember]:
     """The masters by name; those without a name last."""
     return sorted(members, key=lambda member: (member.name == "", member.name, member.id))
 
 
-def data(answer: api.MembersResponse) -> dict[str, Any]:
+def members_data(response: api.MembersResponse) -> dict[str, Any]:
     """The data of -o yaml and -o json."""
     return {
-        "cluster": answer.cluster,
+        "cluster": response.cluster,
         "members": [
             {
                 "id": member.id,
@@ -70,6 +73,6 @@ def data(answer: api.MembersResponse) -> dict[str, Any]:
                 "etcdAddress": member.etcd_address,
                 "problem": member.problem,
             }
-            for member in ordered(answer.members)
+            for member in sorted_members(response.members)
         ],
     }

@@ -1,14 +1,17 @@
-"""The output formats of -o."""
+"""Parses the -o flag, and prints objects in the format that it names, as kubectl does.
+
+Ordinary tables are left to `tables.py`. The other formatters are imported lazily, so that `get` starts fast.
+"""
 
 from collections.abc import Sequence
 from typing import Any, NamedTuple, TextIO
 
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.printing.words import object_name
-from orchestra.cli.sink import Sink, put
+from orchestra.cli.sink import ByteWriter, write_text
 from orchestra.objects.kinds import ApiObject
 
-_FORMS = (
+_ALL_FORMATS = (
     "custom-columns",
     "custom-columns-file",
     "go-template",
@@ -24,63 +27,66 @@ _FORMS = (
 _ALIASES = {"template": "go-template", "templatefile": "go-template-file"}
 
 
-class Output(NamedTuple):
-    """A format with its argument. `""` and `wide` are tables, which `tables` prints."""
+class OutputFormat(NamedTuple):
+    """An output format with its options."""
 
-    form: str = ""
+    # The name of the format, without "-file". "" and "wide" are tables, which `tables.py` prints.
+    name: str = ""
+    # The template, or the spec of custom columns.
     argument: str = ""
     headers: bool = True
+    # Whether metadata.managedFields is printed.
     managed_fields: bool = False
 
     @property
-    def tabular(self) -> bool:
+    def is_table(self) -> bool:
         """Whether the format is a table."""
-        return self.form in ("", "wide")
+        return self.name in ("", "wide")
 
     def write(self, out: TextIO, objects: Sequence[ApiObject], *, as_list: bool) -> None:
-        """Prints `text`. A Go template can give any bytes, such as those of a Secret."""
+        """Prints the objects. A Go template may produce bytes that are not UTF-8, such as a Secret's."""
         text = self.text(objects, as_list=as_list)
-        if self.form == "go-template":
-            Sink(out).write(text.encode(errors="surrogateescape"))
+        if self.name == "go-template":
+            ByteWriter(out).write(text.encode(errors="surrogateescape"))
         else:
-            put(out, text)
+            write_text(out, text)
 
     def text(self, objects: Sequence[ApiObject], *, as_list: bool) -> str:
         """Returns the objects in the format. With `as_list`, even a single one becomes a `kind: List`."""
-        if self.form == "name":
+        if self.name == "name":
             return "".join(object_name(obj) + "\n" for obj in objects)
         # Imported here because tables do not need it.
         from orchestra.cli.printing.columns import CustomColumns
-        from orchestra.cli.printing.structured import json_text, listed, manifest
+        from orchestra.cli.printing.structured import as_list_manifest, json_text, manifest
         from orchestra.objects.syntax.jsonpath import Template
         from orchestra.objects.syntax.yaml_writer import yaml_text
 
         manifests = [manifest(obj, managed_fields=self.managed_fields) for obj in objects]
-        if self.form == "custom-columns":
+        if self.name == "custom-columns":
             return CustomColumns(self.argument, headers=self.headers).text(manifests)
-        data: Any = listed(manifests) if as_list or len(manifests) != 1 else manifests[0]
-        if self.form == "json":
+        data: Any = as_list_manifest(manifests) if as_list or len(manifests) != 1 else manifests[0]
+        if self.name == "json":
             return json_text(data)
-        if self.form == "yaml":
+        if self.name == "yaml":
             return yaml_text(data)
-        if self.form == "go-template":
+        if self.name == "go-template":
             from orchestra.cli.printing.go_template.template import GoTemplate
 
             return GoTemplate(self.argument).fill(data)
         template = Template(self.argument)
-        if self.form == "jsonpath-as-json":
+        if self.name == "jsonpath-as-json":
             return json_text(template.values(data))
         return template.fill(data)
 
 
-def output_of(
+def parse_output_format(
     text: str,
     *,
     headers: bool = True,
     managed_fields: bool = False,
-    allowed: Sequence[str] = _FORMS,
+    allowed: Sequence[str] = _ALL_FORMATS,
     template: str = "",
-) -> Output:
+) -> OutputFormat:
     """Parses the value of -o, with its template. `template` is the value of --template.
 
     Raises: UsageError for an unknown format or a wrong template, OrchestraError for a file that cannot be
@@ -88,16 +94,16 @@ def output_of(
     """
     if template and "=" not in text:
         text = f"{text or 'go-template'}={template}"
-    form, equals, argument = text.partition("=")
-    form = _ALIASES.get(form, form)
+    format_name, equals, argument = text.partition("=")
+    format_name = _ALIASES.get(format_name, format_name)
     if not text:
-        return Output(headers=headers, managed_fields=managed_fields)
-    if form not in allowed:
+        return OutputFormat(headers=headers, managed_fields=managed_fields)
+    if format_name not in allowed:
         raise UsageError(
             f'unable to match a printer suitable for the output format "{text}", '
             f"allowed formats are: {','.join(allowed)}"
         )
-    if form.endswith("-file"):
+    if format_name.endswith("-file"):
         from orchestra.objects.syntax.encodings import decode_text
         from orchestra.objects.syntax.tree import Unreadable
 
@@ -106,32 +112,32 @@ def output_of(
                 argument = decode_text(file.read(1 << 20))
         except (OSError, Unreadable) as error:
             raise OrchestraError(f"cannot read the template {argument}: {error}") from error
-        form = form.removesuffix("-file")
-        argument = _spec_in_file(argument) if form == "custom-columns" else argument
-    if form.startswith("jsonpath") or form in ("custom-columns", "go-template"):
-        _check(form, argument)
+        format_name = format_name.removesuffix("-file")
+        argument = _spec_in_file(argument) if format_name == "custom-columns" else argument
+    if format_name.startswith("jsonpath") or format_name in ("custom-columns", "go-template"):
+        _check_template(format_name, argument)
     elif equals:
-        raise UsageError(f'the output format "{form}" takes no argument')
-    return Output(form, argument, headers, managed_fields)
+        raise UsageError(f'the output format "{format_name}" takes no argument')
+    return OutputFormat(format_name, argument, headers, managed_fields)
 
 
 def _spec_in_file(text: str) -> str:
-    from orchestra.cli.printing.columns import from_file
+    from orchestra.cli.printing.columns import spec_from_file
 
-    return from_file(text)
+    return spec_from_file(text)
 
 
-def _check(form: str, argument: str) -> None:
+def _check_template(format_name: str, argument: str) -> None:
     """Raises UsageError for a wrong template."""
     from orchestra.cli.printing.columns import CustomColumns
     from orchestra.objects.syntax.jsonpath import Template
 
-    if form == "custom-columns":
+    if format_name == "custom-columns":
         CustomColumns(argument)
         return
     if not argument:
         raise UsageError("template format specified but no template given")
-    if form == "go-template":
+    if format_name == "go-template":
         from orchestra.cli.printing.go_template.template import GoTemplate
 
         GoTemplate(argument)

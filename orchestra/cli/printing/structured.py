@@ -1,4 +1,7 @@
-"""Prints objects as YAML and JSON."""
+"""Converts objects to their JSON form, and formats data for `-o json` and `-o yaml`.
+
+A ParsedObject is a custom object. All other objects are protobuf messages.
+"""
 
 import json
 from collections.abc import Callable, Sequence
@@ -19,8 +22,8 @@ def manifest(obj: ApiObject, *, managed_fields: bool = False) -> dict[str, Any]:
     return data
 
 
-def listed(manifests: Sequence[dict[str, Any]]) -> dict[str, Any]:
-    """Manifests in one `kind: List`."""
+def as_list_manifest(manifests: Sequence[dict[str, Any]]) -> dict[str, Any]:
+    """Wraps manifests in one `kind: List`."""
     return {"apiVersion": "v1", "items": list(manifests), "kind": "List", "metadata": {"resourceVersion": ""}}
 
 
@@ -29,4 +32,5 @@ def json_text(data: Any) -> str:
     return json.dumps(data, indent=4, sort_keys=True, ensure_ascii=False) + "\n"
 
 
-STRUCTURED: dict[str, Callable[[Any], str]] = {"json": json_text, "yaml": yaml_text}
+# The function that formats data, by the value of -o.
+FORMATTERS: dict[str, Callable[[Any], str]] = {"json": json_text, "yaml": yaml_text}

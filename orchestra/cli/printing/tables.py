@@ -1,10 +1,13 @@
-"""Prints tables of objects, aligned as kubectl's are. Each kind defines its columns."""
+"""Formats tables, aligned as kubectl's are: tables of objects for `get`, and tables of plain text.
+
+The columns of a kind come from its Strategy, the class with that kind's specific behavior.
+"""
 
 from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple, cast
 
 from orchestra.cli.printing.tabs import align, printable
-from orchestra.cli.printing.words import qualified
+from orchestra.cli.printing.words import qualified_kind
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.printers.labels import labels_text
 from orchestra.objects.strategies.strategy import Strategy, strategy_of
@@ -28,14 +31,14 @@ class TableOptions(NamedTuple):
 
 def _cell(text: str) -> str:
     """The first line of a text, with `...` in place of further lines."""
-    ends = [at for at in map(text.find, "\n\r\f") if at >= 0]
+    ends = [index for index in map(text.find, "\n\r\f") if index >= 0]
     if ends:
         text = text[: min(ends)] + "..."
     return printable(text.replace("\t", " "))
 
 
 def printer_of(kind: Kind, *, wide: bool = False) -> Strategy[Any]:
-    """What has the columns and the description of a kind."""
+    """Returns the strategy that provides a kind's columns, rows and description."""
     if kind.is_built_in:
         return strategy_of(kind)
     from orchestra.cli.printing.custom import CustomPrinter
@@ -50,8 +53,9 @@ class TablePrinter:
         self._kind = kind
         self._strategy = printer_of(kind, wide=options.wide)
         self._options = options
+        # The columns' widths so far, which keep later rows aligned with earlier ones.
         self._widths: list[int] = []
-        self._headed = not options.headers
+        self._is_header_done = not options.headers
 
     def _header(self) -> list[str]:
         options = self._options
@@ -66,8 +70,8 @@ class TablePrinter:
         options = self._options
         cells = self._strategy.table_row(obj, now_ns)
         if options.with_kind and "NAME" in self._strategy.columns:
-            at = self._strategy.columns.index("NAME")
-            cells[at] = f"{qualified(self._kind)}/{cells[at]}"
+            index = self._strategy.columns.index("NAME")
+            cells[index] = f"{qualified_kind(self._kind)}/{cells[index]}"
         if not options.wide:
             del cells[len(self._strategy.columns) :]
         if options.with_namespace:
@@ -77,15 +81,15 @@ class TablePrinter:
             cells.append(labels_text(obj.metadata.labels))
         return cells
 
-    def text(self, objects: Iterable[ApiObject], now_ns: int, *, first: Sequence[str] = ()) -> str:
+    def text(self, objects: Iterable[ApiObject], now_ns: int, *, leading_cells: Sequence[str] = ()) -> str:
         """The rows of the objects, with the header if it has not been printed.
 
-        first: the first cells of each row (the EVENT column of a watch).
+        `leading_cells` is put before each row. A watch uses it for the EVENT column.
         """
-        rows = [[*first, *self._row(obj, now_ns)] for obj in objects]
-        if not self._headed:
-            self._headed = True
-            rows.insert(0, [*(["EVENT"] if first else []), *self._header()])
+        rows = [[*leading_cells, *self._row(obj, now_ns)] for obj in objects]
+        if not self._is_header_done:
+            self._is_header_done = True
+            rows.insert(0, [*(["EVENT"] if leading_cells else []), *self._header()])
         if not rows:
             return ""
         lines = "\n".join("\t".join(map(_cell, row)) for row in rows)

@@ -1,10 +1,13 @@
-"""Aligns text at tabs, as Go's tabwriter does: a column is as wide as its widest cell in adjacent lines."""
+"""Aligns text at tabs, as Go's tabwriter does: a column is as wide as its widest cell in adjacent lines.
+
+The command line's tables and descriptions use it.
+"""
 
 _ESCAPES = str.maketrans({"\x1b": "^[", "\r": "\\r"})
 
 
 def printable(text: str) -> str:
-    """Escapes control characters, so that an object's content cannot control the terminal."""
+    """Escapes ESC and carriage return, so that an object's content cannot control the terminal."""
     return text.translate(_ESCAPES)
 
 
@@ -25,12 +28,14 @@ def display_width(text: str) -> int:
 def align(text: str, *, padding: int = 2, width_min: int = 0, widths: list[int] | None = None) -> str:
     """Replaces tabs by spaces.
 
-    widths: minimal widths of the columns, which grow with the text: pass the same list for each part of a
-    table.
+    `widths` has a minimum width for each column, and is updated in place. To print a table in several parts,
+    pass the same list for each part.
     """
     rows = [line.split("\t") for line in text.split("\n")]
+    # The width of each cell. The last cell of a row is not padded.
     sizes = [[0] * (len(row) - 1) for row in rows]
     for column in range(max((len(row) for row in rows), default=1) - 1):
+        # Each run of adjacent rows that have this column, from `start` to `end`, gets one width.
         start = 0
         while start < len(rows):
             if len(rows[start]) - 1 <= column:

@@ -5,10 +5,10 @@ from orchestra.objects.kinds import ApiObject, Kind, kind_of
 
 def typed_name(kind: Kind, name: str) -> str:
     """Returns a name with its kind, such as `pod/web` or `deployment.apps/web`."""
-    return f"{qualified(kind)}/{name}"
+    return f"{qualified_kind(kind)}/{name}"
 
 
-def qualified(kind: Kind) -> str:
+def qualified_kind(kind: Kind) -> str:
     """Returns a kind's name with its API group, such as `pod` or `deployment.apps`."""
     return f"{kind.singular}.{kind.group}" if kind.group else kind.singular
 

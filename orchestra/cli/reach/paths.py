@@ -1,6 +1,13 @@
-"""The connections between a source and its targets, with the addresses that each side's policies see.
+"""Lists the possible connections between a source and a destination, for `orchestra can-reach`.
 
-Ends that no policy tells apart are judged once, so that two large workloads cost as little as two pods.
+An "end" is a single network peer, such as a pod or a node. A "target" is an end and a port at which the
+connection arrives; its `entry` is the node and port that the client dials, for a node port or a hostPort.
+Nodes translate addresses on the way, so the egress and the ingress policies may see different connections. A
+node's
+"gateway" is its own address in the pod network, which it uses as the source of translated connections.
+
+Ends that no policy can distinguish are evaluated once, so that two large workloads cost as little as two
+pods.
 """
 
 from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping, Sequence
@@ -11,7 +18,7 @@ from typing import Final, TypeVar
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
-from orchestra.cli.reach.parties import Target
+from orchestra.cli.reach.parties import ConnectionTarget
 from orchestra.objects.pods.network import POD_NETWORK, why_no_policies
 from orchestra.objects.traffic.peers import DNS_END, End, Role, machine_end, node_ends
 from orchestra.objects.traffic.verdicts import Connection, address_of, peers_of
@@ -24,20 +31,21 @@ PAIRS_MAX: Final = 20_000
 
 @dataclass(frozen=True, slots=True)
 class Path:
-    """One way from some sources that are alike to some targets that are alike."""
+    """One possible connection from a group of equivalent sources to a group of equivalent targets."""
 
     sources: Sequence[End]
-    targets: Sequence[Target]
-    # The connection as the source's node sees it, and as the destination's node does.
+    targets: Sequence[ConnectionTarget]
+    # The connection as the egress policies see it, and as the ingress policies see it.
     leaving: Connection
     arriving: Connection
 
 
-class Paths:
+class PathFinder:
     """Finds the paths in a cluster with these nodes and policies."""
 
     def __init__(self, nodes: Mapping[str, core.Node], policies: Sequence[networking.NetworkPolicy]) -> None:
         self._nodes = nodes
+        # By node name. A node's DNS server listens on the gateway address.
         self._gateways = {
             end.node: end for node in nodes.values() for end in node_ends(node) if end.role is Role.DNS
         }
@@ -49,50 +57,57 @@ class Paths:
             for each in selectors
             for key in (*each.matchLabels, *(one.key for one in each.matchExpressions))
         }
-        self._keys = sorted(keys)
+        # The label keys and the IP blocks that any policy mentions. Only these can distinguish ends.
+        self._label_keys = sorted(keys)
         blocks = {
             text for peer in peers for text in (peer.ipBlock.cidr, *getattr(peer.ipBlock, "except")) if text
         }
         self._blocks = [ip_network(text, strict=False) for text in sorted(blocks)]
 
-    def between(self, sources: Sequence[End], targets: Sequence[Target], version: int) -> Iterator[Path]:
+    def between(
+        self, sources: Sequence[End], targets: Sequence[ConnectionTarget], version: int
+    ) -> Iterator[Path]:
         """Yields the paths of one IP version, or of all for 0. Raises: OrchestraError for too many."""
-        special = {
+        # A node always reaches its own pods, so pods on these nodes are not equivalent to pods elsewhere.
+        peer_nodes = {
             end.node for end in (*sources, *(t.entry[0] for t in targets if t.entry)) if end.role is Role.NODE
         }
-        froms = _alike(sources, lambda end: self._likeness(end, special))
-        tos = _alike(targets, lambda t: (self._likeness(t.end, special), t.protocol, t.port, t.version))
-        if len(froms) * len(tos) > PAIRS_MAX:
+        source_groups = _group_by(sources, lambda end: self._equivalence_key(end, peer_nodes))
+        target_groups = _group_by(
+            targets, lambda t: (self._equivalence_key(t.end, peer_nodes), t.protocol, t.port, t.version)
+        )
+        if len(source_groups) * len(target_groups) > PAIRS_MAX:
             raise OrchestraError(
                 f"the policies tell more than {PAIRS_MAX} pairs of pods apart: name single pods"
             )
-        for some, others in product(froms, tos):
-            # A pod always reaches itself, which says nothing about the others.
-            pairs = list(product(some[:2], others[:2]))
+        for source_group, others in product(source_groups, target_groups):
+            # Prefer two different pods as representatives, because a pod always reaches itself.
+            pairs = list(product(source_group[:2], others[:2]))
             source, target = next((pair for pair in pairs if pair[0] != pair[1].end), pairs[0])
             if target.end == DNS_END:
                 target = replace(target, end=self._gateways.get(source.node, DNS_END))
             for each in _versions(source, target, version):
                 sent = Connection(source, target.end, target.protocol, target.port, each)
-                for leaving, seen in self._ways(sent, target):
-                    yield Path(some, others, leaving, replace(sent, source=seen))
+                for leaving, seen_source in self._translations(sent, target):
+                    yield Path(source_group, others, leaving, replace(sent, source=seen_source))
 
-    def _likeness(self, end: End, special_nodes: Container[str] = ()) -> Hashable:
+    def _equivalence_key(self, end: End, distinct_nodes: Container[str] = ()) -> Hashable:
         """Returns a value that is equal for ends that get equal verdicts."""
         node = self._nodes.get(end.node) if end.role is Role.POD else None
         addresses = list(map(ip_address, end.addresses))
         return (
-            (end.role, end.namespace, tuple(map(end.labels.get, self._keys)), tuple(end.ports.items())),
+            (end.role, end.namespace, tuple(map(end.labels.get, self._label_keys)), tuple(end.ports.items())),
             tuple((each.version, *(block for block in self._blocks if each in block)) for each in addresses),
-            end.node if end.node in special_nodes or (node is not None and why_no_policies(node)) else "",
+            end.node if end.node in distinct_nodes or (node is not None and why_no_policies(node)) else "",
         )
 
-    def _ways(self, sent: Connection, target: Target) -> Iterator[tuple[Connection, End]]:
+    def _translations(self, sent: Connection, target: ConnectionTarget) -> Iterator[tuple[Connection, End]]:
         """Yields each connection that may leave the source, with the source that the target then sees."""
         source = sent.source
         pod = target.end
         is_local = target.service is not None and target.service.spec.externalTrafficPolicy == "Local"
         if target.entry is not None and target.entry[0].node != source.node:
+            # A node port or hostPort of another node. A client pod's address is masqueraded as its node's.
             entry, port = target.entry
             if source.role is Role.POD:
                 source = machine_end(
@@ -106,15 +121,22 @@ class Paths:
         elif pod.role is not Role.POD or source.role in (Role.POD, Role.PROXY):
             yield sent, source
         elif source.role is Role.NODE:
-            yield from ((sent, seen) for seen in self._from_node(sent, is_translated=bool(target.service)))
+            yield from (
+                (sent, seen_source)
+                for seen_source in self._sources_seen_from_node(sent, is_translated=bool(target.service))
+            )
         else:
+            # An external client. A Service may also receive it at another node, which replaces its address.
             yield sent, source
             if target.service is not None and not is_local:
                 others = [self._gateway(name) for name in self._gateways if name != pod.node]
-                yield from ((sent, alike[0]) for alike in _alike(others, self._likeness))
+                yield from ((sent, group[0]) for group in _group_by(others, self._equivalence_key))
 
-    def _from_node(self, sent: Connection, *, is_translated: bool) -> Iterator[End]:
-        """Yields what a pod may see of a program in a node's network."""
+    def _sources_seen_from_node(self, sent: Connection, *, is_translated: bool) -> Iterator[End]:
+        """Yields each source that a pod may see for a client in a node's network.
+
+        `is_translated` means that the client connects through a Service.
+        """
         source = sent.source
         pod = sent.destination
         node = self._nodes.get(source.node)
@@ -125,28 +147,35 @@ class Paths:
             # The nodes of `orchestra up` share one machine, which is every pod's own node.
             yield self._gateway(pod.node)
         else:
-            way = next((each.reason for each in node.status.conditions if each.type == POD_NETWORK), "")
-            is_tunnelled = is_translated or not address or way in ("VXLAN", "UserNamespace")
+            # This condition's reason names how the node reaches other nodes' pods. "Mixed" means that some
+            # routes are direct and others use a tunnel, in which the source is the gateway address.
+            routing = next((each.reason for each in node.status.conditions if each.type == POD_NETWORK), "")
+            is_tunnelled = is_translated or not address or routing in ("VXLAN", "UserNamespace")
             if not is_tunnelled:
                 yield source
-            if is_tunnelled or way == "Mixed":
+            if is_tunnelled or routing == "Mixed":
                 yield self._gateway(source.node)
 
     def _gateway(self, node: str) -> End:
         return End(Role.NODE, node, node, self._gateways.get(node, DNS_END).addresses)
 
 
-def _alike(items: Iterable[T], likeness: Callable[[T], Hashable]) -> list[list[T]]:
+def _group_by(items: Iterable[T], key_of: Callable[[T], Hashable]) -> list[list[T]]:
     groups: dict[Hashable, list[T]] = {}
     for item in items:
-        groups.setdefault(likeness(item), []).append(item)
+        groups.setdefault(key_of(item), []).append(item)
     return list(groups.values())
 
 
-def _versions(source: End, target: Target, wanted: int) -> list[int]:
-    """Returns the IP versions that both ends have. A node has both, in its pod ranges."""
-    fixed = [
+def _versions(source: End, target: ConnectionTarget, wanted: int) -> list[int]:
+    """Returns the IP versions that both ends have, or just one if neither has known addresses.
+
+    `wanted` is one version, or 0 for any. A node as the source counts as having both, in its pod ranges.
+    """
+    addressed_ends = [
         end for end in (source, target.end) if end.addresses and not (end is source and end.role is Role.NODE)
     ]
     versions = [each for each in (4, 6) if wanted in (0, each) and target.version in (0, each)]
-    return [each for each in versions if all(address_of(end, each) for end in fixed)][: 2 if fixed else 1]
+    return [each for each in versions if all(address_of(end, each) for end in addressed_ends)][
+        : 2 if addressed_ends else 1
+    ]

@@ -1,4 +1,7 @@
-"""Reads the objects that an answer depends on, and remembers what the user may not read."""
+"""Reads the objects that `orchestra can-reach` needs, and records which of them the user may not read.
+
+A missing permission does not fail the command. It makes a verdict unknown, or adds a note to the answer.
+"""
 
 from collections.abc import Iterable
 from contextlib import suppress
@@ -13,20 +16,22 @@ from orchestra.objects.traffic.api_access import ApiServer, api_servers
 from orchestra.pb import core, meta, networking
 
 
-class Reading:
-    """What one command has read of the cluster."""
+class ReachabilityReader:
+    """The objects that one `can-reach` command has read, and the notes for its answer."""
 
     def __init__(self, session: Session) -> None:
         self.session = session
         self.nodes: dict[str, core.Node] = {}
         self.policies: list[networking.NetworkPolicy] = []
         self.namespaces: list[core.Namespace] = []
+        # The addresses and ports of the API servers.
         self.api_servers: frozenset[ApiServer] = frozenset()
         # The namespaces whose policies, and those whose labels, the user may not read.
         self.hidden_policies: set[str] = set()
         self.hidden_labels: set[str] = set()
         # Sentences that qualify the answer, each once.
         self.notes: dict[str, None] = {}
+        # The cache of `list_all_namespaces`.
         self._lists: dict[Kind, list[Any]] = {}
 
     def note(self, sentence: str) -> None:
@@ -39,12 +44,12 @@ class Reading:
             self.nodes = {each.metadata.name: each for each in (await self.session.client.list(NODE)).items}
 
     async def read_api_servers(self) -> None:
-        """Reads the masters' addresses, if the user may."""
+        """Reads the endpoints of the `kubernetes` Service, if the user may."""
         with suppress(Forbidden, NotFound):
             self.api_servers = api_servers(await self.session.client.get(ENDPOINTS, *API_SERVICE))
 
-    async def everywhere(self, kind: Kind[ObjectT]) -> list[ObjectT]:
-        """Returns the objects of all namespaces, or else those of the user's own."""
+    async def list_all_namespaces(self, kind: Kind[ObjectT]) -> list[ObjectT]:
+        """Lists a kind in all namespaces, or only in the user's own namespace if that is forbidden."""
         if kind not in self._lists:
             try:
                 self._lists[kind] = list((await self.session.client.list(kind, "")).items)
@@ -66,7 +71,7 @@ class Reading:
                 self.hidden_policies.add(name)
 
     async def read_namespaces(self, names: Iterable[str]) -> None:
-        """Reads the labels of some namespaces. The label with the name is known without any right."""
+        """Reads some namespaces. One that cannot be read gets only the standard label with its name."""
         for name in sorted(names):
             try:
                 self.namespaces.append(await self.session.client.get(NAMESPACE, "", name))

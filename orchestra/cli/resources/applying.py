@@ -1,16 +1,16 @@
-"""What `apply` and `diff` share: the manifests of -f, and the two ways to apply one."""
+"""Loads the manifests of -f and applies them, client-side or server-side, for `apply` and `diff`."""
 
 from functools import partial
 from typing import Any, Final
 
 from orchestra.base.errors import ApiError, Conflict, Reported, UsageError
-from orchestra.cli.errors import sentences
+from orchestra.cli.errors import format_error
 from orchestra.cli.flags import Flag
-from orchestra.cli.resources.custom import load_all
+from orchestra.cli.resources.custom import load_with_custom_kinds
 from orchestra.cli.resources.dry_run import PlannedObjects
-from orchestra.cli.resources.files import Loaded, namespaces_first, set_namespaces
+from orchestra.cli.resources.files import LoadedManifests, namespaces_first, set_namespaces
 from orchestra.cli.resources.finding import filenames
-from orchestra.cli.resources.verdicts import check_here, is_only_defined, judged
+from orchestra.cli.resources.verdicts import is_kind_pending, validate_locally, write_manifest
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.selectors import parse_label_selector
@@ -18,14 +18,14 @@ from orchestra.objects.selectors import parse_label_selector
 SERVER_SIDE: Final = Flag(
     "server-side",
     "Record who owns each field, and refuse to change those of other managers. A manifest may be partial.",
-    shape="bool",
+    type="bool",
 )
 FORCE_CONFLICTS: Final = Flag(
-    "force-conflicts", "With --server-side: take fields from their other managers.", shape="bool"
+    "force-conflicts", "With --server-side: take fields from their other managers.", type="bool"
 )
 
 _ADVICE: Final = (
-    "These fields have other managers. There are three ways on:",
+    "These fields have other managers. You have three options:",
     "* To take the fields over, repeat the command with --force-conflicts.",
     "* To leave them to their managers, remove them from the manifest.",
     "* To share them, give them their present values in the manifest.",
@@ -33,13 +33,13 @@ _ADVICE: Final = (
 
 
 class Applier:
-    """The objects that a command line names, in the order in which they are applied."""
+    """Applies the objects of a command line's manifests. `objects` has them in the order to apply them."""
 
     @classmethod
     async def read(cls, session: Session) -> "Applier":
-        """Reads the files. Raises: UsageError, Reported, ApiError."""
+        """Checks the flags and loads the manifests. Raises: UsageError, Reported, ApiError."""
         options = session.options
-        session.take_no_words()
+        session.reject_arguments()
         if options.force_conflicts and not options.server_side:
             raise UsageError("--force-conflicts only works with --server-side")
         if options.server_side and getattr(options, "dry_run", "") == "client":
@@ -51,30 +51,34 @@ class Applier:
         validate = getattr(options, "validate", "strict")
         return cls(
             session,
-            await load_all(session, filenames(session), validate=validate, partial=options.server_side),
+            await load_with_custom_kinds(
+                session, filenames(session), validate=validate, partial=options.server_side
+            ),
         )
 
-    def __init__(self, session: Session, loaded: Loaded) -> None:
+    def __init__(self, session: Session, loaded: LoadedManifests) -> None:
         options = session.options
         self._session = session
         self.loaded = loaded
+        # In a dry run, the objects that earlier steps would have created.
         self._planned = PlannedObjects()
         self.objects = namespaces_first(self.loaded.objects)
-        set_namespaces(self.objects, session.settings.namespace, session.settings.namespace_given)
+        set_namespaces(self.objects, session.settings.namespace, session.settings.is_namespace_explicit)
         if options.selector:
             selector = parse_label_selector(options.selector)
             self.objects = [obj for obj in self.objects if selector.matches(obj.metadata.labels)]
 
     async def apply(self, obj: ApiObject, *, dry_run: bool) -> tuple[ApiObject, str]:
-        """Applies one of the objects. Returns the result, and the word that says what happened.
+        """Applies one of the objects. Returns the resulting object, and an outcome such as "created".
 
-        Raises: ApiError, and Reported for the mistakes in a custom object.
+        Raises: ApiError, and Reported (formatted lines for the user) for validation errors in the manifest.
         """
-        if dry_run and await is_only_defined(self._session, obj):
-            await check_here(self._session, self.loaded, obj)
+        if dry_run and await is_kind_pending(self._session, obj):
+            # The server cannot dry-run an object whose CustomResourceDefinition is not applied yet.
+            await validate_locally(self._session, self.loaded, obj)
             return obj, "created"
         send = partial(self._send, obj)
-        result, outcome = await judged(self._session, self.loaded, obj, send, dry_run=dry_run)
+        result, outcome = await write_manifest(self._session, self.loaded, obj, send, dry_run=dry_run)
         if dry_run:
             self._planned.add(result)
         return result, outcome
@@ -87,8 +91,8 @@ class Applier:
             return await client.apply(obj, dry_run=dry_run, planned=planned)
         manifest: Any = obj
         if kind_of(obj).is_built_in:
-            # The manifest as it is written: a message has no room for null, or for an empty list.
-            manifest = self.loaded.found[id(obj)].data
+            # Send the manifest as it is written: a protobuf message cannot represent null or an empty list.
+            manifest = self.loaded.manifests[id(obj)].data
             if kind_of(obj).namespaced:
                 manifest = {
                     **manifest,
@@ -104,8 +108,8 @@ class Applier:
         return answer, "serverside-applied"
 
 
-def refusal(error: ApiError | Reported) -> list[str]:
-    """The lines for an apply that failed, with the ways out of a conflict between managers."""
+def apply_error_lines(error: ApiError | Reported) -> list[str]:
+    """Returns the lines to print for a failed apply, with advice if field managers conflict."""
     if isinstance(error, Conflict) and error.violations:
         return [f"error: {error.message}", *_ADVICE]
-    return sentences(error)
+    return format_error(error)

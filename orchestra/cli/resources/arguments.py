@@ -1,4 +1,9 @@
-"""Parses arguments that name resources: `pods`, `pod/web`, `deploy web api`, `po,svc`, `all`."""
+"""Parses the arguments that name resources, as kubectl does: `pods`, `pod/web`, `deploy web api`, `all`.
+
+Built-in kinds are known locally. The server is asked for its custom resources only if an argument needs them,
+which saves a request for most commands. A parameter `custom` has those custom kinds. A "view" is another API
+version of a stored kind, such as `hpa.v1.autoscaling`.
+"""
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -14,57 +19,59 @@ T = TypeVar("T")
 
 
 class Selection(NamedTuple):
-    """The resources that arguments name. No targets: all objects of the kinds.
-
-    several: the answer may have several kinds, so names are printed with their kinds.
-    """
+    """The resources that the arguments name."""
 
     kinds: tuple[Kind, ...] = ()
+    # The kind and the name of each named object. If there are none, all objects of `kinds` are meant.
     targets: tuple[tuple[Kind, str], ...] = ()
-    several: bool = False
+    # Whether the result may have several kinds, so that names are printed with their kinds.
+    has_several_kinds: bool = False
 
 
 class UnknownType(UsageError):
-    """A word names no kind. near: the most similar name of one, or ""."""
+    """An argument names no known kind. `suggestion` is the most similar name of a kind, or ""."""
 
-    def __init__(self, word: str, near: str) -> None:
-        hint = f', did you mean "{near}"?' if near else " (see orchestra api-resources)"
+    def __init__(self, word: str, suggestion: str) -> None:
+        hint = f', did you mean "{suggestion}"?' if suggestion else " (see orchestra api-resources)"
         super().__init__(f'the server doesn\'t have a resource type "{word}"{hint}')
         self.word = word
-        self.near = near
+        self.suggestion = suggestion
 
 
-def kind_word(word: str, custom: Sequence[Kind] = ()) -> Kind:
-    """The built-in kind or the one of `custom` that a word names. Raises: UnknownType."""
+def parse_kind(word: str, custom: Sequence[Kind] = ()) -> Kind:
+    """Returns the built-in or custom kind that an argument such as `deploy` names. Raises: UnknownType."""
     kind = kind_named(word)
-    if kind is None and (view := view_named(word)) is not None:
-        kind = view.stored
+    if kind is None:
+        view = view_named(word)
+        if view is not None:
+            kind = view.stored
     if kind is None and custom:
         from orchestra.objects.kinds.served import served_named
 
         kind = served_named(custom, word)
     if kind is None:
-        raise UnknownType(word, _near(word.lower(), custom))
+        raise UnknownType(word, _suggest_kind(word.lower(), custom))
     return kind
 
 
-def _near(word: str, custom: Sequence[Kind]) -> str:
+def _suggest_kind(word: str, custom: Sequence[Kind]) -> str:
     import difflib
 
-    name, _, where = word.partition(".")
-    if "." not in where:
+    name, _, qualifier = word.partition(".")
+    # Without an API group such as `example.com`, compare with the plain names.
+    if "." not in qualifier:
         known = [
             name for kind in (*KINDS, *custom) for name in (kind.plural, kind.singular, *kind.short_names)
         ]
         return next(iter(difflib.get_close_matches(word, known, 1, 0.7)), "")
-    # Names that share only a long group are not alike.
+    # Compare the names first: a long common API group would make different names look similar.
     alike = [kind for kind in custom if difflib.get_close_matches(name, (kind.plural, kind.singular), 1, 0.7)]
     known = [name for kind in alike for name in (kind.resource, f"{kind.plural}.{kind.version}.{kind.group}")]
     return next(iter(difflib.get_close_matches(word, known, 1, 0.5)), "")
 
 
 async def with_custom_kinds(session: Session, look_up: Callable[[Sequence[Kind]], T]) -> T:
-    """Returns what `look_up` finds among the built-in kinds, or else with the cluster's custom kinds.
+    """Calls `look_up` without custom kinds, and again with the cluster's if it raises UnknownType.
 
     Raises: UnknownType, ApiError.
     """
@@ -75,8 +82,8 @@ async def with_custom_kinds(session: Session, look_up: Callable[[Sequence[Kind]]
     try:
         custom = await session.custom_kinds()
     except OrchestraError as error:
-        # A slip of the finger is told without a master too.
-        if unknown.near:
+        # A likely typo is reported even if the server cannot be reached.
+        if unknown.suggestion:
             raise unknown from None
         if isinstance(error, NotSupported):
             raise UsageError(f"{unknown}; {error}") from None
@@ -85,15 +92,15 @@ async def with_custom_kinds(session: Session, look_up: Callable[[Sequence[Kind]]
         return look_up(custom)
     except UnknownType as error:
         aggregated = await aggregated_versions(session)
-        where = error.word.lower().partition(".")[2]
-        named = [each for each in aggregated if where.endswith(each.partition("/")[0])]
-        if named or (aggregated and not error.near and not where):
-            raise UsageError(f"{error}; {only_kubectl(named or aggregated)}") from None
+        qualifier = error.word.lower().partition(".")[2]
+        named = [each for each in aggregated if qualifier.endswith(each.partition("/")[0])]
+        if named or (aggregated and not error.suggestion and not qualifier):
+            raise UsageError(f"{error}; {use_kubectl_hint(named or aggregated)}") from None
         raise
 
 
 async def aggregated_versions(session: Session) -> list[str]:
-    """The API versions that other servers serve; none if the user may not know them."""
+    """Returns the API versions of aggregated API servers, or none if the APIServices cannot be listed."""
     try:
         services = (await session.client.list(API_SERVICE)).items
     except ApiError:
@@ -101,89 +108,89 @@ async def aggregated_versions(session: Session) -> list[str]:
     return [f"{each.spec.group}/{each.spec.version}" for each in services if each.spec.HasField("service")]
 
 
-def only_kubectl(versions: Sequence[str]) -> str:
-    """What to say of aggregated API versions."""
+def use_kubectl_hint(versions: Sequence[str]) -> str:
+    """Returns the hint for aggregated API versions, which this command line does not support."""
     return f"aggregated servers have the kinds of {', '.join(versions)}: use kubectl for those"
 
 
-async def select_served(session: Session, words: Sequence[str]) -> Selection:
-    """`select`, which asks the master for its custom kinds if the words may mean any."""
-    if words and "all" in words[0].partition("/")[0].split(","):
+async def select_with_custom_kinds(session: Session, arguments: Sequence[str]) -> Selection:
+    """Like `select`, but asks the server for its custom kinds if the arguments may name any."""
+    if arguments and "all" in arguments[0].partition("/")[0].split(","):
         with suppress(NotSupported):
-            return select(words, await session.custom_kinds())
-    return await with_custom_kinds(session, partial(select, words))
+            return select(arguments, await session.custom_kinds())
+    return await with_custom_kinds(session, partial(select, arguments))
 
 
-async def select_built_in(session: Session, words: Sequence[str]) -> Selection:
-    """`select`, for a verb that works on built-in kinds only. It says so if the words name a custom one."""
+async def select_built_in(session: Session, arguments: Sequence[str]) -> Selection:
+    """Like `select`, for a verb that supports only built-in kinds. A custom kind gets a specific error."""
     try:
-        return select(words)
+        return select(arguments)
     except UnknownType as unknown:
-        kind = await with_custom_kinds(session, partial(kind_word, unknown.word))
+        kind = await with_custom_kinds(session, partial(parse_kind, unknown.word))
     raise UsageError(f"{kind.resource} are custom objects, on which this command does not work")
 
 
-def views_named(words: Sequence[str]) -> dict[Kind, Resource]:
-    """The views that arguments name, such as `hpa.v1.autoscaling`, by their stored kinds."""
-    types = [word.partition("/")[0] for word in words if "/" in word] or words[:1]
+def views_named(arguments: Sequence[str]) -> dict[Kind, Resource]:
+    """Returns the views that arguments name, such as `hpa.v1.autoscaling`, by their stored kinds."""
+    types = [word.partition("/")[0] for word in arguments if "/" in word] or arguments[:1]
     views = (view_named(part) for word in types for part in word.split(","))
     return {view.stored: view for view in views if view is not None}
 
 
-def _kinds(word: str, custom: Sequence[Kind]) -> tuple[Kind, ...]:
+def _parse_kinds(word: str, custom: Sequence[Kind]) -> tuple[Kind, ...]:
     found: dict[Kind, None] = {}
     for part in word.split(","):
         if not part:
             raise UsageError(f'arguments in resource form may not have empty parts: "{word}"')
         members = _category(part, custom) if part == "all" or (custom and not kind_named(part)) else ()
-        found.update(dict.fromkeys(members or (kind_word(part, custom),)))
+        found.update(dict.fromkeys(members or (parse_kind(part, custom),)))
     return tuple(found)
 
 
 def _category(name: str, custom: Sequence[Kind]) -> list[Kind]:
-    """The kinds of a category such as `all` in kubectl's order, each in its preferred version."""
+    """Returns the kinds of a category such as `all` in kubectl's order, each in its preferred version."""
     built_in = [kind for kind in KINDS if name in kind.categories]
     built_in.sort(key=lambda kind: (kind.group, kind.plural if kind.group else ""))
-    return [*built_in, *(kind for kind in preferred(custom) if name in kind.categories)]
+    return [*built_in, *(kind for kind in preferred_versions(custom) if name in kind.categories)]
 
 
-def preferred(custom: Sequence[Kind]) -> list[Kind]:
-    """The first version of each kind."""
+def preferred_versions(custom: Sequence[Kind]) -> list[Kind]:
+    """Returns the first version of each custom kind in the list, which is the preferred one."""
     first: dict[str, Kind] = {}
     for kind in custom:
         first.setdefault(kind.resource, kind)
     return list(first.values())
 
 
-def select(words: Sequence[str], custom: Sequence[Kind] = ()) -> Selection:
+def select(arguments: Sequence[str], custom: Sequence[Kind] = ()) -> Selection:
     """Parses the arguments, which name built-in kinds or those of `custom`. Raises: UsageError."""
-    if not words:
+    if not arguments:
         return Selection()
-    slashed = [word for word in words if "/" in word]
-    if slashed and len(slashed) < len(words):
+    slashed = [word for word in arguments if "/" in word]
+    if slashed and len(slashed) < len(arguments):
         raise UsageError(
             "there is no need to specify a resource type as a separate argument when passing arguments in "
             "resource/name form (e.g. 'orchestra get resource/<resource_name>' instead of 'orchestra get "
             "resource resource/<resource_name>')"
         )
     if slashed:
-        return _slashed(words, custom)
-    kinds = _kinds(words[0], custom)
-    several = len(kinds) > 1 or "all" in words[0].split(",")
-    names = words[1:]
+        return _select_by_type_and_name(arguments, custom)
+    kinds = _parse_kinds(arguments[0], custom)
+    several = len(kinds) > 1 or "all" in arguments[0].split(",")
+    names = arguments[1:]
     if any(not name for name in names):
         raise UsageError("resource name may not be empty")
     return Selection(kinds, tuple((kind, name) for name in names for kind in kinds), several)
 
 
-def _slashed(words: Sequence[str], custom: Sequence[Kind]) -> Selection:
+def _select_by_type_and_name(arguments: Sequence[str], custom: Sequence[Kind]) -> Selection:
     targets: list[tuple[Kind, str]] = []
-    for word in words:
+    for word in arguments:
         kind, _, name = word.partition("/")
         if not kind or not name or "/" in name:
             raise UsageError(
                 f'arguments in resource/name form must have a single resource and name: "{word}"'
             )
-        targets.extend((found, name) for found in _kinds(kind, custom))
+        targets.extend((found, name) for found in _parse_kinds(kind, custom))
     kinds = tuple(dict.fromkeys(kind for kind, _ in targets))
     return Selection(kinds, tuple(targets), len(kinds) > 1)

@@ -1,12 +1,15 @@
-"""Prints what verbs changed: `deployment.apps/web scaled`, or the objects with -o."""
+"""Prints what a verb has changed, such as `deployment.apps/web scaled`, and interprets --dry-run and -o.
+
+Every verb that writes objects creates one ChangePrinter, reports each change to it, and calls `finish`.
+"""
 
 from orchestra.base.errors import UsageError
-from orchestra.cli.printing.output import Output, output_of
+from orchestra.cli.printing.output import OutputFormat, parse_output_format
 from orchestra.cli.printing.words import object_name
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import ApiObject, kind_of
 
-_FORMS = (
+_ALLOWED_FORMATS = (
     "json",
     "yaml",
     "name",
@@ -18,17 +21,17 @@ _FORMS = (
 )
 
 
-class Changes:
-    """Prints a line for each change. With -o it prints all changed objects in finish()."""
+class ChangePrinter:
+    """Prints a line for each change. With -o json, yaml or a template, `finish` prints the objects."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
         options = session.options
         self._dry_run: str = getattr(options, "dry_run", "none")
-        self._output: Output = output_of(
+        self._output: OutputFormat = parse_output_format(
             getattr(options, "output", ""),
             managed_fields=getattr(options, "show_managed_fields", False),
-            allowed=_FORMS,
+            allowed=_ALLOWED_FORMATS,
         )
         self._objects: list[ApiObject] = []
         if self._dry_run not in ("none", "client", "server"):
@@ -37,40 +40,40 @@ class Changes:
             )
 
     @property
-    def client_only(self) -> bool:
-        """--dry-run=client: the verb must not send the change."""
+    def is_client_dry_run(self) -> bool:
+        """Whether --dry-run=client is set, so that the verb must not send the change."""
         return self._dry_run == "client"
 
     @property
-    def server_only(self) -> bool:
-        """--dry-run=server: the server validates the change and does not store it."""
+    def is_server_dry_run(self) -> bool:
+        """Whether --dry-run=server is set, so that the server validates the change but does not store it."""
         return self._dry_run == "server"
 
     async def create(self, obj: ApiObject) -> None:
-        """Creates an object that was made from flags, and prints the change.
+        """Creates an object that was built from flags, and prints the change.
 
-        With --dry-run=client only prints.
+        With --dry-run=client it only prints.
         """
         settings = self._session.settings
-        if kind_of(obj).namespaced and (settings.namespace_given or not self.client_only):
+        if kind_of(obj).namespaced and (settings.is_namespace_explicit or not self.is_client_dry_run):
             obj.metadata.namespace = settings.namespace
-        if not self.client_only:
-            obj = await self._session.client.create(obj, dry_run=self.server_only)
+        if not self.is_client_dry_run:
+            obj = await self._session.client.create(obj, dry_run=self.is_server_dry_run)
         self.report(obj, "created")
 
-    def report(self, obj: ApiObject, what: str) -> None:
-        """Prints one change, such as (object, "scaled")."""
-        if self._output.form == "name":
-            self._session.say(object_name(obj))
-        elif self._output.form:
+    def report(self, obj: ApiObject, action: str) -> None:
+        """Prints or collects one changed object. `action` is a past participle, such as "scaled"."""
+        if self._output.name == "name":
+            self._session.print_line(object_name(obj))
+        elif self._output.name:
             self._objects.append(obj)
         else:
-            self.line(f"{object_name(obj)} {what}")
+            self.line(f"{object_name(obj)} {action}")
 
     def line(self, text: str) -> None:
         """Prints a line, with "(dry run)" where it applies."""
         suffix = {"client": " (dry run)", "server": " (server dry run)"}.get(self._dry_run, "")
-        self._session.say(text + suffix)
+        self._session.print_line(text + suffix)
 
     def finish(self) -> None:
         """Prints the changed objects if -o asks for them."""

@@ -28,52 +28,53 @@ _HASH_LENGTH = 10
 
 @dataclass(slots=True)
 class Content:
-    """Values by key. of: "ConfigMap" or "Secret", for error messages."""
+    """The values of a ConfigMap or a Secret that have been collected so far, by key."""
 
-    of: str
+    # "ConfigMap" or "Secret", for error messages.
+    kind_name: str
     values: dict[str, bytes] = field(default_factory=dict)
 
     def add(self, key: str, value: bytes) -> None:
         """Adds a value. Raises: UsageError for an invalid key or a duplicate."""
         problem = names.config_key(key)
         if problem is not None:
-            raise UsageError(f'"{key}" is not a valid key name for a {self.of}: {problem}')
+            raise UsageError(f'"{key}" is not a valid key name for a {self.kind_name}: {problem}')
         if key in self.values:
             raise UsageError(f'cannot add key "{key}", another key by that name already exists')
         self.values[key] = value
 
 
-def gather(
-    of: str,
+def collect_values(
+    kind_name: str,
     literals: Sequence[str],
     files: Sequence[str],
-    variables: Sequence[str],
+    env_files: Sequence[str],
     environment: Mapping[str, str],
     warn: Callable[[str], None],
 ) -> dict[str, bytes]:
-    """The values of --from-literal (key=value), --from-file ([key=]path) and --from-env-file.
+    """Returns the values of --from-literal (key=value), --from-file ([key=]path) and --from-env-file.
 
-    warn: called with a line for each entry of a folder that is skipped.
-    Raises: UsageError. Bound: 1 MiB per file.
+    `kind_name` is "ConfigMap" or "Secret". `warn` is called with a line for each skipped entry of a folder.
+    Raises: UsageError, also for a file of more than 1 MiB.
     """
-    if variables and (literals or files):
+    if env_files and (literals or files):
         raise UsageError("from-env-file cannot be combined with from-file or from-literal")
-    content = Content(of)
+    content = Content(kind_name)
     for source in files:
-        for key, path in _files(source, warn):
-            content.add(key, read(path))
+        for key, path in _file_entries(source, warn):
+            content.add(key, read_file(path))
     for literal in literals:
         key, equals, value = literal.partition("=")
         if not key or not equals:
             raise UsageError("invalid literal source, expected key=value")
         content.add(key, value.encode("utf-8", "surrogateescape"))
-    for name in variables:
-        for key, text in _variables(name, environment):
+    for name in env_files:
+        for key, text in _read_env_file(name, environment):
             content.add(key, text.encode())
     return content.values
 
 
-def read(path: str) -> bytes:
+def read_file(path: str) -> bytes:
     """A file's bytes. Raises: UsageError if it cannot be read or is larger than an object may be."""
     try:
         with open(path, "rb") as file:
@@ -85,7 +86,7 @@ def read(path: str) -> bytes:
     return data
 
 
-def _files(source: str, warn: Callable[[str], None]) -> Iterator[tuple[str, str]]:
+def _file_entries(source: str, warn: Callable[[str], None]) -> Iterator[tuple[str, str]]:
     """The keys and paths of one --from-file: `path`, `key=path` or a folder."""
     key, equals, path = source.partition("=")
     if not equals:
@@ -102,10 +103,10 @@ def _files(source: str, warn: Callable[[str], None]) -> Iterator[tuple[str, str]
     elif key:
         raise UsageError("cannot give a key name for a directory path")
     else:
-        yield from _inside(Path(path), warn)
+        yield from _folder_entries(Path(path), warn)
 
 
-def _inside(folder: Path, warn: Callable[[str], None]) -> Iterator[tuple[str, str]]:
+def _folder_entries(folder: Path, warn: Callable[[str], None]) -> Iterator[tuple[str, str]]:
     """The files of a folder and links to files, with their names as keys.
 
     Raises: UsageError for a name that is no valid key, and for a broken link.
@@ -114,23 +115,24 @@ def _inside(folder: Path, warn: Callable[[str], None]) -> Iterator[tuple[str, st
         if file.is_symlink() and not file.exists():
             raise UsageError(f'"{file}" is a link to "{file.readlink()}", which does not exist')
         if file.is_dir() and file.name.startswith(".."):
-            # A mounted ConfigMap keeps its versions in ..data and the like; the files beside them are links.
+            # A mounted ConfigMap keeps its versions in `..data` and similar folders, and its keys are links
+            # into those.
             continue
         if not file.is_file():
             warn(f"warning: {file} is {kind_of_file(file.stat().st_mode)}: skipped")
         elif (problem := names.config_key(file.name)) is not None:
             raise UsageError(
                 f'"{file.name}" in {folder} is not a valid key name: {problem}; '
-                "to give it one, name each file by itself: --from-file=KEY=FILE"
+                "to choose another key, name each file separately: --from-file=KEY=FILE"
             )
         else:
             yield file.name, str(file)
 
 
-def _variables(path: str, environment: Mapping[str, str]) -> Iterator[tuple[str, str]]:
+def _read_env_file(path: str, environment: Mapping[str, str]) -> Iterator[tuple[str, str]]:
     """The `NAME=value` lines of an env file. A line with only NAME takes the value from `environment`."""
     try:
-        text = decode_text(read(path))
+        text = decode_text(read_file(path))
     except Unreadable as error:
         raise UsageError(f"{path}:{error.line}: {error.message}") from None
     for number, line in enumerate(text.split("\n"), 1):
@@ -146,23 +148,23 @@ def _variables(path: str, environment: Mapping[str, str]) -> Iterator[tuple[str,
 
 def config_map(name: str, values: Mapping[str, bytes]) -> core.ConfigMap:
     """A ConfigMap with UTF-8 values in data and the others in binaryData."""
-    made = core.ConfigMap()
-    made.metadata.name = name
+    obj = core.ConfigMap()
+    obj.metadata.name = name
     for key, value in values.items():
         try:
-            made.data[key] = value.decode()
+            obj.data[key] = value.decode()
         except UnicodeDecodeError:
-            made.binaryData[key] = value
-    return made
+            obj.binaryData[key] = value
+    return obj
 
 
 def secret(name: str, type_: str, values: Mapping[str, bytes]) -> core.Secret:
-    """A Secret."""
-    made = core.Secret(data=values)
-    made.metadata.name = name
+    """Builds a Secret. An empty `type_` leaves the type to the server's default."""
+    obj = core.Secret(data=values)
+    obj.metadata.name = name
     if type_:
-        made.type = type_
-    return made
+        obj.type = type_
+    return obj
 
 
 def docker_config(server: str, username: str, password: str, email: str) -> bytes:
@@ -174,19 +176,19 @@ def docker_config(server: str, username: str, password: str, email: str) -> byte
     return json.dumps({"auths": {server: entry}}, separators=(",", ":"), ensure_ascii=False).encode()
 
 
-def content_hash(made: core.ConfigMap | core.Secret) -> str:
+def content_hash(obj: core.ConfigMap | core.Secret) -> str:
     """The suffix that --append-hash adds to the name. It equals kubectl's."""
-    content: dict[str, Any] = {"kind": "Secret" if isinstance(made, core.Secret) else "ConfigMap"}
-    content["name"] = made.metadata.name
-    if isinstance(made, core.Secret):
-        content["type"] = made.type
-        content["data"] = _in_base64(made.data)
+    content: dict[str, Any] = {"kind": "Secret" if isinstance(obj, core.Secret) else "ConfigMap"}
+    content["name"] = obj.metadata.name
+    if isinstance(obj, core.Secret):
+        content["type"] = obj.type
+        content["data"] = _in_base64(obj.data)
     else:
-        content["data"] = dict(made.data)
-        if made.binaryData:
-            content["binaryData"] = _in_base64(made.binaryData)
-    if made.HasField("immutable"):
-        content["immutable"] = made.immutable
+        content["data"] = dict(obj.data)
+        if obj.binaryData:
+            content["binaryData"] = _in_base64(obj.binaryData)
+    if obj.HasField("immutable"):
+        content["immutable"] = obj.immutable
     text = json.dumps(content, sort_keys=True, separators=(",", ":"), ensure_ascii=False)
     for character in "<>&\u2028\u2029":
         # Go's JSON encoder escapes these.

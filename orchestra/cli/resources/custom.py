@@ -1,11 +1,16 @@
-"""Gives the custom objects of manifests their kinds, from definitions beside them or from the master."""
+"""Loads manifests that may contain custom resources, for the verbs that take -f.
+
+`files.load` returns a custom object as a plain dictionary, because its kind is unknown. This module looks the
+kind up, in the CustomResourceDefinitions among the same manifests or on the server, and replaces the
+dictionary by a ParsedObject: the kind, the metadata as a message, and the other fields as JSON.
+"""
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, cast
 
 from orchestra.base.errors import NotSupported
-from orchestra.cli.resources.arguments import aggregated_versions, only_kubectl
-from orchestra.cli.resources.files import Loaded, load
+from orchestra.cli.resources.arguments import aggregated_versions, use_kubectl_hint
+from orchestra.cli.resources.files import LoadedManifests, load
 from orchestra.cli.session import Session
 from orchestra.objects.codec import decode
 from orchestra.objects.codec.suggestions import nearest
@@ -21,9 +26,13 @@ if TYPE_CHECKING:
 
 
 class DefinedKind(CustomKind):
-    """A version of a kind as a definition among the manifests has it. The master may not know it yet."""
+    """A version of a custom kind that one of the manifests defines. The server may not know it yet."""
 
-    def __init__(self, definition: "apiextensions.CustomResourceDefinition", version: Any) -> None:
+    def __init__(
+        self,
+        definition: "apiextensions.CustomResourceDefinition",
+        version: "apiextensions.CustomResourceDefinitionVersion",
+    ) -> None:
         spec = definition.spec
         names = definition.spec.names
         super().__init__(
@@ -34,34 +43,37 @@ class DefinedKind(CustomKind):
                 singular=names.singular,
                 namespaced=spec.scope == "Namespaced",
                 resource=f"{names.plural}.{version.name}.{spec.group}",
-                subresources=["status"] * version.subresources.HasField("status"),
+                subresources=["status"] if version.subresources.HasField("status") else [],
             )
         )
         self.props = version.schema.openAPIV3Schema
 
 
-async def load_all(session: Session, names: Sequence[str], **how: Any) -> Loaded:
-    """Loads manifests as `load` does. If they have custom objects, it asks the master for its kinds."""
-    loaded = load(names, recursive=getattr(session.options, "recursive", False), custom=True, **how)
-    if wanted := {_type(obj) for obj in loaded.objects if isinstance(obj, dict)}:
+async def load_with_custom_kinds(
+    session: Session, names: Sequence[str], **load_options: Any
+) -> LoadedManifests:
+    """Loads manifests with `load`, and resolves the kinds of custom objects, asking the server if needed."""
+    loaded = load(names, recursive=getattr(session.options, "recursive", False), custom=True, **load_options)
+    if needed_types := {_api_version_and_kind(obj) for obj in loaded.objects if isinstance(obj, dict)}:
         aggregated: Sequence[str] = ()
         kinds = defined_kinds(loaded)
         remedy = "apply its CustomResourceDefinition first"
-        if loaded.by_name or wanted - {(kind.api_version, kind.kind) for kind in kinds}:
+        if loaded.by_name or needed_types - {(kind.api_version, kind.kind) for kind in kinds}:
             try:
                 served = await session.custom_kinds()
-                # A verb that only names objects does not apply the definitions.
+                # The first match wins. A verb that only needs the objects' names does not apply the
+                # manifests' definitions, so the server's take precedence.
                 kinds = [*served, *kinds] if loaded.by_name else [*kinds, *served]
             except NotSupported as error:
                 remedy = error.message
-        if wanted - {(kind.api_version, kind.kind) for kind in kinds}:
+        if needed_types - {(kind.api_version, kind.kind) for kind in kinds}:
             aggregated = await aggregated_versions(session)
-        resolve(loaded, kinds, remedy, aggregated)
+        resolve_custom_objects(loaded, kinds, remedy, aggregated)
     return loaded
 
 
-def defined_kinds(loaded: Loaded) -> list[CustomKind]:
-    """The served versions of the definitions among the manifests."""
+def defined_kinds(loaded: LoadedManifests) -> list[CustomKind]:
+    """Returns the served versions of the CustomResourceDefinitions among the manifests."""
     return [
         DefinedKind(obj, version)
         for obj in cast("list[Any]", loaded.objects)
@@ -71,54 +83,59 @@ def defined_kinds(loaded: Loaded) -> list[CustomKind]:
     ]
 
 
-def resolve(loaded: Loaded, kinds: Sequence[CustomKind], remedy: str, aggregated: Sequence[str] = ()) -> None:
-    """Replaces each custom object, a plain JSON value, by a ParsedObject or by a mistake.
+def resolve_custom_objects(
+    loaded: LoadedManifests, kinds: Sequence[CustomKind], remedy: str, aggregated: Sequence[str] = ()
+) -> None:
+    """Replaces each dictionary in `loaded.objects` by a ParsedObject, or removes it and records an error.
 
-    remedy: what to do about a kind that is none of `kinds`. aggregated: the API versions of other servers.
+    `remedy` is the advice in the error for a kind that is not in `kinds`. `aggregated` has the API versions
+    of aggregated API servers, which get other advice.
     """
     by_type = {(kind.api_version, kind.kind): kind for kind in reversed(kinds)}
     objects = []
     for obj in loaded.objects:
         if isinstance(obj, dict):
-            found = loaded.found.pop(id(obj))
-            if (kind := by_type.get(_type(obj))) is None:
+            found = loaded.manifests.pop(id(obj))
+            if (kind := by_type.get(_api_version_and_kind(obj))) is None:
                 version = obj["apiVersion"]
-                said = only_kubectl([version]) if version in aggregated else remedy
-                loaded.problems.append(_unknown_type(found, [*KINDS, *kinds], said))
+                advice = use_kubectl_hint([version]) if version in aggregated else remedy
+                loaded.problems.append(_unknown_type_error(found, [*KINDS, *kinds], advice))
                 continue
             obj = custom_object(kind, obj)
-            loaded.found[id(obj)] = found
+            loaded.manifests[id(obj)] = found
         objects.append(obj)
     loaded.objects[:] = objects
 
 
 def custom_object(kind: CustomKind, manifest: dict[str, Any]) -> ParsedObject:
-    """The object of a manifest whose metadata is correct."""
+    """Converts the manifest of a custom object, whose metadata has been validated, to a ParsedObject."""
     metadata = decode(meta.ObjectMeta, manifest.get("metadata") or {}, strict=False).message
     content = {key: value for key, value in manifest.items() if key not in ("apiVersion", "kind", "metadata")}
     return ParsedObject(kind, metadata, content)
 
 
-def _type(manifest: dict[str, Any]) -> tuple[str, str]:
+def _api_version_and_kind(manifest: dict[str, Any]) -> tuple[str, str]:
     return manifest["apiVersion"], manifest["kind"]
 
 
-def _unknown_type(found: ManifestObject, kinds: Sequence[Kind], remedy: str) -> str:
-    """The line for a manifest whose type is not served, with what is near it."""
-    api_version, name = _type(found.data)
+def _unknown_type_error(found: ManifestObject, kinds: Sequence[Kind], remedy: str) -> str:
+    """Returns the error for a manifest whose type is not served, with a suggestion if there is one."""
+    api_version, name = _api_version_and_kind(found.data)
     group = api_version.partition("/")[0]
-    namesakes = [kind for kind in kinds if kind.kind == name]
-    groups = {kind.group.removesuffix(".k8s.io"): kind.group for kind in namesakes if kind.group}
-    # That end is common to so many groups that it would make them all alike.
+    same_name_kinds = [kind for kind in kinds if kind.kind == name]
+    groups = {kind.group.removesuffix(".k8s.io"): kind.group for kind in same_name_kinds if kind.group}
+    # The suffix ".k8s.io" is ignored: it is so common that it would make all groups look similar.
     if (near_group := nearest(group.removesuffix(".k8s.io"), list(groups))) is not None:
-        versions = {kind.api_version: None for kind in namesakes if kind.group == groups[near_group]}
+        versions = {kind.api_version: None for kind in same_name_kinds if kind.group == groups[near_group]}
         return str(found.problem(("apiVersion",), f"{name} is in {' or '.join(versions)}"))
-    neighbours = [kind for kind in kinds if kind.group == group]
-    by_word = {word: kind.kind for kind in neighbours for word in (*kind.short_names, kind.plural, kind.kind)}
+    same_group_kinds = [kind for kind in kinds if kind.group == group]
+    by_word = {
+        word: kind.kind for kind in same_group_kinds for word in (*kind.short_names, kind.plural, kind.kind)
+    }
     if (near := nearest(name, list(by_word))) is not None:
         return str(found.problem(("kind",), f'unknown kind "{name}", did you mean "{by_word[near]}"?'))
-    if any(kind.is_built_in for kind in neighbours):
+    if any(kind.is_built_in for kind in same_group_kinds):
         return str(found.problem(("kind",), f'unknown kind "{name}" (see orchestra api-resources)'))
-    if group == gateways.GROUP and not neighbours:
+    if group == gateways.GROUP and not same_group_kinds:
         remedy = f"install the Gateway API first: {gateways.INSTALL_COMMAND}"
     return str(found.problem(("kind",), f'unknown kind "{name}" in {api_version}: {remedy}'))

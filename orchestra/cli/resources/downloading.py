@@ -8,12 +8,12 @@ from urllib.error import HTTPError, URLError
 
 from orchestra.base.errors import UsageError
 
-_SILENCE_SECONDS = 30
-_WHOLE_SECONDS = 300
+_IDLE_TIMEOUT_SECONDS = 30
+_TOTAL_TIMEOUT_SECONDS = 300
 
 
 class _Redirects(urllib.request.HTTPRedirectHandler):
-    """Follows redirects, unless one would leave HTTPS or HTTP."""
+    """Follows redirects, except from HTTPS to HTTP, and to any other scheme."""
 
     max_redirections = 10
 
@@ -28,15 +28,19 @@ class _Redirects(urllib.request.HTTPRedirectHandler):
 def download(url: str, bytes_max: int) -> bytes:
     """Returns the first `bytes_max` bytes at a URL, through the environment's proxy. Raises: UsageError."""
     data = bytearray()
-    deadline = time.monotonic() + _WHOLE_SECONDS
+    deadline = time.monotonic() + _TOTAL_TIMEOUT_SECONDS
     try:
-        with urllib.request.build_opener(_Redirects).open(url, timeout=_SILENCE_SECONDS) as answer:
-            while len(data) < bytes_max and (piece := answer.read1(bytes_max - len(data))):
+        with urllib.request.build_opener(_Redirects).open(url, timeout=_IDLE_TIMEOUT_SECONDS) as response:
+            while len(data) < bytes_max:
+                piece = response.read1(bytes_max - len(data))
+                if not piece:
+                    break
                 if time.monotonic() > deadline:
-                    raise URLError(f"the download takes more than {_WHOLE_SECONDS} s")
+                    raise URLError(f"the download takes more than {_TOTAL_TIMEOUT_SECONDS} s")
                 data += piece
-            # A manifest that is cut off may still be valid YAML.
-            if answer.length and len(data) < bytes_max:
+            # `length` is the part of the Content-Length that has not arrived. A truncated manifest may still
+            # be valid YAML.
+            if response.length and len(data) < bytes_max:
                 raise URLError("the server has ended its answer early")
     except HTTPError as error:
         error.close()

@@ -1,7 +1,8 @@
-"""Lets a server-side dry run of several manifests count on the objects that its earlier steps would create.
+"""Lets a server-side dry run of several manifests rely on the objects that its earlier steps would create.
 
-The master stores nothing of a dry run, so it would refuse a pod whose namespace or PriorityClass is in the
-same file. `apply`, `create` and `diff` therefore send such objects along with the ones that need them.
+The server stores nothing in a dry run, so it would reject a pod whose namespace or PriorityClass is defined
+in the same file. `apply`, `create` and `diff` therefore send such "planned objects" along with each request
+that needs them, and admission treats them as existing.
 """
 
 from typing import TYPE_CHECKING, cast
@@ -16,7 +17,7 @@ if TYPE_CHECKING:
 
 _ROLES = (kinds.ROLE, kinds.CLUSTER_ROLE)
 _LOOKED_UP = (kinds.NAMESPACE, kinds.SERVICE_ACCOUNT, kinds.PRIORITY_CLASS, kinds.RUNTIME_CLASS, *_ROLES)
-# The master refuses a request with a planned object of more than 16 KiB, even if it does not need the object.
+# The server rejects a request with a planned object of more than 16 KiB, even if it does not need the object.
 _SENT_BYTES_MAX = 16_000
 
 
@@ -24,18 +25,19 @@ class PlannedObjects:
     """The results of the dry runs so far, of the kinds that admission looks up by name."""
 
     def __init__(self) -> None:
+        # The key is the kind, the namespace and the name.
         self._by_name: dict[tuple[Kind, str, str], ApiObject] = {}
 
     def add(self, result: ApiObject) -> None:
-        """Remembers what the master has answered to a dry run, unless the object exists already."""
+        """Remembers the result of a dry run, unless the object exists already (has a resourceVersion)."""
         kind = kind_of(result)
         if kind in _LOOKED_UP and not result.metadata.resourceVersion:
-            # The master limits the size of planned objects, and these two fields can be long.
-            short = copy_of(result)
-            short.metadata.ClearField("annotations")
-            short.metadata.ClearField("managedFields")
-            if short.ByteSize() <= _SENT_BYTES_MAX:
-                self._by_name[kind, result.metadata.namespace, result.metadata.name] = short
+            # The server limits the size of planned objects, and these two fields can be long.
+            trimmed = copy_of(result)
+            trimmed.metadata.ClearField("annotations")
+            trimmed.metadata.ClearField("managedFields")
+            if trimmed.ByteSize() <= _SENT_BYTES_MAX:
+                self._by_name[kind, result.metadata.namespace, result.metadata.name] = trimmed
 
     def needed_by(self, obj: ApiObject) -> list[ApiObject]:
         """Returns the remembered objects that the admission of `obj` looks up."""

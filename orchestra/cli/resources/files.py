@@ -1,4 +1,8 @@
-"""Reads manifests from files, folders, URLs and standard input, for -f."""
+"""Loads manifests from files, folders, URLs and standard input, for the verbs that take -f.
+
+Errors in a manifest are collected as lines for the user, so that all of them can be reported at once. The
+exception `Reported` carries such lines.
+"""
 
 import sys
 from collections.abc import Iterator, Sequence
@@ -19,22 +23,22 @@ _READ_BYTES_MAX = BYTES_MAX + 1
 
 
 @dataclass(frozen=True, slots=True)
-class Loaded:
-    """The objects of all files, and a line for each mistake and each warning."""
+class LoadedManifests:
+    """The objects of all files, and a formatted line for each error and each warning."""
 
     objects: list[ApiObject]
     problems: list[str]
     warnings: list[str]
-    # Each object as it is written, by the object's id().
-    found: dict[int, ManifestObject] = field(default_factory=dict)
-    # Whether an unknown field is a mistake.
+    # The manifest of each object as it is written, with its file and line, by the object's id().
+    manifests: dict[int, ManifestObject] = field(default_factory=dict)
+    # Whether an unknown field is an error.
     is_strict: bool = True
-    # Whether only the names of the objects count.
+    # Whether the caller needs only the objects' kinds, namespaces and names, as `delete -f` does.
     by_name: bool = False
 
 
-def expand(names: Sequence[str], recursive: bool = False) -> Iterator[str]:
-    """The paths of the manifests that -f names, in a stable order.
+def expand_paths(names: Sequence[str], recursive: bool = False) -> Iterator[str]:
+    """Yields the paths and URLs of the manifests that -f names, with folders expanded in a stable order.
 
     Raises: UsageError for a path that does not exist, a folder without manifests, or a broken link.
     """
@@ -59,9 +63,9 @@ def expand(names: Sequence[str], recursive: bool = False) -> Iterator[str]:
 
 
 def read_bytes(name: str) -> bytes:
-    """A file's bytes, or standard input's.
+    """Reads a file, or standard input for "-", up to one byte more than a manifest may have.
 
-    Raises: UsageError when it cannot be read. Bound: one byte more than a manifest may have.
+    Raises: UsageError if it cannot be read.
     """
     try:
         if name == "-":
@@ -90,20 +94,21 @@ def load(
     validate: str = "strict",
     partial: bool = False,
     custom: bool = False,
-) -> Loaded:
-    """Loads the objects and the mistakes of all files.
+) -> LoadedManifests:
+    """Loads the objects of all files, and collects their errors.
 
-    by_name: the caller needs only kinds, namespaces and names; mistakes elsewhere are not reported.
-    `validate` is the value of --validate. partial: a manifest need not be a whole object.
-    custom: takes custom objects, as plain JSON values for `custom.resolve`.
-    Raises: Reported, with the mistakes, for a file that could not be read to its end.
+    by_name: the caller needs only kinds, namespaces and names, so errors in other fields are not reported.
+    validate: the value of --validate.
+    partial: a manifest may lack required fields, as for a server-side apply.
+    custom: accept custom objects, and return them as dictionaries for `custom.resolve_custom_objects`.
+    Raises: Reported, with the errors so far, for a file that could not be parsed to its end.
     """
-    loaded = Loaded([], [], [], is_strict=validate not in _LENIENT, by_name=by_name)
+    loaded = LoadedManifests([], [], [], is_strict=validate not in _LENIENT, by_name=by_name)
     if validate not in (*_STRICT, *_LENIENT):
         loaded.warnings.append(
             f"warning: --validate={validate} is none of strict, warn, ignore: it counts as strict"
         )
-    for name in expand(names, recursive):
+    for name in expand_paths(names, recursive):
         source = "standard input" if name == "-" else name
         result = load_documents(
             _read_manifest(name),
@@ -113,7 +118,7 @@ def load(
             partial=partial,
             custom=custom,
         )
-        loaded.found.update((id(found.obj), found) for found in result.objects)
+        loaded.manifests.update((id(found.obj), found) for found in result.objects)
         loaded.objects.extend(found.obj for found in result.objects)
         loaded.problems.extend(map(str, result.problems))
         loaded.warnings.extend(f"Warning: {warning}" for warning in result.warnings)
@@ -124,29 +129,29 @@ def load(
     return loaded
 
 
-def set_namespaces(objects: Sequence[ApiObject], namespace: str, given: bool) -> None:
-    """Sets the request's namespace on objects without one, and drops that of cluster-scoped objects.
+def set_namespaces(objects: Sequence[ApiObject], namespace: str, is_from_flag: bool) -> None:
+    """Sets `namespace` on namespaced objects that have none, and clears that of cluster-scoped objects.
 
-    given: the namespace comes from -n. Raises: Reported if an object then has another namespace.
+    Raises: Reported if the namespace was given with -n (`is_from_flag`) and an object names another one.
     """
-    wrong = []
+    errors = []
     for obj in objects:
         if not kind_of(obj).namespaced:
             obj.metadata.ClearField("namespace")
         elif not obj.metadata.namespace:
             obj.metadata.namespace = namespace
-        elif given and obj.metadata.namespace != namespace:
+        elif is_from_flag and obj.metadata.namespace != namespace:
             found = obj.metadata.namespace
-            wrong.append(
+            errors.append(
                 f'error: the namespace from the provided object "{found}" does not match the namespace '
                 f"\"{namespace}\". You must pass '--namespace={found}' to perform this operation."
             )
-    if wrong:
-        raise Reported(wrong)
+    if errors:
+        raise Reported(errors)
 
 
 def namespaces_first(objects: Sequence[ApiObject]) -> list[ApiObject]:
-    """Namespaces first, then the definitions of custom objects among them, and the rest in its order."""
+    """Sorts objects for creation: namespaces first, then the CRDs of the custom objects among them."""
     used = {kind_of(obj).resource for obj in objects if not kind_of(obj).is_built_in}
 
     def is_used(obj: ApiObject) -> bool:

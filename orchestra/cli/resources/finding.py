@@ -1,24 +1,27 @@
-"""Gets the objects that a line names by arguments, selectors or manifests. Most verbs start with it."""
+"""Gets the objects that a command line names by arguments, selectors or manifests.
+
+Most verbs start by calling `find`. An object that does not exist does not stop the command: the verb handles
+the other objects, and then raises `Reported`, an error that carries a formatted line for each failure.
+"""
 
 from collections.abc import Sequence
 from typing import Generic
 
 from orchestra.base.errors import Forbidden, InternalError, NotFound, OrchestraError, Reported, UsageError
-from orchestra.cli.errors import sentences
-from orchestra.cli.resources.arguments import Selection, select_built_in, select_served
+from orchestra.cli.errors import format_error
+from orchestra.cli.resources.arguments import Selection, select_built_in, select_with_custom_kinds
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import HORIZONTAL_POD_AUTOSCALER, ApiObject, Kind, ObjectT, ObjectT_co, kind_of
 
 
-class Found(Generic[ObjectT_co]):
-    """The objects found, and the failures: objects that do not exist, and manifests that name none.
-
-    as_list: the request was for several objects, even if there is only one.
-    """
+class FoundObjects(Generic[ObjectT_co]):
+    """The objects that were found, and the failures."""
 
     def __init__(self, objects: Sequence[ObjectT_co] = (), *, as_list: bool = False) -> None:
         self.objects = [*objects]
+        # The errors for objects that do not exist, and for manifests that cannot be parsed.
         self.failures: list[OrchestraError] = []
+        # Whether the command line asked for a list, so that even a single object is printed as one.
         self.as_list = as_list
 
     def ignore_missing(self) -> None:
@@ -28,42 +31,43 @@ class Found(Generic[ObjectT_co]):
     def raise_failures(self) -> None:
         """Raises Reported, with a line for each failure, if there are any."""
         if self.failures:
-            raise Reported([line for failure in self.failures for line in sentences(failure)])
+            raise Reported([line for failure in self.failures for line in format_error(failure)])
 
 
 def filenames(session: Session) -> list[str]:
-    """The values of -f."""
+    """Returns the values of -f, or none if the command lacks that flag."""
     names: list[str] = getattr(session.options, "filename", [])
     return names
 
 
-def scope(kind: Kind, namespace: str) -> str:
-    """The namespace for a request: "" for cluster-scoped kinds."""
+def request_namespace(kind: Kind, namespace: str) -> str:
+    """Returns the namespace to put in a request for this kind: "" if the kind is cluster-scoped."""
     return namespace if kind.namespaced else ""
 
 
 async def get_all(
     session: Session, targets: Sequence[tuple[Kind, str, str]], *, with_unreadable: bool = False
-) -> Found:
+) -> FoundObjects:
     """Gets objects by kind, namespace and name.
 
     With `with_unreadable`, an object that is damaged in the store is returned with nothing but its name.
     """
 
-    async def one(kind: Kind, namespace: str, name: str) -> ApiObject | NotFound:
+    async def get_one(kind: Kind, namespace: str, name: str) -> ApiObject | NotFound:
         try:
-            return await session.client.get(kind, scope(kind, namespace), name)
+            return await session.client.get(kind, request_namespace(kind, namespace), name)
         except NotFound as error:
             return error
         except InternalError as error:
             if not (with_unreadable and error.name == name):
                 raise
             obj = kind.new()
-            obj.metadata.name, obj.metadata.namespace = name, scope(kind, namespace)
+            obj.metadata.name = name
+            obj.metadata.namespace = request_namespace(kind, namespace)
             return obj
 
-    found = Found(as_list=len(targets) != 1)
-    for answer in await session.gather(one(*target) for target in targets):
+    found = FoundObjects(as_list=len(targets) != 1)
+    for answer in await session.gather(get_one(*target) for target in targets):
         if isinstance(answer, NotFound):
             found.failures.append(answer)
         else:
@@ -71,7 +75,7 @@ async def get_all(
     return found
 
 
-async def list_all(session: Session, kinds: Sequence[Kind], namespace: str) -> Found:
+async def list_all(session: Session, kinds: Sequence[Kind], namespace: str) -> FoundObjects:
     """Lists all objects of the kinds that match the selectors."""
     labels = getattr(session.options, "selector", "")
     fields = getattr(session.options, "field_selector", "")
@@ -79,25 +83,35 @@ async def list_all(session: Session, kinds: Sequence[Kind], namespace: str) -> F
     async def items(kind: Kind) -> Sequence[ApiObject]:
         try:
             return (
-                await session.client.list(kind, scope(kind, namespace), labels=labels, fields=fields)
+                await session.client.list(
+                    kind, request_namespace(kind, namespace), labels=labels, fields=fields
+                )
             ).items
         except (NotFound, Forbidden) as error:
-            # Older masters lack some kinds of `all`. Roles for 0.4.0 lack autoscalers and custom kinds.
-            is_new = isinstance(error, NotFound) or kind is HORIZONTAL_POD_AUTOSCALER or not kind.is_built_in
-            if is_new and "all" in ",".join(session.words).split(","):
+            # `all` skips kinds that an older server lacks, and kinds that roles written for Orchestra 0.4.0
+            # do not cover: autoscalers and custom resources.
+            may_be_unavailable = (
+                isinstance(error, NotFound) or kind is HORIZONTAL_POD_AUTOSCALER or not kind.is_built_in
+            )
+            if may_be_unavailable and "all" in ",".join(session.arguments).split(","):
                 return ()
             raise
 
-    return Found([obj for found in await session.gather(map(items, kinds)) for obj in found], as_list=True)
+    return FoundObjects(
+        [obj for found in await session.gather(map(items, kinds)) for obj in found], as_list=True
+    )
 
 
-def check_words(session: Session, selection: Selection, *, need_names: bool) -> None:
-    """Checks that the command line names objects in exactly one way. Raises: UsageError."""
+def check_arguments(session: Session, selection: Selection, *, need_names: bool) -> None:
+    """Checks that the command line names objects in exactly one way.
+
+    With `need_names`, a kind alone is not enough: it takes names, a selector or --all. Raises: UsageError.
+    """
     options = session.options
-    chosen = bool(getattr(options, "selector", "")) or bool(getattr(options, "field_selector", ""))
-    everything = bool(getattr(options, "all", False))
+    has_selector = bool(getattr(options, "selector", "")) or bool(getattr(options, "field_selector", ""))
+    has_all_flag = bool(getattr(options, "all", False))
     if filenames(session):
-        if session.words:
+        if session.arguments:
             raise UsageError(
                 "when paths are provided as input, you may not specify resource arguments as well"
             )
@@ -106,34 +120,39 @@ def check_words(session: Session, selection: Selection, *, need_names: bool) -> 
         raise UsageError(
             "you must provide one or more resources by argument or filename: -f FILE, TYPE NAME or TYPE/NAME"
         )
-    if selection.targets and chosen:
+    if selection.targets and has_selector:
         raise UsageError("name cannot be provided when a selector is specified")
-    if selection.targets and everything:
+    if selection.targets and has_all_flag:
         raise UsageError("setting 'all' parameter but found a non empty selector or a name")
     if selection.targets and not session.namespace and any(kind.namespaced for kind, _ in selection.targets):
         raise UsageError("a resource cannot be retrieved by name across all namespaces")
-    if need_names and not (selection.targets or chosen or everything):
+    if need_names and not (selection.targets or has_selector or has_all_flag):
         raise UsageError("resource(s) were provided, but no name was specified")
 
 
 async def find(
     session: Session,
     *,
-    words: Sequence[str] | None = None,
+    arguments: Sequence[str] | None = None,
     need_names: bool = True,
     with_unreadable: bool = False,
     custom: bool = False,
-) -> Found:
-    """Gets the objects that the line names by file, by name, or by kind and selectors.
+) -> FoundObjects:
+    """Gets the objects that the command line names by file, by name, or by kind and selectors.
 
-    custom: the verb works on custom objects too. Otherwise `all` and files stand for the other objects.
+    arguments: used in place of the session's positional arguments.
+    need_names: see `check_arguments`.
+    with_unreadable: see `get_all`.
+    custom: the verb supports custom objects. Otherwise those in `all` and in files are skipped.
     Raises: UsageError, ApiError; Reported for manifests that name no object at all.
     """
     names = filenames(session)
-    select = select_served if custom else select_built_in
-    selection = Selection() if names else await select(session, session.words if words is None else words)
-    if not names or words is None:
-        check_words(session, selection, need_names=need_names)
+    select = select_with_custom_kinds if custom else select_built_in
+    selection = (
+        Selection() if names else await select(session, session.arguments if arguments is None else arguments)
+    )
+    if not names or arguments is None:
+        check_arguments(session, selection, need_names=need_names)
     if names:
         return await _find_in_manifests(session, names, custom)
     if selection.targets:
@@ -147,21 +166,21 @@ def target_of(obj: ObjectT) -> tuple[Kind[ObjectT], str, str]:
     return kind_of(obj), obj.metadata.namespace, obj.metadata.name
 
 
-async def _find_in_manifests(session: Session, names: Sequence[str], custom: bool) -> Found:
+async def _find_in_manifests(session: Session, names: Sequence[str], custom: bool) -> FoundObjects:
     """Gets the objects that manifests name. Only their kinds, namespaces and names have to be valid.
 
     Raises: UsageError, ApiError; Reported when no object is named.
     """
-    from orchestra.cli.resources.custom import load_all
+    from orchestra.cli.resources.custom import load_with_custom_kinds
     from orchestra.cli.resources.files import set_namespaces
 
-    loaded = await load_all(session, names, by_name=True)
+    loaded = await load_with_custom_kinds(session, names, by_name=True)
     if not custom:
         loaded.objects[:] = [obj for obj in loaded.objects if kind_of(obj).is_built_in]
-    mistakes = [Reported(loaded.problems)] if loaded.problems else []
+    load_errors = [Reported(loaded.problems)] if loaded.problems else []
     if not loaded.objects:
-        raise mistakes[0] if mistakes else UsageError("no objects passed")
-    set_namespaces(loaded.objects, session.settings.namespace, session.settings.namespace_given)
+        raise load_errors[0] if load_errors else UsageError("no objects passed")
+    set_namespaces(loaded.objects, session.settings.namespace, session.settings.is_namespace_explicit)
     found = await get_all(session, [target_of(obj) for obj in loaded.objects])
-    found.failures += mistakes
+    found.failures += load_errors
     return found

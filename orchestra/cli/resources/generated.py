@@ -1,4 +1,4 @@
-"""Builds objects from the flags of `run` and `create`."""
+"""Builds objects from the flags of `run` and `create`, and parses flag values that other verbs share."""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -10,15 +10,15 @@ _PORT = re.compile(r"[0-9]{1,9}")
 _ENVIRONMENT_NAME = re.compile(r"[-._a-zA-Z][-._a-zA-Z0-9]*")
 
 
-def one_name(words: Sequence[str], what: str) -> str:
-    """The NAME of `create WHAT NAME`. Raises: UsageError."""
-    if len(words) != 1:
-        raise UsageError(f"exactly one NAME is required, got {len(words)}: create {what} NAME")
-    return words[0]
+def one_name(arguments: Sequence[str], subcommand: str) -> str:
+    """Returns the NAME of `create SUBCOMMAND NAME`. Raises: UsageError."""
+    if len(arguments) != 1:
+        raise UsageError(f"exactly one NAME is required, got {len(arguments)}: create {subcommand} NAME")
+    return arguments[0]
 
 
-def key_values(text: str, what: str) -> dict[str, str]:
-    """Parses `a=b,c=d`. what: names the value in errors.
+def parse_key_values(text: str, what: str) -> dict[str, str]:
+    """Parses `a=b,c=d`. `what` names a pair in errors, such as "label".
 
     Raises: UsageError.
     """
@@ -59,7 +59,7 @@ def environment(pairs: Sequence[str]) -> list[core.EnvVar]:
     return variables
 
 
-def port_number(text: str) -> int:
+def parse_port_number(text: str) -> int:
     """Parses a port.
 
     Raises: UsageError.
@@ -78,7 +78,7 @@ def container(
     env: Sequence[core.EnvVar] = (),
     port: int = 0,
 ) -> core.Container:
-    """A container."""
+    """Builds a container. An empty image and port 0 are left unset."""
     built = core.Container(name=name, command=command, args=args, env=env)
     if image:
         built.image = image
@@ -87,28 +87,32 @@ def container(
     return built
 
 
-def image_name(image: str) -> str:
-    """The name of a container by its image: `nginx` for `registry/a/nginx:1.2`."""
+def container_name_for_image(image: str) -> str:
+    """Derives a container's name from its image: `nginx` for `registry/a/nginx:1.2`."""
     last = image.rsplit("/", 1)[-1].split("@", 1)[0].split(":", 1)[0].lower()
     return re.sub(r"[^a-z0-9-]+", "-", last).strip("-")[:63]
 
 
 def pod(
-    name: str, namespace: str, only: core.Container, labels: Mapping[str, str], restart_policy: str
+    name: str,
+    namespace: str,
+    single_container: core.Container,
+    labels: Mapping[str, str],
+    restart_policy: str,
 ) -> core.Pod:
-    """The pod that `run` creates."""
+    """Builds the pod that `run` creates."""
     built = core.Pod()
     built.metadata.name = name
     built.metadata.namespace = namespace
     built.metadata.labels.update(labels or {"run": name})
-    built.spec.containers.append(only)
+    built.spec.containers.append(single_container)
     if restart_policy:
         built.spec.restartPolicy = restart_policy
     return built
 
 
 def deployment(name: str, containers: Sequence[core.Container], replicas: int) -> apps.Deployment:
-    """The deployment that `create deployment` creates."""
+    """Builds the deployment that `create deployment` creates."""
     built = apps.Deployment()
     built.metadata.name = name
     labels = {"app": name}

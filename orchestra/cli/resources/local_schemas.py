@@ -1,4 +1,8 @@
-"""Checks custom objects without a master, for dry runs. The rules in CEL are left to the master."""
+"""Validates custom objects against their schemas in the command line itself, for dry runs.
+
+`manifest_errors.validate_locally` calls it. Validation rules in CEL are skipped: only the server evaluates
+them. A DefinedKind is a kind whose CustomResourceDefinition is among the manifests.
+"""
 
 import json
 from typing import Any
@@ -22,7 +26,7 @@ _RULES = "x-kubernetes-validations"
 
 
 async def schema_for(session: Session, kind: CustomKind) -> Schema:
-    """The schema of a kind without its rules in CEL. It is made once. Raises: ApiError."""
+    """Returns a kind's schema without its CEL rules, and caches it in the kind. Raises: ApiError."""
     if kind.schema is None:
         if isinstance(kind, DefinedKind):
             data = schema_to_json(kind.props)
@@ -30,7 +34,7 @@ async def schema_for(session: Session, kind: CustomKind) -> Schema:
             data = json.loads((await session.client.kind(kind.served.resource, with_schema=True)).schema)
         _drop_rules(data)
         props = apiextensions.JSONSchemaProps()
-        # A master has accepted the schema. A newer one may have added keywords.
+        # Ignore problems: a schema from a newer server may have keywords that this version does not know.
         SchemaReader(lambda *_: None, strict=False).fill(props, data, None)
         kind.schema = Schema(props)
     schema: Schema = kind.schema
@@ -49,7 +53,7 @@ def _drop_rules(schema: Any) -> None:
 
 
 def violations_in(schema: Schema, obj: ParsedObject) -> list[Violation]:
-    """What a master would say of a new object: its unknown fields, or else its other mistakes."""
+    """Validates a new object as the server would. If it has unknown fields, only those are returned."""
     data = clone(manifest_of(obj))
     problems = schema.prune(data)
     if unknown := [each.violation() for each in problems if each.reason == UNKNOWN]:
@@ -59,7 +63,8 @@ def violations_in(schema: Schema, obj: ParsedObject) -> list[Violation]:
     schema.default(data)
     errors = FieldErrors()
     metadata = copy_of(obj.metadata)
+    # The server would append five random characters to a generateName.
     metadata.name = metadata.name or f"{metadata.generateName}00000"
-    metadata.namespace *= obj.custom_kind.namespaced
+    metadata.namespace = metadata.namespace if obj.custom_kind.namespaced else ""
     validate_metadata(errors, metadata, obj.custom_kind, dns_subdomain)
     return [*errors.violations, *(each.violation() for each in problems), *schema.validate(data)]

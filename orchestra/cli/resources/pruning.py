@@ -1,4 +1,7 @@
-"""`apply --prune` deletes what an earlier apply has made and the manifests no longer have."""
+"""Implements `apply --prune`, which deletes objects that were applied earlier and are in no manifest now.
+
+As in kubectl, an applied object is recognized by its last-applied-configuration annotation.
+"""
 
 from collections.abc import Sequence
 from functools import partial
@@ -6,31 +9,31 @@ from typing import Final
 
 from orchestra.base.errors import NotFound, UsageError
 from orchestra.cli.flags import Flag
-from orchestra.cli.resources.arguments import kind_word, with_custom_kinds
-from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.arguments import parse_kind, with_custom_kinds
+from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.resources.finding import target_of
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import BY_PLURAL, NAMESPACE, ApiObject, Kind, kind_of
 from orchestra.objects.ownership.last_applied import LAST_APPLIED
 
 FLAGS: Final = (
-    Flag("prune", "Delete applied objects that match -l or --all and are in no manifest.", shape="bool"),
-    Flag("all", "With --prune: objects with any labels.", shape="bool"),
+    Flag("prune", "Delete applied objects that match -l or --all and are in no manifest.", type="bool"),
+    Flag("all", "With --prune: objects with any labels.", type="bool"),
     Flag(
         "prune-allowlist",
         "With --prune: these kinds, as core/v1/ConfigMap or example.com/v1/Widget.",
-        shape="list",
+        type="list",
     ),
 )
-# kubectl's list.
-_USUAL: Final = (
+# The kinds that kubectl prunes without --prune-allowlist.
+_DEFAULT_RESOURCES: Final = (
     "configmaps endpoints persistentvolumeclaims pods replicationcontrollers secrets services jobs cronjobs "
     "ingresses daemonsets deployments replicasets statefulsets namespaces persistentvolumes"
 )
 
 
 async def kinds_to_prune(session: Session) -> list[Kind]:
-    """The kinds that the flags name; none without --prune. Raises: UsageError, ApiError."""
+    """Checks the flags. Returns the kinds to prune, none without --prune. Raises: UsageError, ApiError."""
     options = session.options
     if options.all and options.selector:
         raise UsageError("cannot set --all and --selector at the same time")
@@ -48,33 +51,39 @@ async def kinds_to_prune(session: Session) -> list[Kind]:
             )
         group, version, name = word.split("/")
         named = name if group in ("", "core") else f"{name}.{version}.{group}"
-        kinds.append(await with_custom_kinds(session, partial(kind_word, named)))
-    usual = [BY_PLURAL[plural] for plural in _USUAL.split()]
-    # kubectl 1.34 still prunes kinds without a namespace despite -n, and warns that this will end.
-    return kinds or [kind for kind in usual if kind.namespaced or not session.settings.namespace_given]
+        kinds.append(await with_custom_kinds(session, partial(parse_kind, named)))
+    default_kinds = [BY_PLURAL[plural] for plural in _DEFAULT_RESOURCES.split()]
+    # With -n, cluster-scoped kinds are left alone. kubectl 1.34 still prunes them, but warns that it will
+    # stop.
+    return kinds or [
+        kind for kind in default_kinds if kind.namespaced or not session.settings.is_namespace_explicit
+    ]
 
 
-async def prune(session: Session, changes: Changes, kinds: Sequence[Kind], kept: Sequence[ApiObject]) -> None:
-    """Deletes the other applied objects of the kinds, in the namespaces of `kept`."""
-    places = {_place(obj) for obj in kept}
+async def prune(
+    session: Session, changes: ChangePrinter, kinds: Sequence[Kind], kept: Sequence[ApiObject]
+) -> None:
+    """Deletes the applied objects of these kinds that are not in `kept`, within the namespaces of `kept`."""
+    kept_identities = {_identity(obj) for obj in kept}
     namespaces = sorted({obj.metadata.namespace for obj in kept if kind_of(obj).namespaced})
-    # A namespace would take the objects that were just applied with it.
-    places |= {(NAMESPACE.resource, "", name) for name in namespaces}
+    # Keep these namespaces too: deleting one would delete the objects that were just applied.
+    kept_identities |= {(NAMESPACE.resource, "", name) for name in namespaces}
     for kind in kinds:
         for namespace in namespaces if kind.namespaced else ("",):
             for obj in (await session.client.list(kind, namespace, labels=session.options.selector)).items:
-                if LAST_APPLIED not in obj.metadata.annotations or _place(obj) in places:
+                if LAST_APPLIED not in obj.metadata.annotations or _identity(obj) in kept_identities:
                     continue
                 try:
-                    if not changes.client_only:
+                    if not changes.is_client_dry_run:
                         await session.client.delete(
-                            *target_of(obj), uid=obj.metadata.uid, dry_run=changes.server_only
+                            *target_of(obj), uid=obj.metadata.uid, dry_run=changes.is_server_dry_run
                         )
                 except NotFound:
                     continue
                 changes.report(obj, "pruned")
 
 
-def _place(obj: ApiObject) -> tuple[str, str, str]:
+def _identity(obj: ApiObject) -> tuple[str, str, str]:
+    """Returns the resource, namespace and name, which identify an object in any API version."""
     kind = kind_of(obj)
-    return kind.resource, obj.metadata.namespace * kind.namespaced, obj.metadata.name
+    return kind.resource, obj.metadata.namespace if kind.namespaced else "", obj.metadata.name

@@ -1,4 +1,8 @@
-"""What the subcommands of `set` share: each changes copies of objects, and the differences are patched."""
+"""The flags and the common steps of the subcommands of `orchestra set`, such as `set image` and `set env`.
+
+A subcommand passes `change_all` a function that modifies one object in place. `change_all` gets the objects,
+calls that function, and sends the differences to the server as patches.
+"""
 
 from collections.abc import Callable, Sequence
 from fnmatch import fnmatchcase
@@ -16,8 +20,8 @@ from orchestra.cli.flags import (
     Flag,
 )
 from orchestra.cli.printing.words import object_name
-from orchestra.cli.resources.changes import Changes
-from orchestra.cli.resources.finding import Found, find, target_of
+from orchestra.cli.resources.changes import ChangePrinter
+from orchestra.cli.resources.finding import FoundObjects, find, target_of
 from orchestra.cli.session import Session
 from orchestra.objects.codec import to_json
 from orchestra.objects.generic.templates import template_of
@@ -32,8 +36,8 @@ FLAGS = (
     FILENAME,
     Flag(
         "local",
-        "Change the manifests of -f, to print them with -o, and nothing in the cluster.",
-        shape="bool",
+        "Change only the manifests of -f, to print them with -o. The cluster is not changed.",
+        type="bool",
     ),
     MANAGED_FIELDS,
     OUTPUT,
@@ -41,7 +45,7 @@ FLAGS = (
     SELECTOR,
 )
 CONTAINERS = Flag("containers", "The name of the containers to change; * matches any text.", "c", default="*")
-TARGETS = "(-f FILE | TYPE NAME | TYPE/NAME)"
+TARGETS_USAGE = "(-f FILE | TYPE NAME | TYPE/NAME)"
 
 
 def pod_spec_of(obj: ApiObject) -> core.PodSpec:
@@ -55,26 +59,26 @@ def pod_spec_of(obj: ApiObject) -> core.PodSpec:
 def containers_of(obj: ApiObject, pattern: str) -> list[core.Container]:
     """The containers and init containers whose names match. Raises: OrchestraError if none does."""
     spec = pod_spec_of(obj)
-    every = [*spec.initContainers, *spec.containers]
-    found = [each for each in every if fnmatchcase(each.name, pattern)]
+    containers = [*spec.initContainers, *spec.containers]
+    found = [each for each in containers if fnmatchcase(each.name, pattern)]
     if not found:
-        known = ", ".join(each.name for each in every)
+        known = ", ".join(each.name for each in containers)
         raise OrchestraError(
             f'unable to find container named "{pattern}" in {object_name(obj)} (it has: {known})'
         )
     return found
 
 
-async def targets(session: Session, words: Sequence[str]) -> Found:
-    """The objects that the words or the flags name; with --local as the files have them."""
+async def find_targets(session: Session, arguments: Sequence[str]) -> FoundObjects:
+    """Gets the objects that the arguments or the flags name: from the server, or with --local from files."""
     options = session.options
-    session.words = list(words)
+    session.arguments = list(arguments)
     if not options.local:
         return await find(session)
-    if words or not options.filename:
+    if arguments or not options.filename:
         raise UsageError("--local changes only manifests: name them with -f FILE")
     if options.dry_run == "server":
-        raise UsageError("--local asks no server: leave out --dry-run=server")
+        raise UsageError("--local does not contact the server: leave out --dry-run=server")
     from orchestra.cli.resources.files import load
     from orchestra.objects.selectors import parse_label_selector
 
@@ -83,20 +87,24 @@ async def targets(session: Session, words: Sequence[str]) -> Found:
     if loaded.problems:
         raise Reported(loaded.problems)
     options.dry_run = "client"
-    return Found([obj for obj in loaded.objects if selector.matches(obj.metadata.labels)])
+    return FoundObjects([obj for obj in loaded.objects if selector.matches(obj.metadata.labels)])
 
 
 async def change_all(
-    session: Session, words: Sequence[str], change: Callable[[ApiObject], None], done: str
+    session: Session, arguments: Sequence[str], change: Callable[[ApiObject], None], action: str
 ) -> int:
-    """Changes each named object wholly or not at all. One's failure does not stop the others."""
-    found = await targets(session, words)
-    changes = Changes(session)
+    """Applies `change` to each named object, with one patch each. Returns the exit code.
+
+    A failure for one object does not stop the others. `action` is printed after a changed object's name, such
+    as "image updated".
+    """
+    found = await find_targets(session, arguments)
+    changes = ChangePrinter(session)
     if not found.objects and not found.failures:
         session.warn("No resources found")
     for obj in found.objects:
         try:
-            await _change(session, changes, obj, change, done)
+            await _change(session, changes, obj, change, action)
         except (Unavailable, DeadlineExceeded):
             raise
         except OrchestraError as error:
@@ -107,13 +115,13 @@ async def change_all(
 
 
 async def _change(
-    session: Session, changes: Changes, obj: ApiObject, change: Callable[[ApiObject], None], done: str
+    session: Session, changes: ChangePrinter, obj: ApiObject, change: Callable[[ApiObject], None], action: str
 ) -> None:
     before = to_json(obj)
     change(obj)
     patch = three_way(type(obj), before, to_json(obj), before)
-    if patch and not changes.client_only:
+    if patch and not changes.is_client_dry_run:
         if version := getattr(session.options, "resource_version", ""):
             patch["metadata"] = {"resourceVersion": version}
-        obj = await session.client.patch(*target_of(obj), patch, dry_run=changes.server_only)
-    changes.report(obj, done if patch else "unchanged")
+        obj = await session.client.patch(*target_of(obj), patch, dry_run=changes.is_server_dry_run)
+    changes.report(obj, action if patch else "unchanged")

@@ -10,7 +10,7 @@ from orchestra.base.errors import NotSupported, OrchestraError, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import NO_HEADERS, Flag
 from orchestra.cli.printing.tables import plain_table
-from orchestra.cli.resources.arguments import aggregated_versions, only_kubectl, preferred
+from orchestra.cli.resources.arguments import aggregated_versions, preferred_versions, use_kubectl_hint
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import Kind
 from orchestra.objects.kinds.resources import Resource, built_in
@@ -29,7 +29,7 @@ async def _fetch_custom_kinds(session: Session) -> Sequence[Kind]:
         session.warn(f"Warning: custom kinds are left out: {error}")
         return ()
     if aggregated := await aggregated_versions(session):
-        session.hint(f"Warning: {only_kubectl(aggregated)}")
+        session.hint(f"Warning: {use_kubectl_hint(aggregated)}")
     return custom_kinds
 
 
@@ -43,9 +43,9 @@ def _select_resources(session: Session, custom_kinds: Sequence[Kind]) -> list[Re
     ]
     kinds = [
         kind
-        for kind in (*built_in_resources, *preferred(custom_kinds))
-        if ("api-group" not in session.given or kind.group == options.api_group)
-        and ("namespaced" not in session.given or kind.namespaced == options.namespaced)
+        for kind in (*built_in_resources, *preferred_versions(custom_kinds))
+        if ("api-group" not in session.given_flags or kind.group == options.api_group)
+        and ("namespaced" not in session.given_flags or kind.namespaced == options.namespaced)
         and set(options.verbs) <= set(kind.verbs)
         and set(options.categories) <= set(kind.categories)
     ]
@@ -55,7 +55,7 @@ def _select_resources(session: Session, custom_kinds: Sequence[Kind]) -> list[Re
 
 
 async def _api_resources(session: Session) -> int:
-    session.take_no_words()
+    session.reject_arguments()
     options = session.options
     if options.sort_by not in ("", "name", "kind"):
         raise UsageError("--sort-by accepts only name or kind")
@@ -90,10 +90,10 @@ async def _api_resources(session: Session) -> int:
 
 
 async def _api_versions(session: Session) -> int:
-    session.take_no_words()
+    session.reject_arguments()
     custom_kinds = {kind.api_version for kind in await _fetch_custom_kinds(session)}
     for version in sorted(custom_kinds | {kind.api_version for kind in built_in()}):
-        session.say(version)
+        session.print_line(version)
     return 0
 
 
@@ -104,16 +104,16 @@ COMMANDS = (
         "[options]",
         (
             Flag("api-group", "List only the resources of this API group."),
-            Flag("categories", "List only the resources in these categories.", shape="list"),
+            Flag("categories", "List only the resources in these categories.", type="list"),
             Flag(
                 "namespaced",
                 "List only namespaced resources. With =false, list only cluster-scoped resources.",
-                shape="bool",
+                type="bool",
             ),
             NO_HEADERS,
             Flag("output", "The output format: wide or name.", "o"),
             Flag("sort-by", "The column to sort by: name or kind."),
-            Flag("verbs", "List only the resources that support these verbs.", shape="list"),
+            Flag("verbs", "List only the resources that support these verbs.", type="list"),
         ),
         "orchestra api-resources -o wide\norchestra api-resources --namespaced=false",
         _api_resources,

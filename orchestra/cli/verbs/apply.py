@@ -1,7 +1,7 @@
 """Implements `orchestra apply`, which creates or updates the objects in manifests, like `kubectl apply`.
 
-`Applier` reads the manifests and sends each object, by client-side or server-side apply. `Changes` prints the
-result for each object, and knows the --dry-run mode: `client_only` or `server_only`.
+`Applier` reads the manifests and sends each object, by client-side or server-side apply. `ChangePrinter`
+prints the result for each object, and knows the --dry-run mode: `is_client_dry_run` or `is_server_dry_run`.
 """
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, NotFound, Reported, Unavailable, UsageError
@@ -18,15 +18,15 @@ from orchestra.cli.flags import (
     Flag,
 )
 from orchestra.cli.resources import pruning
-from orchestra.cli.resources.applying import FORCE_CONFLICTS, SERVER_SIDE, Applier, refusal
-from orchestra.cli.resources.changes import Changes
-from orchestra.cli.resources.verdicts import check_here
+from orchestra.cli.resources.applying import FORCE_CONFLICTS, SERVER_SIDE, Applier, apply_error_lines
+from orchestra.cli.resources.changes import ChangePrinter
+from orchestra.cli.resources.verdicts import validate_locally
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import SERVICE, ApiObject, kind_of
 
 
 async def _apply(session: Session) -> int:
-    changes = Changes(session)
+    changes = ChangePrinter(session)
     applier = await Applier.read(session)
     pruned_kinds = await pruning.kinds_to_prune(session)
     loaded = applier.loaded
@@ -42,7 +42,7 @@ async def _apply(session: Session) -> int:
     elif pruned_kinds:
         await pruning.prune(session, changes, pruned_kinds, loaded.objects)
     changes.finish()
-    if session.options.wait and not (error_lines or changes.client_only or changes.server_only):
+    if session.options.wait and not (error_lines or changes.is_client_dry_run or changes.is_server_dry_run):
         from orchestra.client.waiting.readiness import wait_for_object
 
         # Services come last, because the wait for a workload can explain why its pods are not ready.
@@ -54,16 +54,18 @@ async def _apply(session: Session) -> int:
     return 1 if error_lines else 0
 
 
-async def _apply_object(session: Session, applier: Applier, changes: Changes, obj: ApiObject) -> list[str]:
+async def _apply_object(
+    session: Session, applier: Applier, changes: ChangePrinter, obj: ApiObject
+) -> list[str]:
     """Applies one object, and prints the result. Returns the error lines that it has printed, if any."""
     kind = kind_of(obj)
     if not obj.metadata.name:
         lines = [f'error: a {kind.kind} with generateName "{obj.metadata.generateName}": apply needs a name']
     else:
         try:
-            if changes.client_only:
+            if changes.is_client_dry_run:
                 # Validate the object locally. The server is only asked whether the object exists.
-                await check_here(session, applier.loaded, obj)
+                await validate_locally(session, applier.loaded, obj)
                 try:
                     namespace = obj.metadata.namespace if kind.namespaced else ""
                     await session.client.get(kind, namespace, obj.metadata.name)
@@ -71,14 +73,14 @@ async def _apply_object(session: Session, applier: Applier, changes: Changes, ob
                 except NotFound:
                     changes.report(obj, "created")
                 return []
-            applied, outcome = await applier.apply(obj, dry_run=changes.server_only)
+            applied, outcome = await applier.apply(obj, dry_run=changes.is_server_dry_run)
             changes.report(applied, outcome)
             return []
         except (ApiError, Reported) as error:
             if isinstance(error, Unavailable | DeadlineExceeded):
                 # Without a server, the remaining objects would fail too.
                 raise
-            lines = refusal(error)
+            lines = apply_error_lines(error)
     session.warn_all(lines)
     return lines
 
@@ -99,12 +101,12 @@ COMMANDS = (
             FIELD_MANAGER,
             SERVER_SIDE,
             FORCE_CONFLICTS,
-            Flag("wait", "Wait until workloads, pods and services are ready.", shape="bool"),
-            Flag("timeout", "How long --wait waits for each object. 0 means two minutes.", shape="duration"),
+            Flag("wait", "Wait until workloads, pods and services are ready.", type="bool"),
+            Flag("timeout", "How long --wait waits for each object. 0 means two minutes.", type="duration"),
             Flag(
                 "overwrite",
                 "Accepted for compatibility with kubectl, and ignored: the manifest's values always win.",
-                shape="bool",
+                type="bool",
                 default=True,
             ),
             VALIDATE,

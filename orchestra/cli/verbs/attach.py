@@ -11,9 +11,9 @@ from orchestra.base.system.portability import is_terminal
 from orchestra.cli.command import Command
 from orchestra.cli.flags import QUIET, Flag
 from orchestra.cli.pods.pod_arguments import container_named, pod_named
-from orchestra.cli.pods.terminal import hold, size_of, stdin_descriptor
+from orchestra.cli.pods.terminal import run_exchange, stdin_descriptor, terminal_size
 from orchestra.cli.session import Session
-from orchestra.cli.sink import Sink
+from orchestra.cli.sink import ByteWriter
 from orchestra.objects.kinds import POD
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.pb import core, meta
@@ -42,12 +42,12 @@ async def attach_to(
         pod.metadata.name,
         container=container,
         stdin=stdin,
-        size=size_of(stdin_fd),
+        size=terminal_size(stdin_fd),
         from_start=from_start,
         detach_at_end=spec is not None and not spec.stdinOnce,
     )
     # Copies data between the terminal and the container until the exchange ends.
-    return await hold(session, exchange, stdin_fd, tty=tty and has_tty)
+    return await run_exchange(session, exchange, stdin_fd, tty=tty and has_tty)
 
 
 async def attach_when_running(
@@ -76,7 +76,7 @@ async def attach_when_running(
             except BadRequest as error:
                 # The container may have exited in the meantime. The pod's next status will show that.
                 attach_error = error
-    sink = Sink(session.out)
+    sink = ByteWriter(session.out)
     async for data in session.client.logs(metadata.namespace, metadata.name, container):
         sink.write(data)
     return exit_code
@@ -135,9 +135,9 @@ def _start_error(state: core.ContainerState) -> str:
 
 async def _attach(session: Session) -> int:
     options = session.options
-    if len(session.words) != 1:
+    if len(session.arguments) != 1:
         raise UsageError("one POD or TYPE/NAME is required for attach")
-    pod, _ = await pod_named(session, session.words[0])
+    pod, _ = await pod_named(session, session.arguments[0])
     if pod.status.phase in FINISHED:
         raise OrchestraError(
             f"cannot attach a container in a completed pod; current phase is {pod.status.phase}"
@@ -159,11 +159,9 @@ COMMANDS = (
                 "stdin",
                 "Pass standard input to the container, which must have stdin: true.",
                 "i",
-                shape="bool",
+                type="bool",
             ),
-            Flag(
-                "tty", "Standard input is a terminal; the container must have tty: true.", "t", shape="bool"
-            ),
+            Flag("tty", "Standard input is a terminal; the container must have tty: true.", "t", type="bool"),
         ),
         """
         # Print the output from now on

@@ -9,9 +9,9 @@ from functools import partial
 from orchestra.base.errors import Forbidden, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import ALL_NAMESPACES, NO_HEADERS, Flag
-from orchestra.cli.printing.structured import STRUCTURED
+from orchestra.cli.printing.structured import FORMATTERS
 from orchestra.cli.printing.tables import plain_table
-from orchestra.cli.resources.arguments import kind_word, with_custom_kinds
+from orchestra.cli.resources.arguments import parse_kind, with_custom_kinds
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import NAMESPACE, Kind
 from orchestra.objects.kinds.resources import view_named
@@ -22,9 +22,9 @@ from orchestra.pb import rbac
 async def _can_i(session: Session) -> int:
     if session.options.list:
         return await _list_rules(session)
-    if len(session.words) != 2:
+    if len(session.arguments) != 2:
         raise UsageError("you must specify two arguments: VERB, and TYPE, TYPE/NAME or a path")
-    verb, word = session.words
+    verb, word = session.arguments
     resource, _, name = (word, "", "") if word.startswith("/") else word.partition("/")
     namespace = session.namespace
     if (kind := await _resolve_kind(session, resource)) is not None:
@@ -42,7 +42,7 @@ async def _can_i(session: Session) -> int:
         verb, resource, namespace, name, subresource=session.options.subresource
     )
     if not session.options.quiet:
-        session.say("yes" if allowed else "no")
+        session.print_line("yes" if allowed else "no")
     return 0 if allowed else 1
 
 
@@ -50,12 +50,12 @@ async def _resolve_kind(session: Session, word: str) -> Kind | None:
     """Returns the kind that an argument names, or None: RBAC rules also name paths, `*`, users and groups."""
     if not word.startswith("/") and word not in ("*", "users", "groups"):
         with suppress(UsageError, Forbidden):
-            return await with_custom_kinds(session, partial(kind_word, word))
+            return await with_custom_kinds(session, partial(parse_kind, word))
     return None
 
 
 async def _list_rules(session: Session) -> int:
-    session.take_no_words()
+    session.reject_arguments()
     rules = [
         rbac.PolicyRule(
             verbs=each.verbs,
@@ -71,15 +71,15 @@ async def _list_rules(session: Session) -> int:
 
 
 async def _whoami(session: Session) -> int:
-    session.take_no_words()
+    session.reject_arguments()
     output_format = session.options.output
-    if output_format and output_format not in STRUCTURED:
+    if output_format and output_format not in FORMATTERS:
         raise UsageError("--output must be 'yaml' or 'json'")
     user = await session.client.whoami()
     if output_format:
         status = {"userInfo": {"username": user.name, "groups": list(user.groups)}}
         session.write(
-            STRUCTURED[output_format](
+            FORMATTERS[output_format](
                 {"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview", "status": status}
             )
         )
@@ -106,8 +106,8 @@ COMMANDS = (
                 (
                     ALL_NAMESPACES,
                     NO_HEADERS,
-                    Flag("list", "Print everything that your roles allow.", shape="bool"),
-                    Flag("quiet", "Print nothing, and only set the exit code.", "q", shape="bool"),
+                    Flag("list", "Print everything that your roles allow.", type="bool"),
+                    Flag("quiet", "Print nothing, and only set the exit code.", "q", type="bool"),
                     Flag("subresource", "A subresource, such as log, exec or scale."),
                 ),
                 """

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, cast
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, FILENAME, MANAGED_FIELDS, OUTPUT, RECURSIVE, Flag
-from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.resources.finding import find
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import KINDS, ApiObject, api_version_of, kind_of
@@ -47,7 +47,7 @@ def _parse_metric(resource: str, text: str) -> v2.MetricSpec:
 def _spec_from_flags(session: Session) -> v2.HorizontalPodAutoscalerSpec:
     """Returns a spec with the replica limits and the metrics from the flags. Raises: UsageError."""
     options = session.options
-    if "max" not in session.given:
+    if "max" not in session.given_flags:
         raise UsageError('required flag(s) "max" not set')
     if options.max < 1:
         raise UsageError(f"--max=MAXPODS is required and must be at least 1, max: {options.max}")
@@ -114,16 +114,16 @@ def _missing_request_warning(target: ApiObject, spec: v2.HorizontalPodAutoscaler
 
 async def _autoscale(session: Session) -> int:
     spec = _spec_from_flags(session)
-    changes = Changes(session)
+    changes = ChangePrinter(session)
     found = await find(session, custom=True)
     if not found.objects and not found.failures:
         raise OrchestraError("no objects passed to autoscale")
     for target in found.objects:
         autoscaler = _build_autoscaler(target, spec, session.options.name)
-        if not changes.client_only:
+        if not changes.is_client_dry_run:
             autoscaler.metadata.namespace = target.metadata.namespace
-            autoscaler = await session.client.create(autoscaler, dry_run=changes.server_only)
-        changes.report(autoscaler, "created" if changes.client_only else "autoscaled")
+            autoscaler = await session.client.create(autoscaler, dry_run=changes.is_server_dry_run)
+        changes.report(autoscaler, "created" if changes.is_client_dry_run else "autoscaled")
         if warning := _missing_request_warning(target, spec):
             session.warn(f"Warning: {warning}")
     changes.finish()
@@ -143,19 +143,17 @@ COMMANDS = (
                 "The target for the pods' average CPU usage: a percentage of their request (70%), or a "
                 "quantity (500m). A plain 500 means 500m.",
             ),
-            Flag("cpu-percent", "The older form of --cpu=N%.", shape="int", default=-1),
+            Flag("cpu-percent", "The older form of --cpu=N%.", type="int", default=-1),
             DRY_RUN,
             FIELD_MANAGER,
             FILENAME,
-            Flag("max", "The maximum number of replicas. Required.", shape="int", default=-1),
+            Flag("max", "The maximum number of replicas. Required.", type="int", default=-1),
             Flag(
                 "memory",
                 "The target for the pods' average memory usage: a percentage of their request (60%), or a "
                 "quantity (200Mi). A plain 200 means 200Mi.",
             ),
-            Flag(
-                "min", "The minimum number of replicas. -1 means the default of 1.", shape="int", default=-1
-            ),
+            Flag("min", "The minimum number of replicas. -1 means the default of 1.", type="int", default=-1),
             Flag("name", "The autoscaler's name (default: the workload's name)."),
             OUTPUT,
             RECURSIVE,

@@ -64,14 +64,14 @@ def print_contents(session: Session, file: Path) -> Contents:
     if object_counts := contents.custom:
         kinds = _pluralize(len(object_counts), "custom kind")
         objects = _pluralize(sum(object_counts.values()), "object")
-        session.say(f"It holds {kinds} with {objects}")
+        session.print_line(f"It holds {kinds} with {objects}")
     # `count.held` items are in the backup, of the `count.known` items that its store has records of.
     for noun, count, advice in (
         ("pushed images", contents.images, "`snapshot save` and --backup-images take them"),
         ("volumes", contents.volumes, "--volumes and --backup-volumes take them from a running cluster"),
     ):
         if count.held:
-            session.say(f"It holds {count.held} of {count.known} {noun} ({size_text(count.bytes)})")
+            session.print_line(f"It holds {count.held} of {count.known} {noun} ({size_text(count.bytes)})")
         elif count.known and not contents.problems:
             session.hint(f"It holds no {noun}: {advice}")
     return contents

@@ -14,34 +14,36 @@ It sends no packets: it reads the cluster's objects, and evaluates the policies 
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
-from orchestra.cli.printing.structured import STRUCTURED
+from orchestra.cli.printing.structured import FORMATTERS
 from orchestra.cli.printing.tabs import printable
-from orchestra.cli.reach.answer import answer_of, data_of, outcomes_of, text_of
-from orchestra.cli.reach.parties import party_of, port_of, targets_of
-from orchestra.cli.reach.paths import Paths
-from orchestra.cli.reach.reading import Reading
+from orchestra.cli.reach.answer import evaluate_paths, overall_answer, report_data, report_text
+from orchestra.cli.reach.parties import parse_port, resolve_party, targets_of
+from orchestra.cli.reach.paths import PathFinder
+from orchestra.cli.reach.reading import ReachabilityReader
 from orchestra.cli.session import Session
 from orchestra.objects.traffic.peers import Role
 
 
 async def _can_reach(session: Session) -> int:
-    if len(session.words) != 3:
+    if len(session.arguments) != 3:
         raise UsageError("you must specify three arguments: SOURCE, DESTINATION and PORT[/PROTOCOL]")
     output_format = session.options.output
-    if output_format and output_format not in STRUCTURED:
+    if output_format and output_format not in FORMATTERS:
         raise UsageError("--output must be 'yaml' or 'json'")
-    port = port_of(session.words[2])
+    port = parse_port(session.arguments[2])
     # Holds the objects that are read, and the notes that qualify the answer.
-    cluster = Reading(session)
+    cluster = ReachabilityReader(session)
     await cluster.read_nodes()
     await cluster.read_api_servers()
-    source = await party_of(cluster, session.words[0], is_source=True)
-    targets = await targets_of(cluster, await party_of(cluster, session.words[1], is_source=False), port)
+    source = await resolve_party(cluster, session.arguments[0], is_source=True)
+    targets = await targets_of(
+        cluster, await resolve_party(cluster, session.arguments[1], is_source=False), port
+    )
     peers = [*source.ends, *(each.end for each in targets)]
     await cluster.read_policies({end.namespace for end in peers if end.role is Role.POD})
     await cluster.read_namespaces({end.namespace for end in peers if end.namespace})
-    outcomes = outcomes_of(
-        cluster, Paths(cluster.nodes, cluster.policies).between(source.ends, targets, source.version)
+    outcomes = evaluate_paths(
+        cluster, PathFinder(cluster.nodes, cluster.policies).between(source.ends, targets, source.version)
     )
     if targets and not outcomes:
         if any(each.entry for each in targets):
@@ -51,10 +53,10 @@ async def _can_reach(session: Session) -> int:
     if any(each.service and not each.entry for each in targets) and source.ends[0].role is Role.OUTSIDE:
         cluster.note("The answer assumes that the client has a route to an address of the service.")
     if output_format:
-        session.write(STRUCTURED[output_format](data_of(outcomes, cluster.notes)))
+        session.write(FORMATTERS[output_format](report_data(outcomes, cluster.notes)))
     elif not session.options.quiet:
-        session.write(printable(text_of(outcomes, cluster.notes)))
-    return 0 if answer_of(outcomes) == "yes" else 1
+        session.write(printable(report_text(outcomes, cluster.notes)))
+    return 0 if overall_answer(outcomes) == "yes" else 1
 
 
 COMMANDS = (
@@ -67,7 +69,7 @@ COMMANDS = (
         "SOURCE DESTINATION PORT[/PROTOCOL] [options]",
         (
             Flag("output", "The output format: json or yaml.", "o"),
-            Flag("quiet", "Print nothing, and only set the exit code.", "q", shape="bool"),
+            Flag("quiet", "Print nothing, and only set the exit code.", "q", type="bool"),
         ),
         """
         orchestra can-reach deploy/web svc/db 5432

@@ -11,7 +11,7 @@ from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import FILENAME, MANAGED_FIELDS, OUTPUT, RECURSIVE
 from orchestra.cli.printing.words import object_name
-from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.resources.finding import filenames, find
 from orchestra.cli.session import Session
 from orchestra.cli.verbs import https_certificates
@@ -50,10 +50,10 @@ async def _record_decision(session: Session, request: ApiObject, verb: str, deci
 
 
 async def _approve_or_deny(verb: str, decision: str, session: Session) -> int:
-    changes = Changes(session)
-    if not session.words and not filenames(session):
+    changes = ChangePrinter(session)
+    if not session.arguments and not filenames(session):
         raise UsageError(f"one or more requests must be specified: certificate {verb} NAME")
-    session.words = [word if "/" in word else f"csr/{word}" for word in session.words]
+    session.arguments = [word if "/" in word else f"csr/{word}" for word in session.arguments]
     found = await find(session)
     for request in found.objects:
         changes.report(await _record_decision(session, request, verb, decision), decision.lower())

@@ -72,29 +72,31 @@ async def _wait_for_status(
             raise OrchestraError(f"timed out waiting for {pending}: {remedy}")
         if waited_seconds > _QUIET_SECONDS and pending != last_printed:
             last_printed = pending
-            session.say(f"Waiting for {pending}...")
+            session.print_line(f"Waiting for {pending}...")
         await asyncio.sleep(backoff.next_ms() / 1000)
 
 
 async def _secure(session: Session) -> int:
-    session.take_no_words()
+    session.reject_arguments()
     try:
         stage = (await session.client.security_status()).stage
     except NotSupported:
         raise OrchestraError("this master runs 0.3.0: upgrade all masters and agents first") from None
     if stage == SECURE:
-        session.say("The cluster is secure already.")
+        session.print_line("The cluster is secure already.")
         return 0
     remedy = "start them with this version of Orchestra, and run this again"
     # Each call of `secure` requests the next stage. With `close=False` it stops before the last one.
     await _wait_for_status(
         session, lambda: session.client.secure(close=False), lambda status: status.stage >= MOVING, remedy
     )
-    session.say("The masters now use TLS. Agents are switching to it, and Secrets are being encrypted.")
-    session.say("Pods that call the API need a role, and get their token when they next start.")
+    session.print_line(
+        "The masters now use TLS. Agents are switching to it, and Secrets are being encrypted."
+    )
+    session.print_line("Pods that call the API need a role, and get their token when they next start.")
     await _ensure_caller_has_credentials(session)
     if session.options.prepare:
-        session.say(
+        session.print_line(
             "The cluster is still open. Give people and programs their credentials, then run: orchestra "
             "cluster secure"
         )
@@ -106,18 +108,18 @@ async def _secure(session: Session) -> int:
         lambda status: status.stage == SECURE,
         remedy,
     )
-    session.say(
+    session.print_line(
         "The cluster is secure. While it was open, anyone could get credentials: check that you know these."
     )
     credentials = await session.client.list_credentials()
     for title, credential_type in (("Nodes", Credential.NODE), ("Users", Credential.USER)):
         names = sorted(each.name for each in credentials if each.type == credential_type)
-        session.say(f"  {title}: {', '.join(names) or '<none>'}")
+        session.print_line(f"  {title}: {', '.join(names) or '<none>'}")
     tokens = [
         each.id for each in credentials if each.type in (Credential.AGENT_TOKEN, Credential.MASTER_TOKEN)
     ]
-    session.say(f"  Join tokens: {', '.join(tokens) or '<none>'}")
-    session.say(
+    session.print_line(f"  Join tokens: {', '.join(tokens) or '<none>'}")
+    session.print_line(
         "A restore of later backups needs the .keys file that `orchestra snapshot save` writes beside them."
     )
     return 0
@@ -146,14 +148,14 @@ async def _ensure_caller_has_credentials(session: Session) -> None:
         authorities=new_user.certificate.authorities, token=new_user.token
     )
     save_config(config._replace(current=config.current or name, contexts={**config.contexts, name: context}))
-    session.say(f'Your credentials, of the user {user}, are in the context "{name}" of {config.path}.')
+    session.print_line(f'Your credentials, of the user {user}, are in the context "{name}" of {config.path}.')
     # The session's next call reconnects with the new credentials.
     await session.close()
     session.credentials = credentials_of_context(context)
 
 
 async def _status(session: Session) -> int:
-    session.take_no_words()
+    session.reject_arguments()
     status = await session.client.security_status()
     lines = [f"State:\t{_STAGE_DESCRIPTIONS[status.stage]}"]
     for authority in reversed(status.authorities):
@@ -178,21 +180,21 @@ async def _status(session: Session) -> int:
 
 
 async def _print_authorities(session: Session) -> int:
-    session.take_no_words()
+    session.reject_arguments()
     session.write((await session.client.authorities()).decode())
     return 0
 
 
 async def _rotate_authority(session: Session) -> int:
-    session.take_no_words()
+    session.reject_arguments()
     client = session.client
     if not session.options.finish:
         status = await client.rotate_authority()
-        session.say(
+        session.print_line(
             f"The authority {status.authorities[-1].id[:8]} signs from now on. Masters and nodes renew their "
             "certificates automatically."
         )
-        session.say("To retire the old one: orchestra cluster rotate-authority --finish")
+        session.print_line("To retire the old one: orchestra cluster rotate-authority --finish")
         return 0
     if sum(not each.retired for each in (await client.security_status()).authorities) < 2:
         raise OrchestraError(
@@ -207,26 +209,30 @@ async def _rotate_authority(session: Session) -> int:
             remedy,
         )
     await client.rotate_authority(finish=True)
-    session.say("The old authority is retired. Users run `orchestra config refresh` to stop trusting it.")
+    session.print_line(
+        "The old authority is retired. Users run `orchestra config refresh` to stop trusting it."
+    )
     return 0
 
 
 async def _rotate_secret_key(session: Session) -> int:
-    session.take_no_words()
+    session.reject_arguments()
     key_number = (await session.client.rotate_secret_key()).secret_keys
     remedy = "the leader continues in the background: see `orchestra cluster status`"
     await _wait_for_status(
         session, session.client.security_status, lambda status: not status.secrets_behind, remedy
     )
-    session.say(f"All Secrets are encrypted with key {key_number}. Later backups need the new .keys file.")
+    session.print_line(
+        f"All Secrets are encrypted with key {key_number}. Later backups need the new .keys file."
+    )
     return 0
 
 
 async def _encrypt(session: Session) -> int:
-    if not session.words:
+    if not session.arguments:
         raise UsageError("name at least one RESOURCE, such as configmaps or widgets.example.com")
     resources = []
-    for word in session.words:
+    for word in session.arguments:
         kind = kind_named(word)
         resources.append(kind.resource if kind else word)
     remedy = "start all masters with this version of Orchestra, and run this again"
@@ -236,18 +242,18 @@ async def _encrypt(session: Session) -> int:
         lambda status: not (status.masters_behind or status.secrets_behind),
         remedy,
     )
-    session.say(
+    session.print_line(
         f"All {', '.join(resources)} are encrypted from now on. Earlier backups have them in plain text."
     )
     return 0
 
 
-_TIMEOUT = Flag("timeout", "How long to wait for each step.", shape="duration", default=60.0)
-_FORCE = Flag("force", "Do not wait for nodes that lack the newest certificate authority.", shape="bool")
+_TIMEOUT = Flag("timeout", "How long to wait for each step.", type="duration", default=60.0)
+_FORCE = Flag("force", "Do not wait for nodes that lack the newest certificate authority.", type="bool")
 _PREPARE = Flag(
-    "prepare", "Stop before the last step, so that clients can get credentials first.", shape="bool"
+    "prepare", "Stop before the last step, so that clients can get credentials first.", type="bool"
 )
-_FINISH = Flag("finish", "Run the second step, which retires the old certificate authority.", shape="bool")
+_FINISH = Flag("finish", "Run the second step, which retires the old certificate authority.", type="bool")
 
 COMMANDS = (
     Command(

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from orchestra.base.errors import Forbidden, NotFound, NotSupported
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.command import Command
-from orchestra.cli.printing.members import UNREACHABLE, ordered
+from orchestra.cli.printing.members import UNREACHABLE, sorted_members
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.member import fetch_members_with_health
 from orchestra.objects.kinds import NODE, SERVICE, SERVICE_CIDR
@@ -70,7 +70,7 @@ async def _list_masters(session: Session) -> Sequence[api.ClusterMember]:
         members = (await fetch_members_with_health(session)).members
     except NotSupported:
         return ()
-    return ordered(members) if len(members) > 1 else ()
+    return sorted_members(members) if len(members) > 1 else ()
 
 
 async def _network_lines(session: Session) -> list[str]:
@@ -90,7 +90,7 @@ async def _network_lines(session: Session) -> list[str]:
 
 
 async def _cluster_info(session: Session) -> int:
-    session.take_no_words()
+    session.reject_arguments()
     client = session.client
     members = await _list_masters(session)
     if members:
@@ -102,20 +102,22 @@ async def _cluster_info(session: Session) -> int:
     )
     if not members:
         address = status.leader_address or session.settings.server
-        session.say(f"Orchestra master {status.master} is running at {address}")
+        session.print_line(f"Orchestra master {status.master} is running at {address}")
     if cluster_address := (await client.version()).cluster_address:
-        session.say(f"The cluster's address is {cluster_address}")
+        session.print_line(f"The cluster's address is {cluster_address}")
     for service in services.items:
-        session.say(f"{service.metadata.name} is running in namespace {service.metadata.namespace}")
+        session.print_line(f"{service.metadata.name} is running in namespace {service.metadata.namespace}")
     ready = sum(node_status(node).startswith("Ready") for node in nodes.items)
     uptime = human_duration(session.now_ns() // NS_PER_SECOND - status.started_seconds)
-    session.say(f"Nodes: {ready} of {len(nodes.items)} ready, {status.agents_connected} agents connected")
-    session.say(
+    session.print_line(
+        f"Nodes: {ready} of {len(nodes.items)} ready, {status.agents_connected} agents connected"
+    )
+    session.print_line(
         f"Store: {status.objects} objects, revision {status.revision}; "
         f"{_format_bytes(status.disk_bytes_written)} written in {uptime}"
     )
     for line in (*await _network_lines(session), *_failed_actor_lines(status)):
-        session.say(line)
+        session.print_line(line)
     return 0
 
 

@@ -140,15 +140,15 @@ _OUTPUT_FORMATS = ("json", "yaml", "name", "wide", "jsonpath=", "go-template=", 
 
 
 async def _print_script(session: Session) -> int:
-    if len(session.words) != 1 or session.words[0] not in SCRIPTS:
+    if len(session.arguments) != 1 or session.arguments[0] not in SCRIPTS:
         raise UsageError(f"name a shell: {', '.join(SCRIPTS)}")
-    session.write(SCRIPTS[session.words[0]])
+    session.write(SCRIPTS[session.arguments[0]])
     return 0
 
 
 async def _print_completions(session: Session) -> int:
-    for line in await _completions_for(session, session.trailing or [""]):
-        session.say(line)
+    for line in await _completions_for(session, session.trailing_arguments or [""]):
+        session.print_line(line)
     return 0
 
 
@@ -186,15 +186,15 @@ async def _completions_for(session: Session, words: Sequence[str]) -> list[str]:
     if command.name == "completion":
         return [name for name in SCRIPTS if name.startswith(current)]
     if command.name in _MEMBER_COMMANDS:
-        return await _complete_member_names(session, current) if not parsed.words else []
+        return await _complete_member_names(session, current) if not parsed.arguments else []
     if command.name in _FILE_COMMANDS:
         return [":files"]
-    return await _complete_resources(session, command.name, parsed.words, current, parsed.options)
+    return await _complete_resources(session, command.name, parsed.arguments, current, parsed.options)
 
 
 def _takes_value(flag: Flag) -> bool:
     """Whether a flag requires a value. `bare` is the default of a flag that may be given without one."""
-    return flag.shape not in ("bool", "level") and flag.bare is None
+    return flag.type not in ("bool", "level") and flag.implied_value is None
 
 
 def _flag_expecting_value(flags: Sequence[Flag], word: str) -> Flag | None:

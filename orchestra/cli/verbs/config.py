@@ -10,9 +10,9 @@ import os
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.system.portability import STANDARD_INPUT
 from orchestra.cli.command import Command
-from orchestra.cli.config import with_context, with_flags
+from orchestra.cli.config import with_context, with_credential_flags
 from orchestra.cli.flags import NO_HEADERS, OUTPUT, Flag
-from orchestra.cli.printing.structured import STRUCTURED
+from orchestra.cli.printing.structured import FORMATTERS
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
 from orchestra.client.context_writing import config_content, save_config
@@ -21,9 +21,9 @@ from orchestra.client.credentials import credentials_of_context
 
 
 def _context_name_argument(session: Session) -> str:
-    if len(session.words) != 1:
+    if len(session.arguments) != 1:
         raise UsageError("exactly one context NAME is required")
-    return session.words[0]
+    return session.arguments[0]
 
 
 def _check_context_exists(config: Config, name: str) -> None:
@@ -34,7 +34,7 @@ def _check_context_exists(config: Config, name: str) -> None:
 
 async def _get_contexts(session: Session) -> int:
     config = load_config(os.environ)
-    names = session.words or sorted(config.contexts)
+    names = session.arguments or sorted(config.contexts)
     for name in names:
         _check_context_exists(config, name)
     if session.options.output == "name":
@@ -55,11 +55,11 @@ async def _get_contexts(session: Session) -> int:
 
 
 async def _current_context(session: Session) -> int:
-    session.take_no_words()
+    session.reject_arguments()
     config = load_config(os.environ)
     if not config.current:
         raise OrchestraError("current-context is not set")
-    session.say(config.current)
+    session.print_line(config.current)
     return 0
 
 
@@ -68,30 +68,30 @@ async def _use_context(session: Session) -> int:
     config = load_config(os.environ)
     _check_context_exists(config, name)
     save_config(config._replace(current=name))
-    session.say(f'Switched to context "{name}".')
+    session.print_line(f'Switched to context "{name}".')
     return 0
 
 
 async def _set_context(session: Session) -> int:
     config = load_config(os.environ)
     if session.options.current:
-        if session.words:
+        if session.arguments:
             raise UsageError("you cannot specify both a context name and --current")
         name = config.current
         if not name:
             raise OrchestraError("no current context is set")
     else:
         name = _context_name_argument(session)
-    server = session.options.server if "server" in session.given else None
-    namespace = session.options.namespace if "namespace" in session.given else None
+    server = session.options.server if "server" in session.given_flags else None
+    namespace = session.options.namespace if "namespace" in session.given_flags else None
     existed = name in config.contexts
     config = with_context(config, name, server, namespace)
     context = config.contexts[name]
-    credentials = with_flags(credentials_of_context(context), session.options)
+    credentials = with_credential_flags(credentials_of_context(context), session.options)
     # The first four fields are the authorities, the client certificate, its key and the token. The other
     # fields, such as the user of --as, are not stored.
     _save_context(config, name, Context(context.server, context.namespace, *credentials[:4]))
-    session.say(f'Context "{name}" {"modified" if existed else "created"}.')
+    session.print_line(f'Context "{name}" {"modified" if existed else "created"}.')
     return 0
 
 
@@ -100,7 +100,7 @@ def _save_context(config: Config, name: str, context: Context) -> None:
 
 
 async def _import_contexts(session: Session) -> int:
-    path = session.one_word("FILE")
+    path = session.single_argument("FILE")
     config = load_config()
     # `load_config` takes the path from this variable. An empty path would mean the default file, so it is
     # replaced by "/", which cannot be read.
@@ -119,14 +119,14 @@ async def _import_contexts(session: Session) -> int:
     save_config(config._replace(current=current, contexts={**config.contexts, **imported}))
     for name in imported:
         advice = ", and in use." if name == current else f". To use it: orchestra config use-context {name}"
-        session.say(f'Context "{name}" imported{advice}')
+        session.print_line(f'Context "{name}" imported{advice}')
     return 0
 
 
 async def _rename_context(session: Session) -> int:
-    if len(session.words) != 2 or not session.words[1]:
+    if len(session.arguments) != 2 or not session.arguments[1]:
         raise UsageError("the context's NAME and its NEW_NAME are required")
-    old_name, new_name = session.words
+    old_name, new_name = session.arguments
     config = load_config()
     _check_context_exists(config, old_name)
     if new_name in config.contexts:
@@ -135,12 +135,12 @@ async def _rename_context(session: Session) -> int:
         )
     contexts = {new_name if name == old_name else name: context for name, context in config.contexts.items()}
     save_config(Config(config.path, new_name if config.current == old_name else config.current, contexts))
-    session.say(f'Context "{old_name}" renamed to "{new_name}".')
+    session.print_line(f'Context "{old_name}" renamed to "{new_name}".')
     return 0
 
 
 async def _refresh_authorities(session: Session) -> int:
-    session.take_no_words()
+    session.reject_arguments()
     config = load_config()
     name = session.options.context or config.current
     context = config.contexts.get(name, Context())
@@ -150,7 +150,7 @@ async def _refresh_authorities(session: Session) -> int:
     # own CA certificates verify.
     session.credentials = credentials_of_context(context)
     _save_context(config, name, context._replace(authorities=await session.client.authorities()))
-    session.say(f'Context "{name}" trusts the cluster\'s current authority.')
+    session.print_line(f'Context "{name}" trusts the cluster\'s current authority.')
     return 0
 
 
@@ -160,7 +160,7 @@ async def _delete_context(session: Session) -> int:
     _check_context_exists(config, name)
     remaining = {known: context for known, context in config.contexts.items() if known != name}
     save_config(config._replace(contexts=remaining, current="" if config.current == name else config.current))
-    session.say(f"deleted context {name} from {config.path}")
+    session.print_line(f"deleted context {name} from {config.path}")
     return 0
 
 
@@ -171,26 +171,26 @@ async def _kubeconfig(session: Session) -> int:
 
 
 async def _view(session: Session) -> int:
-    session.take_no_words()
+    session.reject_arguments()
     config = load_config(os.environ)
     data = config_content(config, hides_secrets=not session.options.raw)
     output_format = session.options.output or "yaml"
-    if output_format not in STRUCTURED:
+    if output_format not in FORMATTERS:
         raise UsageError("--output must be 'yaml' or 'json'")
-    session.write(STRUCTURED[output_format](data))
+    session.write(FORMATTERS[output_format](data))
     return 0
 
 
 _KUBECONFIG_FLAGS = (
     Flag("kubeconfig", "The file, or - for standard output (default: $KUBECONFIG or ~/.kube/config)."),
     Flag("name", "The name of the cluster, the user and the context in the kubeconfig."),
-    Flag("overwrite", "Replace entries with that name even if another program wrote them.", shape="bool"),
+    Flag("overwrite", "Replace entries with that name even if another program wrote them.", type="bool"),
     Flag(
         "master",
         "The masters' addresses as kubectl reaches them (HOST:PORT,...; default: the cluster's address).",
-        shape="list",
+        type="list",
     ),
-    Flag("direct", "Name only the first master, so that the file needs no credential plugin.", shape="bool"),
+    Flag("direct", "Name only the first master, so that the file needs no credential plugin.", type="bool"),
 )
 
 COMMANDS = (
@@ -211,7 +211,7 @@ COMMANDS = (
                     "orchestra config get-contexts", _get_contexts),
             Command("config import", "Add the context of a file from `orchestra user create`.", "(FILE | -)",
                     (Flag("name", "The name for the context (default: the file's)."),
-                     Flag("overwrite", "Replace a context of the same name.", shape="bool")),
+                     Flag("overwrite", "Replace a context of the same name.", type="bool")),
                     "orchestra config import ada.yaml --name home", _import_contexts),
             Command("config kubeconfig", "Write a kubeconfig for kubectl, helm and k9s.", "[options]",
                     _KUBECONFIG_FLAGS, "orchestra config kubeconfig", _kubeconfig),
@@ -221,12 +221,12 @@ COMMANDS = (
                     "orchestra config rename-context ada home", _rename_context),
             Command("config set-context", "Set a context's server, namespace and credentials.",
                     "(NAME | --current) [--server=HOST:PORT] [--namespace=NAMESPACE]",
-                    (Flag("current", "Change the current context.", shape="bool"),),
+                    (Flag("current", "Change the current context.", type="bool"),),
                     "orchestra config set-context --current --namespace=shop", _set_context),
             Command("config use-context", "Make a context the current one.", "NAME", (),
                     "orchestra config use-context home", _use_context),
             Command("config view", "Display the configuration.", "[-o json|yaml]",
-                    (OUTPUT, Flag("raw", "Also show tokens, keys and certificates.", shape="bool")),
+                    (OUTPUT, Flag("raw", "Also show tokens, keys and certificates.", type="bool")),
                     "orchestra config view", _view),
         ),
     ),

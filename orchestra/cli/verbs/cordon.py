@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any, cast
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, SELECTOR
-from orchestra.cli.resources.changes import Changes
-from orchestra.cli.resources.finding import Found, find
+from orchestra.cli.resources.changes import ChangePrinter
+from orchestra.cli.resources.finding import FoundObjects, find
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import NODE
 
@@ -18,20 +18,20 @@ if TYPE_CHECKING:
     from orchestra.pb import core
 
 
-async def find_nodes(session: Session, verb: str) -> "Found[core.Node]":
+async def find_nodes(session: Session, verb: str) -> "FoundObjects[core.Node]":
     """Fetches the nodes that the arguments or --selector name. `verb` is only for the error message.
 
     Raises: UsageError if neither is given.
     """
-    if not session.words and not session.options.selector:
+    if not session.arguments and not session.options.selector:
         raise UsageError(f"one or more nodes must be specified: {verb} NODE")
-    names = [name.removeprefix("node/").removeprefix("nodes/") for name in session.words]
-    session.words = ["nodes", *names]
-    return cast("Found[core.Node]", await find(session))
+    names = [name.removeprefix("node/").removeprefix("nodes/") for name in session.arguments]
+    session.arguments = ["nodes", *names]
+    return cast("FoundObjects[core.Node]", await find(session))
 
 
 async def set_unschedulable(
-    session: Session, changes: Changes, node: "core.Node", *, unschedulable: bool
+    session: Session, changes: ChangePrinter, node: "core.Node", *, unschedulable: bool
 ) -> None:
     """Sets or clears a node's `spec.unschedulable`, and prints the change."""
     outcome = "cordoned" if unschedulable else "uncordoned"
@@ -39,15 +39,17 @@ async def set_unschedulable(
         changes.report(node, f"already {outcome}")
         return
     updated = node
-    if not changes.client_only:
+    if not changes.is_client_dry_run:
         patch = {"spec": {"unschedulable": True if unschedulable else None}}
-        updated = await session.client.patch(NODE, "", node.metadata.name, patch, dry_run=changes.server_only)
+        updated = await session.client.patch(
+            NODE, "", node.metadata.name, patch, dry_run=changes.is_server_dry_run
+        )
     changes.report(updated, outcome)
 
 
 def _make_handler(verb_name: str, unschedulable: bool) -> Callable[[Session], Coroutine[Any, Any, int]]:
     async def run(session: Session) -> int:
-        changes = Changes(session)
+        changes = ChangePrinter(session)
         found = await find_nodes(session, verb_name)
         for node in found.objects:
             await set_unschedulable(session, changes, node, unschedulable=unschedulable)

@@ -239,9 +239,9 @@ def _thread_safe_warn(session: Session) -> Callable[[str], None]:
 
 
 async def _cp(session: Session) -> int:
-    if len(session.words) != 2:
+    if len(session.arguments) != 2:
         raise UsageError("source and destination are required")
-    source, target = map(parse_path, session.words)
+    source, target = map(parse_path, session.arguments)
     if bool(source.pod) == bool(target.pod):
         raise UsageError("one of source and destination must be in a pod (POD:PATH), the other one local")
     remote = source if source.pod else target
@@ -278,7 +278,7 @@ COMMANDS = (
         (
             Flag("container", "The container's name.", "c"),
             Flag(
-                "no-preserve", "Do not preserve owner, permissions and times in the container.", shape="bool"
+                "no-preserve", "Do not preserve owner, permissions and times in the container.", type="bool"
             ),
         ),
         """

@@ -2,12 +2,13 @@
 
 With -f it creates the objects in manifests. Its subcommands build one object from flags: those for
 Deployments, Namespaces and PriorityClasses are here, and the others are in the modules `create_*.py`.
-`Changes` prints the result for each object, and knows the --dry-run mode: `client_only` or `server_only`.
+`ChangePrinter` prints the result for each object, and knows the --dry-run mode: `is_client_dry_run` or
+`is_server_dry_run`.
 """
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, Reported, Unavailable, UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.errors import sentences
+from orchestra.cli.errors import format_error
 from orchestra.cli.flags import (
     DRY_RUN,
     FIELD_MANAGER,
@@ -19,12 +20,12 @@ from orchestra.cli.flags import (
     Flag,
 )
 from orchestra.cli.resources import generated
-from orchestra.cli.resources.changes import Changes
-from orchestra.cli.resources.custom import load_all
+from orchestra.cli.resources.changes import ChangePrinter
+from orchestra.cli.resources.custom import load_with_custom_kinds
 from orchestra.cli.resources.dry_run import PlannedObjects
-from orchestra.cli.resources.files import Loaded, namespaces_first, set_namespaces
+from orchestra.cli.resources.files import LoadedManifests, namespaces_first, set_namespaces
 from orchestra.cli.resources.finding import filenames
-from orchestra.cli.resources.verdicts import check_here, is_only_defined, judged
+from orchestra.cli.resources.verdicts import is_kind_pending, validate_locally, write_manifest
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.create_access import ACCESS_COMMANDS
 from orchestra.cli.verbs.create_config import CONFIG_MAP_COMMANDS, SECRET_COMMAND
@@ -38,14 +39,14 @@ from orchestra.pb import core, scheduling
 
 async def _create_from_files(session: Session) -> int:
     names = filenames(session)
-    session.take_no_words()
+    session.reject_arguments()
     if not names:
         raise UsageError("must specify -f: a file, a folder, or - for standard input")
-    changes = Changes(session)
-    loaded = await load_all(session, names, validate=session.options.validate)
+    changes = ChangePrinter(session)
+    loaded = await load_with_custom_kinds(session, names, validate=session.options.validate)
     if not loaded.objects and not loaded.problems:
         raise UsageError("no objects passed to create")
-    set_namespaces(loaded.objects, session.settings.namespace, session.settings.namespace_given)
+    set_namespaces(loaded.objects, session.settings.namespace, session.settings.is_namespace_explicit)
     error_lines = list(loaded.problems)
     session.warn_all((*loaded.warnings, *error_lines))
     # A server-side dry run stores nothing. So an object is sent together with the earlier objects that it
@@ -54,13 +55,13 @@ async def _create_from_files(session: Session) -> int:
     for obj in namespaces_first(loaded.objects):
         try:
             created = await _create_object(session, changes, loaded, obj, planned.needed_by(obj))
-            if changes.server_only:
+            if changes.is_server_dry_run:
                 planned.add(created)
             changes.report(created, "created")
         except (Unavailable, DeadlineExceeded):
             raise
         except (ApiError, Reported) as error:
-            lines = sentences(error)
+            lines = format_error(error)
             session.warn_all(lines)
             error_lines += lines
     changes.finish()
@@ -68,37 +69,43 @@ async def _create_from_files(session: Session) -> int:
 
 
 async def _create_object(
-    session: Session, changes: Changes, loaded: Loaded, obj: ApiObject, planned: list[ApiObject]
+    session: Session,
+    changes: ChangePrinter,
+    loaded: LoadedManifests,
+    obj: ApiObject,
+    planned: list[ApiObject],
 ) -> ApiObject:
     """Creates one object of the manifests, and returns the result. A dry run may only validate it locally."""
     # The server cannot dry-run a custom object whose CustomResourceDefinition exists only in the manifests.
-    if changes.client_only or (changes.server_only and await is_only_defined(session, obj)):
-        await check_here(session, loaded, obj)
+    if changes.is_client_dry_run or (changes.is_server_dry_run and await is_kind_pending(session, obj)):
+        await validate_locally(session, loaded, obj)
         return obj
     # The wrapper adds the file and the line to each of the server's validation errors.
-    return await judged(
+    return await write_manifest(
         session,
         loaded,
         obj,
         lambda dry_run: session.client.create(obj, dry_run=dry_run, planned=planned),
-        dry_run=changes.server_only,
+        dry_run=changes.is_server_dry_run,
     )
 
 
 async def _create_deployment(session: Session) -> int:
     options = session.options
-    changes = Changes(session)
-    name = generated.one_name(session.words, "deployment")
-    command = session.trailing or []
+    changes = ChangePrinter(session)
+    name = generated.one_name(session.arguments, "deployment")
+    command = session.trailing_arguments or []
     if not options.image and not command:
         raise UsageError("nothing to run: give a command after --, or --image")
     if len(options.image) > 1 and command:
         raise UsageError("cannot specify multiple --image options and command")
     if options.replicas < 0:
         raise UsageError("--replicas must be 0 or more")
-    port = generated.port_number(options.port) if options.port else 0
+    port = generated.parse_port_number(options.port) if options.port else 0
     containers = [
-        generated.container(generated.image_name(image) or name, image=image, command=command, port=port)
+        generated.container(
+            generated.container_name_for_image(image) or name, image=image, command=command, port=port
+        )
         for image in options.image
     ] or [generated.container(name, command=command, port=port)]
     await changes.create(generated.deployment(name, containers, options.replicas))
@@ -107,19 +114,19 @@ async def _create_deployment(session: Session) -> int:
 
 
 async def _create_namespace(session: Session) -> int:
-    changes = Changes(session)
+    changes = ChangePrinter(session)
     namespace = core.Namespace()
-    namespace.metadata.name = generated.one_name(session.words, "namespace")
+    namespace.metadata.name = generated.one_name(session.arguments, "namespace")
     await changes.create(namespace)
     changes.finish()
     return 0
 
 
 async def _create_priority_class(session: Session) -> int:
-    changes = Changes(session)
+    changes = ChangePrinter(session)
     options = session.options
     priority_class = scheduling.PriorityClass(value=options.value)
-    priority_class.metadata.name = generated.one_name(session.words, "priorityclass")
+    priority_class.metadata.name = generated.one_name(session.arguments, "priorityclass")
     if options.global_default:
         priority_class.globalDefault = True
     if options.description:
@@ -134,14 +141,14 @@ async def _create_priority_class(session: Session) -> int:
 _COMMON_FLAGS = (DRY_RUN, OUTPUT, MANAGED_FIELDS, FIELD_MANAGER, VALIDATE)
 _DEPLOYMENT_FLAGS = (
     *_COMMON_FLAGS,
-    Flag("image", "The image to run; each one gets a container of its own.", shape="list"),
+    Flag("image", "The image to run; each one gets a container of its own.", type="list"),
     Flag("port", "The port that the container listens on."),
-    Flag("replicas", "The number of pods.", "r", shape="int", default=1),
+    Flag("replicas", "The number of pods.", "r", type="int", default=1),
 )
 _PRIORITY_FLAGS = (
     *_COMMON_FLAGS,
-    Flag("value", "The priority of pods in this class. Higher priorities are scheduled first.", shape="int"),
-    Flag("global-default", "Use this class for pods that name no priority class.", shape="bool"),
+    Flag("value", "The priority of pods in this class. Higher priorities are scheduled first.", type="int"),
+    Flag("global-default", "Use this class for pods that name no priority class.", type="bool"),
     Flag("description", "A text that tells users when to use this class."),
     Flag("preemption-policy", "Whether these pods may preempt others: PreemptLowerPriority or Never."),
 )

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Any, cast
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, VALIDATE, Flag
-from orchestra.cli.resources.arguments import kind_word, with_custom_kinds
-from orchestra.cli.resources.changes import Changes
-from orchestra.cli.resources.generated import key_values
+from orchestra.cli.resources.arguments import parse_kind, with_custom_kinds
+from orchestra.cli.resources.changes import ChangePrinter
+from orchestra.cli.resources.generated import parse_key_values
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import (
     CLUSTER_ROLE,
@@ -29,9 +29,9 @@ if TYPE_CHECKING:
 
 
 async def _create_object(kind: Kind[Any], session: Session) -> int:
-    changes = Changes(session)
+    changes = ChangePrinter(session)
     obj = kind.new()
-    obj.metadata.name = session.one_word("NAME")
+    obj.metadata.name = session.single_argument("NAME")
     if kind in (ROLE, CLUSTER_ROLE):
         await _fill_role(obj, session)
     elif kind is not SERVICE_ACCOUNT:
@@ -50,7 +50,7 @@ async def _fill_role(role: "RoleLike", session: Session) -> None:
         if options.verb or options.resource or paths:
             raise UsageError("--aggregation-rule cannot be used with verbs, resources or URLs")
         cast("rbac.ClusterRole", role).aggregationRule.clusterRoleSelectors.add(
-            matchLabels=key_values(labels, "label")
+            matchLabels=parse_key_values(labels, "label")
         )
         return
     if not options.verb or not (options.resource or paths):
@@ -60,7 +60,7 @@ async def _fill_role(role: "RoleLike", session: Session) -> None:
         name, slash, subresource = word.partition("/")
         if "." not in name and name not in ("*", "users", "groups"):
             # Expands a short name, such as `deploy` to `deployments.apps`.
-            name = (await with_custom_kinds(session, partial(kind_word, name))).resource
+            name = (await with_custom_kinds(session, partial(parse_kind, name))).resource
         plural, _, group = name.partition(".")
         resources_by_group.setdefault(group, []).append(plural + slash + subresource)
     for group, resources in sorted(resources_by_group.items()):
@@ -97,10 +97,10 @@ def _fill_binding(binding: "RoleBindingLike", session: Session) -> None:
 
 async def _create_token(session: Session) -> int:
     options = session.options
-    name = session.one_word("SERVICEACCOUNT")
+    name = session.single_argument("SERVICEACCOUNT")
     seconds = math.ceil(options.duration)
     pod = options.bound_object_name
-    session.say(
+    session.print_line(
         await session.client.create_token(
             session.namespace, name, seconds=seconds, audiences=options.audience, pod=pod
         )
@@ -109,27 +109,27 @@ async def _create_token(session: Session) -> int:
 
 
 _ROLE_FLAGS = (
-    Flag("verb", "The verbs that the role allows.", shape="list"),
+    Flag("verb", "The verbs that the role allows.", type="list"),
     Flag(
         "resource",
         "The resources that it covers, such as pods, pods/log or keys.orchestra.dev.",
-        shape="list",
+        type="list",
     ),
-    Flag("resource-name", "Restrict the role to the object with this name; may be repeated.", shape="array"),
+    Flag("resource-name", "Restrict the role to the object with this name; may be repeated.", type="array"),
 )
 _CLUSTER_ROLE_FLAGS = (
     *_ROLE_FLAGS,
-    Flag("non-resource-url", "Paths that the role allows, such as /version.", shape="list"),
+    Flag("non-resource-url", "Paths that the role allows, such as /version.", type="list"),
     Flag("aggregation-rule", "Aggregate the rules of the ClusterRoles with these labels (k=v,...)."),
 )
 _BINDING_FLAGS = (
     Flag("clusterrole", "The ClusterRole to grant, such as view, edit or admin."),
-    Flag("user", "A user to grant the role to; may be repeated.", shape="array"),
-    Flag("group", "A group to grant the role to; may be repeated.", shape="array"),
+    Flag("user", "A user to grant the role to; may be repeated.", type="array"),
+    Flag("group", "A group to grant the role to; may be repeated.", type="array"),
     Flag(
         "serviceaccount",
         "A ServiceAccount to grant the role to (NAMESPACE:NAME); may be repeated.",
-        shape="array",
+        type="array",
     ),
 )
 # For each subcommand: the kind that it creates, its own flags, and the arguments of its example.
@@ -163,9 +163,9 @@ ACCESS_COMMANDS = (
         "Print a new token for a ServiceAccount. To add a machine, see `orchestra token create`.",
         "SERVICEACCOUNT [options]",
         (
-            Flag("duration", "How long the token is valid. 0 means one hour.", shape="duration"),
+            Flag("duration", "How long the token is valid. 0 means one hour.", type="duration"),
             Flag(
-                "audience", "The token's audience (default: the API server); may be repeated.", shape="array"
+                "audience", "The token's audience (default: the API server); may be repeated.", type="array"
             ),
             Flag("bound-object-kind", "The kind of --bound-object-name.", default="Pod", choices=("Pod",)),
             Flag(

@@ -9,7 +9,7 @@ from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, VALIDATE, Flag
 from orchestra.cli.resources import config_sources as sources
-from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.session import Session
 from orchestra.pb import core
 
@@ -20,7 +20,7 @@ _DOCKER_KEY = ".dockerconfigjson"
 async def _create_object(session: Session, obj: core.ConfigMap | core.Secret) -> int:
     if session.options.append_hash:
         obj.metadata.name += f"-{sources.content_hash(obj)}"
-    changes = Changes(session)
+    changes = ChangePrinter(session)
     await changes.create(obj)
     changes.finish()
     return 0
@@ -32,7 +32,7 @@ def _read_data(session: Session, kind_name: str) -> dict[str, bytes]:
     `kind_name` is "ConfigMap" or "Secret".
     """
     options = session.options
-    return sources.gather(
+    return sources.collect_values(
         kind_name,
         options.from_literal,
         options.from_file,
@@ -44,14 +44,14 @@ def _read_data(session: Session, kind_name: str) -> dict[str, bytes]:
 
 async def _create_config_map(session: Session) -> int:
     return await _create_object(
-        session, sources.config_map(session.one_word("NAME"), _read_data(session, "ConfigMap"))
+        session, sources.config_map(session.single_argument("NAME"), _read_data(session, "ConfigMap"))
     )
 
 
 async def _create_generic_secret(session: Session) -> int:
     values = _read_data(session, "Secret")
     return await _create_object(
-        session, sources.secret(session.one_word("NAME"), session.options.type, values)
+        session, sources.secret(session.single_argument("NAME"), session.options.type, values)
     )
 
 
@@ -60,10 +60,10 @@ async def _create_tls_secret(session: Session) -> int:
     key_path = session.options.key
     if not cert_path or not key_path:
         raise UsageError("key and cert must be specified")
-    values = {"tls.crt": sources.read(cert_path), "tls.key": sources.read(key_path)}
+    values = {"tls.crt": sources.read_file(cert_path), "tls.key": sources.read_file(key_path)}
     _check_key_pair(cert_path, key_path)
     return await _create_object(
-        session, sources.secret(session.one_word("NAME"), "kubernetes.io/tls", values)
+        session, sources.secret(session.single_argument("NAME"), "kubernetes.io/tls", values)
     )
 
 
@@ -89,7 +89,7 @@ def _check_key_pair(cert_path: str, key_path: str) -> None:
 async def _create_docker_registry_secret(session: Session) -> int:
     options = session.options
     if options.from_file:
-        values = sources.gather("Secret", (), options.from_file, (), {}, session.warn)
+        values = sources.collect_values("Secret", (), options.from_file, (), {}, session.warn)
         if list(values) != [_DOCKER_KEY]:
             raise UsageError(
                 f"--from-file must give the one key {_DOCKER_KEY}: --from-file={_DOCKER_KEY}=PATH"
@@ -105,7 +105,7 @@ async def _create_docker_registry_secret(session: Session) -> int:
             "--docker-server is required"
         )
     return await _create_object(
-        session, sources.secret(session.one_word("NAME"), "kubernetes.io/dockerconfigjson", values)
+        session, sources.secret(session.single_argument("NAME"), "kubernetes.io/dockerconfigjson", values)
     )
 
 
@@ -115,16 +115,14 @@ _COMMON_FLAGS = (
     MANAGED_FIELDS,
     FIELD_MANAGER,
     VALIDATE,
-    Flag("append-hash", "Add a hash of the content to the name.", shape="bool"),
+    Flag("append-hash", "Add a hash of the content to the name.", type="bool"),
 )
-_FROM_FILE = Flag(
-    "from-file", "A file (its name is the key), KEY=FILE, or a folder with files.", shape="list"
-)
+_FROM_FILE = Flag("from-file", "A file (its name is the key), KEY=FILE, or a folder with files.", type="list")
 _DATA_FLAGS = (
     *_COMMON_FLAGS,
     _FROM_FILE,
-    Flag("from-literal", "A key with its value (KEY=VALUE).", shape="array"),
-    Flag("from-env-file", "A file with a line KEY=VALUE for each key.", shape="list"),
+    Flag("from-literal", "A key with its value (KEY=VALUE).", type="array"),
+    Flag("from-env-file", "A file with a line KEY=VALUE for each key.", type="list"),
 )
 
 CONFIG_MAP_COMMANDS = tuple(

@@ -11,7 +11,7 @@ from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, VALIDATE, Flag
 from orchestra.cli.resources import generated
-from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.session import Session
 from orchestra.objects.network.exposing import paths_of
 from orchestra.pb import networking
@@ -25,7 +25,7 @@ def _parse_backend(text: str) -> networking.IngressBackend:
     backend = networking.IngressBackend()
     backend.service.name, port = text.split(":")
     if port.isdecimal():
-        backend.service.port.number = generated.port_number(port)
+        backend.service.port.number = generated.parse_port_number(port)
     else:
         backend.service.port.name = port
     return backend
@@ -66,9 +66,9 @@ def build_ingress(name: str, rules: Sequence[str], default_backend: str = "") ->
 
 async def _create_ingress(session: Session) -> int:
     options = session.options
-    changes = Changes(session)
+    changes = ChangePrinter(session)
     ingress = build_ingress(
-        generated.one_name(session.words, "ingress"), options.rule, options.default_backend
+        generated.one_name(session.arguments, "ingress"), options.rule, options.default_backend
     )
     ingress.metadata.annotations.update(generated.annotations(options.annotation))
     if class_name := getattr(options, "class"):
@@ -89,13 +89,13 @@ INGRESS_COMMANDS = tuple(
             MANAGED_FIELDS,
             FIELD_MANAGER,
             VALIDATE,
-            Flag("annotation", "An annotation of the ingress (KEY=VALUE).", shape="array"),
+            Flag("annotation", "An annotation of the ingress (KEY=VALUE).", type="array"),
             Flag("class", "The ingress class (default: the cluster's default class)."),
             Flag("default-backend", "The SERVICE:PORT for requests that no rule matches."),
             Flag(
                 "rule",
                 "A rule as HOST/PATH=SERVICE:PORT[,tls[=SECRET]]. A final * makes PATH a prefix.",
-                shape="array",
+                type="array",
             ),
         ),
         """

@@ -8,7 +8,7 @@ from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, VALIDATE, Flag
 from orchestra.cli.resources import generated
-from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import CRON_JOB, kind_named
 from orchestra.objects.workloads.jobs import job_from
@@ -17,7 +17,7 @@ from orchestra.pb import batch
 
 def _job_spec_from_flags(session: Session, name: str, restart_policy: str) -> batch.JobSpec:
     image = session.options.image
-    command = session.trailing or []
+    command = session.trailing_arguments or []
     if not image and not command:
         raise UsageError("nothing to run: give a command after --, or --image")
     spec = batch.JobSpec()
@@ -30,7 +30,7 @@ def _job_spec_from_flags(session: Session, name: str, restart_policy: str) -> ba
 
 async def _job_from_cron_job(session: Session, name: str, source: str) -> batch.Job:
     """Builds a Job from the template of the CronJob that `source` names as `cronjob/NAME`."""
-    if session.options.image or session.trailing:
+    if session.options.image or session.trailing_arguments:
         raise UsageError("--from takes the whole job from the cronjob: give neither --image nor a command")
     kind, _, cron_name = source.partition("/")
     if kind_named(kind.removesuffix(".batch")) is not CRON_JOB or not cron_name:
@@ -41,8 +41,8 @@ async def _job_from_cron_job(session: Session, name: str, source: str) -> batch.
 
 
 async def _create_job(session: Session) -> int:
-    changes = Changes(session)
-    name = generated.one_name(session.words, "job")
+    changes = ChangePrinter(session)
+    name = generated.one_name(session.arguments, "job")
     if source := getattr(session.options, "from"):
         job = await _job_from_cron_job(session, name, source)
     else:
@@ -54,10 +54,10 @@ async def _create_job(session: Session) -> int:
 
 
 async def _create_cron_job(session: Session) -> int:
-    changes = Changes(session)
+    changes = ChangePrinter(session)
     options = session.options
     cron_job = batch.CronJob()
-    cron_job.metadata.name = generated.one_name(session.words, "cronjob")
+    cron_job.metadata.name = generated.one_name(session.arguments, "cronjob")
     if not options.schedule:
         raise UsageError("--schedule is required, such as --schedule='30 2 * * *'")
     if options.restart not in ("OnFailure", "Never"):

@@ -8,7 +8,7 @@ import re
 from orchestra.base.errors import BadRequest, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, VALIDATE, Flag
-from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.session import Session
 from orchestra.objects import intstr
 from orchestra.objects.quantity import canonical
@@ -48,9 +48,9 @@ def _parse_count_or_percentage(flag: str, text: str) -> meta.IntOrString | None:
 
 
 async def _create_disruption_budget(session: Session) -> int:
-    changes = Changes(session)
+    changes = ChangePrinter(session)
     options = session.options
-    metadata = meta.ObjectMeta(name=session.one_word("NAME"))
+    metadata = meta.ObjectMeta(name=session.single_argument("NAME"))
     if bool(options.min_available) == bool(options.max_unavailable):
         raise UsageError("exactly one of --min-available and --max-unavailable must be specified")
     spec = policy.PodDisruptionBudgetSpec(
@@ -64,9 +64,9 @@ async def _create_disruption_budget(session: Session) -> int:
 
 
 async def _create_quota(session: Session) -> int:
-    changes = Changes(session)
+    changes = ChangePrinter(session)
     options = session.options
-    quota = core.ResourceQuota(metadata=meta.ObjectMeta(name=session.one_word("NAME")))
+    quota = core.ResourceQuota(metadata=meta.ObjectMeta(name=session.single_argument("NAME")))
     for pair in filter(None, options.hard.split(",")):
         name, _, amount = pair.partition("=")
         if not name or not amount:

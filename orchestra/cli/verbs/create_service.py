@@ -8,8 +8,8 @@ from functools import partial
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, VALIDATE, Flag
-from orchestra.cli.resources.changes import Changes
-from orchestra.cli.resources.generated import port_number
+from orchestra.cli.resources.changes import ChangePrinter
+from orchestra.cli.resources.generated import parse_port_number
 from orchestra.cli.session import Session
 from orchestra.objects import intstr
 from orchestra.pb import core
@@ -29,16 +29,16 @@ def _build_service(name: str, service_type: str, ports: list[str]) -> core.Servi
         target = target or port
         service.spec.ports.add(
             name=pair.replace(":", "-"),
-            port=port_number(port),
+            port=parse_port_number(port),
             protocol="TCP",
-            targetPort=intstr.of(port_number(target) if target.isdecimal() else target),
+            targetPort=intstr.of(parse_port_number(target) if target.isdecimal() else target),
         )
     return service
 
 
 async def _create_service(service_type: str, session: Session) -> int:
     options = session.options
-    name = session.one_word("NAME")
+    name = session.single_argument("NAME")
     # Each of --clusterip and --node-port exists for only one type of Service.
     is_headless = getattr(options, "clusterip", "") == "None"
     if not options.tcp and not is_headless and service_type != "ExternalName":
@@ -54,7 +54,7 @@ async def _create_service(service_type: str, session: Session) -> int:
         if not options.external_name:
             raise UsageError("--external-name is required: the DNS name that the service is an alias of")
         service.spec.externalName = options.external_name
-    changes = Changes(session)
+    changes = ChangePrinter(session)
     await changes.create(service)
     changes.finish()
     return 0
@@ -67,13 +67,13 @@ _FLAGS = (
     FIELD_MANAGER,
     VALIDATE,
     Flag(
-        "tcp", "A TCP port, followed by the pods' target port if it differs (80:8080, 80:http).", shape="list"
+        "tcp", "A TCP port, followed by the pods' target port if it differs (80:8080, 80:http).", type="list"
     ),
 )
 # For each subcommand: its name, the Service's type, and the flag that only this subcommand has.
 _SERVICE_TYPES = (
     ("clusterip", "ClusterIP", Flag("clusterip", "The cluster IP; None makes a headless service.")),
-    ("nodeport", "NodePort", Flag("node-port", "The port on every node.", shape="int")),
+    ("nodeport", "NodePort", Flag("node-port", "The port on every node.", type="int")),
     ("loadbalancer", "LoadBalancer", None),
     ("externalname", "ExternalName", Flag("external-name", "The DNS name that the service is an alias of.")),
 )

@@ -43,7 +43,7 @@ def _master_addresses(session: Session) -> tuple[str, ...]:
 
 
 async def _create_token(session: Session) -> int:
-    session.take_no_words()
+    session.reject_arguments()
     options = session.options
     masters = _master_addresses(session)
     ttl = _ttl_seconds(session)
@@ -54,7 +54,7 @@ async def _create_token(session: Session) -> int:
     )
     join_string = parse_join_string(created.join_string)
     join_string = join_string._replace(masters=masters or join_string.masters)
-    session.say(join_string.text())
+    session.print_line(join_string.text())
     if session.out.isatty():
         within = f" within {human_duration(ttl)}" if ttl else ""
         session.warn(f"\nOn the new machine, run{within}: orchestra {options.role} --join STRING")
@@ -67,7 +67,7 @@ async def _create_token(session: Session) -> int:
 
 async def _list_credentials(session: Session, types: Sequence[int]) -> list[tuple[Credential, str, str]]:
     """Returns the credentials of these types, oldest first, each with its texts for EXPIRES and AGE."""
-    session.take_no_words()
+    session.reject_arguments()
     credentials = [each for each in await session.client.list_credentials() if each.type in types]
     now = session.now_ns() // NS_PER_SECOND
     rows = []
@@ -118,7 +118,7 @@ async def _create_user(session: Session) -> int:
     from orchestra.store.persistence.disk import SystemDisk, replace_file
 
     options = session.options
-    name = session.one_word("NAME")
+    name = session.single_argument("NAME")
     masters = _master_addresses(session)
     ttl = _ttl_seconds(session)
     folder = Path(options.certificate_dir) if options.certificate_dir else None
@@ -156,7 +156,7 @@ async def _revoke(subject_type: Any, session: Session) -> int:
     `subject_type` is "token" or "user" for `token revoke` and `user revoke`. It is "" for `orchestra revoke`,
     whose arguments include the type, as TYPE/NAME or as TYPE NAME...
     """
-    words = session.words
+    words = session.arguments
     if subject_type and not words:
         raise UsageError(f"name the {subject_type} to revoke: see `orchestra {subject_type} list`")
     if not subject_type:
@@ -171,13 +171,13 @@ async def _revoke(subject_type: Any, session: Session) -> int:
             # The user may paste the ID, the whole token, or the whole join string.
             name = token_id(parse_join_string(name).token if is_join_string(name) else name) or name
         revoked = await session.client.revoke(subject_type, name)
-        session.say(f"{subject_type}/{name} revoked")
+        session.print_line(f"{subject_type}/{name} revoked")
         # Revoking a machine also revokes the join token with which it joined.
         for each in revoked:
             if each.type in _ROLE_BY_TOKEN_TYPE and subject_type != "token":
-                session.say(f"token/{each.id} revoked")
+                session.print_line(f"token/{each.id} revoked")
     if subject_type == "master":
-        session.say(
+        session.print_line(
             "The certificate authority and the key for Secrets are replaced. Users must run "
             "`orchestra config refresh`. That machine has a copy of every Secret, so change their values."
         )
@@ -188,18 +188,18 @@ _MASTER = Flag(
     "master",
     "The addresses at which the new machine or user reaches the masters (HOST:PORT,...; default: the "
     "advertised ones).",
-    shape="list",
+    type="list",
 )
 _TOKEN_FLAGS = (
-    Flag("ttl", "How long the token is valid. 0 means no expiry.", shape="duration", default=86400.0),
-    Flag("uses", "How many machines can join with the token. 0 means any number.", shape="int"),
+    Flag("ttl", "How long the token is valid. 0 means no expiry.", type="duration", default=86400.0),
+    Flag("uses", "How many machines can join with the token. 0 means any number.", type="int"),
     Flag("role", "The role in which machines join.", default="agent", choices=("agent", "master")),
     Flag("description", "A note on the token's purpose, which `orchestra token list` shows."),
     _MASTER,
 )
 _USER_FLAGS = (
-    Flag("groups", "The user's groups. Members of system:masters may do everything.", shape="list"),
-    Flag("ttl", "How long the credentials are valid. 0 means no expiry.", shape="duration"),
+    Flag("groups", "The user's groups. Members of system:masters may do everything.", type="list"),
+    Flag("ttl", "How long the credentials are valid. 0 means no expiry.", type="duration"),
     Flag("certificate-dir", "Also write ca.crt, client.crt and client.key to this folder, as for etcdctl."),
     _MASTER,
 )

@@ -20,7 +20,7 @@ from orchestra.base.system.portability import IS_LINUX, socket_error_message
 from orchestra.cli.command import Command
 from orchestra.cli.dashboard import HOST, OPEN_PATH, BrowserRelay, sign_in_link
 from orchestra.cli.flags import Flag
-from orchestra.cli.relay import untrusted
+from orchestra.cli.relay import marked_as_relay
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.master_addresses import reachable_master_addresses
 from orchestra.security.auth.model import UNSECURED
@@ -49,7 +49,7 @@ def _validated_page_url(url: str) -> str:
 
 
 async def _dashboard(session: Session) -> int:
-    session.take_no_words()
+    session.reject_arguments()
     options = session.options
     client = session.client
     if session.credentials.as_user or session.credentials.as_groups:
@@ -62,10 +62,12 @@ async def _dashboard(session: Session) -> int:
     user = (await client.whoami()).name
     settings = session.settings
     # The page opens on all namespaces (""), unless the user names one or may not list pods in all of them.
-    is_restricted = settings.namespace_given or not await client.can_i("list", "pods")
+    is_restricted = settings.is_namespace_explicit or not await client.can_i("list", "pods")
     namespace = settings.namespace if is_restricted else ""
     if page_url:
-        session.say(sign_in_link(page_url, (await client.create_session(int(options.ttl))).code, namespace))
+        session.print_line(
+            sign_in_link(page_url, (await client.create_session(int(options.ttl))).code, namespace)
+        )
         session.warn(_LINK_NOTICE.format(user=user))
         return 0
     masters = await reachable_master_addresses(session)
@@ -82,13 +84,13 @@ async def _dashboard(session: Session) -> int:
         origin = f"http://{HOST}:{listener.getsockname()[1]}"
         link = sign_in_link(f"{origin}/dashboard/", browser_session.code, namespace)
         try:
-            # A master trusts processes of its own system user. `untrusted` exempts this one, since any local
-            # user can connect through the relay.
-            with untrusted(), on_signals(("SIGTERM", "SIGHUP"), task.cancel):
+            # A master trusts processes of its own system user. `marked_as_relay` exempts this one, since any
+            # local user can connect through the relay.
+            with marked_as_relay(), on_signals(("SIGTERM", "SIGHUP"), task.cancel):
                 # On Linux, every user can read the browser's arguments. So the browser gets OPEN_PATH instead
                 # of the secret link, and the relay redirects it to the link once.
                 relay = BrowserRelay(masters, authorities, link if IS_LINUX else "")
-                session.say(link)
+                session.print_line(link)
                 session.warn(f"{_LINK_NOTICE.format(user=user)} Ctrl-C signs it out.")
                 await first_of(
                     relay.serve(listener), _open_browser(session, origin + OPEN_PATH if IS_LINUX else link)
@@ -127,16 +129,14 @@ COMMANDS = (
         "browser's requests to a working master until you press Ctrl-C, which signs the browser out.",
         "[options]",
         (
-            Flag(
-                "browser", "Open a browser. Otherwise the link is only printed.", shape="bool", default=True
-            ),
+            Flag("browser", "Open a browser. Otherwise the link is only printed.", type="bool", default=True),
             Flag(
                 "master",
                 "The addresses at which this machine reaches the masters (default: the advertised ones).",
-                shape="list",
+                type="list",
             ),
-            Flag("port", "The port to listen on at 127.0.0.1 (default: any free port).", shape="int"),
-            Flag("ttl", "How long the session lasts, up to 720h.", shape="duration", default=12 * 3600.0),
+            Flag("port", "The port to listen on at 127.0.0.1 (default: any free port).", type="int"),
+            Flag("ttl", "How long the session lasts, up to 720h.", type="duration", default=12 * 3600.0),
             Flag(
                 "url",
                 "The dashboard's URL behind your reverse proxy. The command then only prints a sign-in link.",

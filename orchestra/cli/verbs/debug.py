@@ -30,7 +30,7 @@ def _random_suffix() -> str:
 def _container_from_flags(session: Session, name: str) -> core.Container:
     """Builds the debug container. Without an image and a command, it runs the node's shell."""
     options = session.options
-    words = session.trailing or ([] if options.image else [_SHELL])
+    words = session.trailing_arguments or ([] if options.image else [_SHELL])
     container = generated.container(
         name, image=options.image, command=words, env=generated.environment(options.env)
     )
@@ -43,11 +43,11 @@ def _container_from_flags(session: Session, name: str) -> core.Container:
 
 async def _debug(session: Session) -> int:
     options = session.options
-    if len(session.words) != 1:
+    if len(session.arguments) != 1:
         raise UsageError("one POD or TYPE/NAME is required for debug; the command comes after --")
     if options.tty and not options.stdin:
         raise UsageError("-i/--stdin is required for containers with -t/--tty=true")
-    word = session.words[0]
+    word = session.arguments[0]
     kind, node_name = select([word]).targets[0] if "/" in word else (None, "")
     if kind is NODE:
         pod, name = await _create_node_debug_pod(session, node_name)
@@ -110,20 +110,20 @@ COMMANDS = (
         "Debug a running pod with an additional container, or a node with a pod.",
         "(POD | TYPE/NAME | node/NAME) [-it] [--target=CONTAINER] [-c NAME] -- COMMAND [ARG...]",
         (
-            Flag("attach", "Print the container's output until it ends (implied by -i).", shape="bool"),
+            Flag("attach", "Print the container's output until it ends (implied by -i).", type="bool"),
             Flag("container", "The new container's name (default: a generated one).", "c"),
-            Flag("env", "A variable of the container's environment (NAME=value).", shape="array"),
+            Flag("env", "A variable of the container's environment (NAME=value).", type="array"),
             Flag("image", "The image to run; without one the command runs from the node's files."),
             Flag(
                 "pod-running-timeout",
                 "How long to wait until the container runs, before attaching.",
-                shape="duration",
+                type="duration",
                 default=60.0,
             ),
             QUIET,
-            Flag("stdin", "Pass standard input to the container, and stay attached.", "i", shape="bool"),
+            Flag("stdin", "Pass standard input to the container, and stay attached.", "i", type="bool"),
             Flag("target", "The container whose processes the new one can see."),
-            Flag("tty", "Give the container a terminal.", "t", shape="bool"),
+            Flag("tty", "Give the container a terminal.", "t", type="bool"),
         ),
         """
         # A shell that sees the processes of a pod's container

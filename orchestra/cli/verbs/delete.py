@@ -1,14 +1,14 @@
 """Implements `orchestra delete`, which works like `kubectl delete`.
 
 It deletes objects by file, name or label, several at a time, and by default waits until they are gone.
-`Changes` prints the results, and knows the --dry-run mode: `client_only` or `server_only`.
+`ChangePrinter` prints the results, and knows the --dry-run mode: `is_client_dry_run` or `is_server_dry_run`.
 """
 
 import asyncio
 
 from orchestra.base.errors import ApiError, NotFound, OrchestraError, Reported, UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.errors import sentences
+from orchestra.cli.errors import format_error
 from orchestra.cli.flags import (
     ALL,
     ALL_NAMESPACES,
@@ -20,9 +20,9 @@ from orchestra.cli.flags import (
     SELECTOR,
     Flag,
 )
-from orchestra.cli.printing.words import object_name, qualified
-from orchestra.cli.resources.changes import Changes
-from orchestra.cli.resources.finding import find, scope
+from orchestra.cli.printing.words import object_name, qualified_kind
+from orchestra.cli.resources.changes import ChangePrinter
+from orchestra.cli.resources.finding import find, request_namespace
 from orchestra.cli.session import Session
 from orchestra.client.types import Propagation
 from orchestra.client.waiting.watches import wait_until_deleted
@@ -46,7 +46,7 @@ def _grace_seconds(session: Session) -> int | None:
     Raises: UsageError for flags that contradict each other.
     """
     options = session.options
-    if options.now and "grace-period" in session.given:
+    if options.now and "grace-period" in session.given_flags:
         raise UsageError("--now and --grace-period cannot be specified together")
     grace_period = 1 if options.now else int(options.grace_period)
     if grace_period == 0 and not options.force:
@@ -61,7 +61,7 @@ def _grace_seconds(session: Session) -> int | None:
 
 async def _delete(session: Session) -> int:
     options = session.options
-    changes = Changes(session)
+    changes = ChangePrinter(session)
     cascade = _PROPAGATION_BY_CASCADE.get(options.cascade)
     if cascade is None:
         raise UsageError(
@@ -73,9 +73,9 @@ async def _delete(session: Session) -> int:
     if options.ignore_not_found or options.all:
         found.ignore_missing()
     if not found.objects and not found.failures:
-        session.say("No resources found")
+        session.print_line("No resources found")
         return 0
-    if options.force and not changes.client_only:
+    if options.force and not changes.is_client_dry_run:
         session.warn(
             "Warning: Immediate deletion does not wait for confirmation that the running resource has been "
             "terminated. The resource may continue to run on the cluster indefinitely."
@@ -117,40 +117,40 @@ async def _delete(session: Session) -> int:
             failures.append(result)
         elif isinstance(result, BaseException):
             raise result
-        elif not result and not changes.server_only:
+        elif not result and not changes.is_server_dry_run:
             terminating.append(obj)
     if options.wait and terminating:
         await _wait_until_gone(session, terminating)
     if failures:
-        raise Reported([line for failure in failures for line in sentences(failure)])
+        raise Reported([line for failure in failures for line in format_error(failure)])
     return 0
 
 
 async def _delete_object(
-    session: Session, changes: Changes, obj: ApiObject, cascade: Propagation, grace_period: int | None
+    session: Session, changes: ChangePrinter, obj: ApiObject, cascade: Propagation, grace_period: int | None
 ) -> bool:
     """Sends the deletion of one object. Returns whether there is nothing left to wait for."""
-    if changes.client_only:
+    if changes.is_client_dry_run:
         return True
     kind = kind_of(obj)
     _, removed = await session.client.delete(
         kind,
-        scope(kind, obj.metadata.namespace),
+        request_namespace(kind, obj.metadata.namespace),
         obj.metadata.name,
         propagation=cascade,
         grace_seconds=grace_period,
         uid=obj.metadata.uid or None,
-        dry_run=changes.server_only,
+        dry_run=changes.is_server_dry_run,
     )
     return removed
 
 
-def _print_deleted(session: Session, changes: Changes, obj: ApiObject) -> None:
+def _print_deleted(session: Session, changes: ChangePrinter, obj: ApiObject) -> None:
     if session.options.output == "name":
-        session.say(object_name(obj))
+        session.print_line(object_name(obj))
     else:
         force = "force " if session.options.force else ""
-        changes.line(f'{qualified(kind_of(obj))} "{obj.metadata.name}" {force}deleted')
+        changes.line(f'{qualified_kind(kind_of(obj))} "{obj.metadata.name}" {force}deleted')
 
 
 async def _wait_until_gone(session: Session, objects: list[ApiObject]) -> None:
@@ -176,28 +176,28 @@ COMMANDS = (
                 "cascade",
                 "How to treat dependents: background, foreground or orphan.",
                 default="background",
-                bare="background",
+                implied_value="background",
             ),
             DRY_RUN,
             FIELD_SELECTOR,
             FILENAME,
             Flag(
-                "force", "Remove the object at once, without waiting for its processes to end.", shape="bool"
+                "force", "Remove the object at once, without waiting for its processes to end.", type="bool"
             ),
             Flag(
                 "grace-period",
                 "How many seconds the processes get to stop. If negative, it is the object's own setting.",
-                shape="int",
+                type="int",
                 default=-1,
                 bits=64,
             ),
-            Flag("ignore-not-found", "Succeed if a named object does not exist.", shape="bool"),
-            Flag("now", "The same as --grace-period=1.", shape="bool"),
+            Flag("ignore-not-found", "Succeed if a named object does not exist.", type="bool"),
+            Flag("now", "The same as --grace-period=1.", type="bool"),
             OUTPUT,
             RECURSIVE,
             SELECTOR,
-            Flag("timeout", "How long to wait. 0 means no limit.", shape="duration"),
-            Flag("wait", "Wait until the objects are gone.", shape="bool", default=True),
+            Flag("timeout", "How long to wait. 0 means no limit.", type="duration"),
+            Flag("wait", "Wait until the objects are gone.", type="bool", default=True),
         ),
         """
         # The objects of a file

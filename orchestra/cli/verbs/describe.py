@@ -14,8 +14,15 @@ from orchestra.cli.command import Command
 from orchestra.cli.flags import ALL_NAMESPACES, FILENAME, RECURSIVE, SELECTOR, Flag
 from orchestra.cli.printing.descriptions import describe
 from orchestra.cli.printing.tables import printer_of
-from orchestra.cli.resources.arguments import Selection, select_served
-from orchestra.cli.resources.finding import Found, check_words, filenames, find, list_all, scope
+from orchestra.cli.resources.arguments import Selection, select_with_custom_kinds
+from orchestra.cli.resources.finding import (
+    FoundObjects,
+    check_arguments,
+    filenames,
+    find,
+    list_all,
+    request_namespace,
+)
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import (
     DAEMON_SET,
@@ -77,16 +84,16 @@ async def _scheduling_hint(session: Session, obj: ApiObject) -> list[str]:
         return []
     from orchestra.cli.why import hints
 
-    if not await hints.unplaced_pods(session, obj):
+    if not await hints.unschedulable_pods(session, obj):
         return []
     # A short read ends here, and the command starts again on an event loop.
-    session.need_event_loop()
-    return await hints.short_form(session, obj)
+    session.require_event_loop()
+    return await hints.scheduling_hint(session, obj)
 
 
-async def _add_prefix_matches(session: Session, selection: Selection, found: Found) -> Found:
+async def _add_prefix_matches(session: Session, selection: Selection, found: FoundObjects) -> FoundObjects:
     """Replaces each name that was not found by the objects whose names begin with it, as kubectl does."""
-    result = Found(found.objects)
+    result = FoundObjects(found.objects)
     for failure in found.failures:
         if not isinstance(failure, NotFound):
             result.failures.append(failure)
@@ -94,7 +101,7 @@ async def _add_prefix_matches(session: Session, selection: Selection, found: Fou
         matches: list[ApiObject] = []
         for kind, name in selection.targets:
             if failure.name == name and failure.kind in ("", kind.plural, kind.resource, kind.kind):
-                answer = await session.client.list(kind, scope(kind, session.namespace))
+                answer = await session.client.list(kind, request_namespace(kind, session.namespace))
                 matches += [obj for obj in answer.items if obj.metadata.name.startswith(name)]
         if matches:
             result.objects += matches
@@ -108,15 +115,17 @@ def _is_short_read(session: Session) -> bool:
 
     With several objects, the command could not start again after some of them were printed.
     """
-    kind, *names = session.words or [""]
+    kind, *names = session.arguments or [""]
     return not filenames(session) and "," not in kind and (len(names) == 1 or (not names and "/" in kind))
 
 
 async def _describe(session: Session) -> int:
-    selection = Selection() if filenames(session) else await select_served(session, session.words)
-    if not filenames(session) and not session.words:
+    selection = (
+        Selection() if filenames(session) else await select_with_custom_kinds(session, session.arguments)
+    )
+    if not filenames(session) and not session.arguments:
         raise UsageError('you must specify the type of resource to describe: see "orchestra api-resources"')
-    check_words(session, selection, need_names=False)
+    check_arguments(session, selection, need_names=False)
     if filenames(session) or selection.targets:
         found = await find(session, need_names=False, custom=True)
         found = await _add_prefix_matches(session, selection, found)
@@ -151,7 +160,7 @@ COMMANDS = (
             FILENAME,
             RECURSIVE,
             SELECTOR,
-            Flag("show-events", "Include the resource's events.", shape="bool", default=True),
+            Flag("show-events", "Include the resource's events.", type="bool", default=True),
         ),
         """
         # One pod, one node

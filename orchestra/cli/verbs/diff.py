@@ -27,8 +27,8 @@ from orchestra.base.system.portability import file_name_for, split_command
 from orchestra.cli.command import Command
 from orchestra.cli.flags import FIELD_MANAGER, FILENAME, MANAGED_FIELDS, RECURSIVE, SELECTOR
 from orchestra.cli.printing.structured import manifest
-from orchestra.cli.resources.applying import FORCE_CONFLICTS, SERVER_SIDE, Applier, refusal
-from orchestra.cli.resources.finding import scope
+from orchestra.cli.resources.applying import FORCE_CONFLICTS, SERVER_SIDE, Applier, apply_error_lines
+from orchestra.cli.resources.finding import request_namespace
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import SECRET, ApiObject, kind_of
 from orchestra.objects.syntax.yaml_writer import yaml_text
@@ -79,7 +79,7 @@ async def _diff(session: Session) -> int:
         raise
     except OrchestraError as error:
         # The usual exit code of an error, 1, would mean that there are differences.
-        session.warn_all(session.sentences(error))
+        session.warn_all(session.error_lines(error))
         return _EXIT_FAILED
 
 
@@ -95,7 +95,7 @@ async def _compare(session: Session) -> int:
         except (Unavailable, DeadlineExceeded):
             raise
         except (ApiError, Reported) as error:
-            session.warn_all(refusal(error))
+            session.warn_all(apply_error_lines(error))
             failed = True
             continue
         before, after = comparable_yaml(live, merged, managed_fields=session.options.show_managed_fields)
@@ -108,7 +108,7 @@ async def _compare(session: Session) -> int:
         await _run_external_diff(session, split_command(program), differences)
     else:
         for name, before, after in differences:
-            session.say(f"diff -u -N LIVE/{name} MERGED/{name}")
+            session.print_line(f"diff -u -N LIVE/{name} MERGED/{name}")
             lines = difflib.unified_diff(
                 before.splitlines(), after.splitlines(), f"LIVE/{name}", f"MERGED/{name}", lineterm=""
             )
@@ -129,7 +129,9 @@ async def _fetch_live_and_merged(
     live: ApiObject | None
     for _ in range(_ATTEMPTS_MAX):
         try:
-            live = await session.client.get(kind, scope(kind, obj.metadata.namespace), obj.metadata.name)
+            live = await session.client.get(
+                kind, request_namespace(kind, obj.metadata.namespace), obj.metadata.name
+            )
         except NotFound:
             live = None
         merged, _ = await applier.apply(obj, dry_run=True)

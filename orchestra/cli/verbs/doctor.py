@@ -14,7 +14,7 @@ from orchestra.base.records import dataclass
 from orchestra.base.system.portability import IS_LINUX, SYSTEM_NAME, linux_only_error
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
-from orchestra.cli.printing.structured import STRUCTURED
+from orchestra.cli.printing.structured import FORMATTERS
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.doctor_cluster import ClusterChecks
 from orchestra.hosts.doctor.clocks import clock_skew_findings
@@ -118,9 +118,9 @@ def _report_as_text(session: Session, report: _DoctorReport, has_cluster: bool) 
 
 
 async def _doctor(session: Session) -> int:
-    session.take_no_words()
+    session.reject_arguments()
     options = session.options
-    if options.output not in ("", *STRUCTURED):
+    if options.output not in ("", *FORMATTERS):
         raise UsageError("--output must be 'yaml' or 'json'")
     if not set(ROLES).issuperset(options.role):
         raise UsageError("--role must be 'master', 'agent' or 'master,agent'")
@@ -138,9 +138,9 @@ async def _doctor(session: Session) -> int:
         report = _DoctorReport([], [], worst_first(cluster.findings), [skipped, *cluster.skipped])
         all_fixed = True
     if options.output:
-        session.write(STRUCTURED[options.output](_report_as_data(report)))
+        session.write(FORMATTERS[options.output](_report_as_data(report)))
     else:
-        session.say(_report_as_text(session, report, cluster.exists))
+        session.print_line(_report_as_text(session, report, cluster.exists))
     return 0 if report.is_ok and all_fixed else 1
 
 
@@ -150,7 +150,7 @@ def _examine_machine(session: Session, cluster: ClusterChecks) -> tuple[_DoctorR
     purpose, setup_findings = local_purpose()
     # If no role is installed here: a client of a named cluster is checked for no role, and any other machine
     # for both, since it may be about to join a cluster.
-    default_roles = () if session.settings.server_named else ROLES
+    default_roles = () if session.settings.is_server_configured else ROLES
     purpose = replace(purpose, roles=frozenset(options.role or purpose.roles or default_roles))
     found = _machine_findings(purpose, cluster)
     fixed, all_fixed = _apply_fixes(session, found) if options.fix else ([], True)
@@ -175,11 +175,9 @@ COMMANDS = (
         "[options]",
         (
             Flag(
-                "fix", "Apply the safe fixes on this machine. It needs root, and never reboots.", shape="bool"
+                "fix", "Apply the safe fixes on this machine. It needs root, and never reboots.", type="bool"
             ),
-            Flag(
-                "role", "Check this machine as master, agent or both (default: what it runs).", shape="list"
-            ),
+            Flag("role", "Check this machine as master, agent or both (default: what it runs).", type="list"),
             Flag("output", "The output format: json or yaml.", "o"),
         ),
         "orchestra doctor\nsudo orchestra doctor --role=agent --fix\norchestra doctor -o json",

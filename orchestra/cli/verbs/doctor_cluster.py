@@ -15,7 +15,7 @@ from typing import Final, TypeVar
 from orchestra import __version__
 from orchestra.base.errors import ApiError, Forbidden, NotFound, NotSupported, OrchestraError, Unauthorized
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.cli.errors import is_unreached
+from orchestra.cli.errors import is_connection_failure
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.member import fetch_members_from, fetch_members_with_health
 from orchestra.cli.why.problems import problem_findings
@@ -111,7 +111,7 @@ class ClusterChecks:
 
     def _record_failure(self, error: OrchestraError) -> None:
         """Records the error that has ended the examination."""
-        if is_unreached(error) and not self._session.settings.server_named:
+        if is_connection_failure(error) and not self._session.settings.is_server_configured:
             self.exists = False
             self.skipped.append("a cluster (no --server or context names one, and none answers here)")
             return
@@ -123,7 +123,7 @@ class ClusterChecks:
             )
         # The finding is fatal only if the user has named a cluster. Otherwise they may not need access to the
         # cluster that happens to run on this machine.
-        self.findings.append(Finding(str(error), remedy, self._session.settings.server_named))
+        self.findings.append(Finding(str(error), remedy, self._session.settings.is_server_configured))
 
     async def _check_cluster_state(self, versions: dict[str, str]) -> None:
         """Runs the checks that need a leader. `versions` maps each master's name to its Orchestra version."""

@@ -7,7 +7,7 @@ The eviction logic is in `client/waiting/draining.py`.
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, Flag
-from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.cordon import find_nodes, set_unschedulable
 from orchestra.client.waiting.draining import DrainOptions, drain
@@ -22,7 +22,7 @@ def _replacement_wait_seconds(session: Session) -> float | None:
     --timeout.
     """
     flags = session.options
-    if "wait-for-replacements" in session.given:
+    if "wait-for-replacements" in session.given_flags:
         return None if flags.wait_for_replacements else 0
     return min(_REPLACEMENT_WAIT_SECONDS, flags.timeout / 2 or _REPLACEMENT_WAIT_SECONDS)
 
@@ -46,7 +46,7 @@ def _drain_options(session: Session) -> DrainOptions:
 
 
 async def _drain(session: Session) -> int:
-    changes = Changes(session)
+    changes = ChangePrinter(session)
     found = await find_nodes(session, "drain")
     found.raise_failures()
     # All nodes are cordoned first, so that no pod moves to a node that is drained next.
@@ -69,40 +69,40 @@ COMMANDS = (
             Flag(
                 "delete-emptydir-data",
                 "Also delete pods with emptyDir volumes, whose data is lost.",
-                shape="bool",
+                type="bool",
             ),
             Flag(
                 "disable-eviction",
                 "Delete the pods directly, which ignores disruption budgets.",
-                shape="bool",
+                type="bool",
             ),
             DRY_RUN,
-            Flag("force", "Also delete pods without a controller, which are not replaced.", shape="bool"),
+            Flag("force", "Also delete pods without a controller, which are not replaced.", type="bool"),
             Flag(
                 "grace-period",
                 "How many seconds each pod gets to stop. A negative value means the pod's own setting.",
-                shape="int",
+                type="int",
                 default=-1,
                 bits=64,
             ),
             Flag(
                 "ignore-daemonsets",
                 "Continue even if the node has DaemonSet pods. They keep running.",
-                shape="bool",
+                type="bool",
             ),
             Flag("pod-selector", "Delete only pods whose labels match."),
             Flag("selector", "Drain the nodes whose labels match.", "l"),
             Flag(
                 "skip-wait-for-delete-timeout",
                 "Do not wait for pods that should have been gone this many seconds ago. 0 waits for all.",
-                shape="int",
+                type="int",
             ),
-            Flag("timeout", "How long to wait for each node. 0 means no limit.", shape="duration"),
+            Flag("timeout", "How long to wait for each node. 0 means no limit.", type="duration"),
             Flag(
                 "wait-for-replacements",
                 "If true, fail unless the replacement pods are ready within --timeout. If false, do not wait "
                 "for them. Without the flag, wait up to a minute. Pods that fit no node are not waited for.",
-                shape="bool",
+                type="bool",
             ),
         ),
         """

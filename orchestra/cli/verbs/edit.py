@@ -22,13 +22,13 @@ from orchestra.base.errors import (
 )
 from orchestra.base.system.portability import IS_WINDOWS, file_name_for, split_command
 from orchestra.cli.command import Command
-from orchestra.cli.errors import sentences
+from orchestra.cli.errors import format_error
 from orchestra.cli.flags import FIELD_MANAGER, FILENAME, MANAGED_FIELDS, OUTPUT, RECURSIVE, SELECTOR
 from orchestra.cli.printing.structured import manifest
 from orchestra.cli.resources import verdicts
-from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.resources.custom import custom_object
-from orchestra.cli.resources.finding import find, scope
+from orchestra.cli.resources.finding import find, request_namespace
 from orchestra.cli.session import Session
 from orchestra.objects.codec import to_json
 from orchestra.objects.kinds import ApiObject, kind_of
@@ -145,7 +145,7 @@ def patch_between(before: dict[str, Any], edited: ApiObject) -> dict[str, Any]:
     return three_way(type(edited), shown, to_json(edited), shown)
 
 
-async def _edit_object(session: Session, changes: Changes, obj: ApiObject, folder: Path) -> None:
+async def _edit_object(session: Session, changes: ChangePrinter, obj: ApiObject, folder: Path) -> None:
     """Lets the user edit one object in a file in `folder`, until the edit is accepted or cancelled."""
     kind = kind_of(obj)
     shown = manifest(obj, managed_fields=session.options.show_managed_fields)
@@ -185,7 +185,7 @@ async def _edit_object(session: Session, changes: Changes, obj: ApiObject, folde
         try:
             patched = await session.client.patch(
                 kind,
-                scope(kind, obj.metadata.namespace),
+                request_namespace(kind, obj.metadata.namespace),
                 obj.metadata.name,
                 patch,
                 "strategic" if kind.is_built_in else "merge",
@@ -197,7 +197,9 @@ async def _edit_object(session: Session, changes: Changes, obj: ApiObject, folde
             has_line_numbers = isinstance(error, Invalid) and error.violations and edited.node is not None
             # The server's validation errors get the line numbers of their fields, if those are known.
             errors_found = (
-                verdicts.mistakes(edited, error.violations) if has_line_numbers else sentences(error)
+                verdicts.violation_lines(edited, error.violations)
+                if has_line_numbers
+                else format_error(error)
             )
             continue
         changes.report(patched, "edited")
@@ -213,8 +215,8 @@ def _save_copy(path: Path) -> Path:
 
 
 async def _edit(session: Session) -> int:
-    changes = Changes(session)
-    if not session.words and not session.options.filename:
+    changes = ChangePrinter(session)
+    if not session.arguments and not session.options.filename:
         raise UsageError("must specify the resource to edit: TYPE NAME, TYPE/NAME or -f FILE")
     found = await find(session, custom=True)
     with tempfile.TemporaryDirectory(prefix="orchestra-edit-") as folder:

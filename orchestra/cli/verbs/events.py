@@ -5,9 +5,9 @@ from collections.abc import Sequence
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import ALL_NAMESPACES, NO_HEADERS, OUTPUT, Flag
-from orchestra.cli.printing.output import output_of
+from orchestra.cli.printing.output import parse_output_format
 from orchestra.cli.printing.tables import TextTable
-from orchestra.cli.resources.arguments import select_served
+from orchestra.cli.resources.arguments import select_with_custom_kinds
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import EVENT
 from orchestra.objects.printers.description import event_interval, oldest_first
@@ -35,14 +35,14 @@ async def _field_selector_for(session: Session, target: str) -> str:
         return ""
     if target.count("/") != 1:
         raise UsageError("--for must be in resource/name form")
-    kind, name = (await select_served(session, [target])).targets[0]
+    kind, name = (await select_with_custom_kinds(session, [target])).targets[0]
     return f"involvedObject.kind={kind.kind},involvedObject.name={name}"
 
 
 async def _events(session: Session) -> int:
     options = session.options
-    session.take_no_words()
-    output = output_of(options.output, headers=not options.no_headers)
+    session.reject_arguments()
+    output = parse_output_format(options.output, headers=not options.no_headers)
     wanted_types = {kind.lower() for kind in options.types}
     if wanted_types - {"normal", "warning"}:
         raise UsageError("valid --types are Normal or Warning")
@@ -56,14 +56,14 @@ async def _events(session: Session) -> int:
         return [event for event in events if not wanted_types or event.type.lower() in wanted_types]
 
     def print_events(events: Sequence[core.Event]) -> None:
-        if output.tabular:
+        if output.is_table:
             now = session.now_ns()
             session.write(table.text([_event_row(event, now, options.all_namespaces) for event in events]))
         else:
             session.write(output.text(events, as_list=not options.watch))
 
     events = oldest_first(of_wanted_types(listed.items))
-    if events or not output.tabular:
+    if events or not output.is_table:
         print_events(events)
     elif not options.watch:
         suffix = "" if options.all_namespaces else f" in {session.settings.namespace} namespace."
@@ -90,8 +90,8 @@ COMMANDS = (
             Flag("for", "List only the events of this resource (TYPE/NAME)."),
             NO_HEADERS,
             OUTPUT,
-            Flag("types", "List only the events of these types (Normal, Warning).", shape="list"),
-            Flag("watch", "After the list, print new events as they happen.", "w", shape="bool"),
+            Flag("types", "List only the events of these types (Normal, Warning).", type="list"),
+            Flag("watch", "After the list, print new events as they happen.", "w", type="bool"),
         ),
         """
         orchestra events --for pod/web-5d4f8-x2x9p

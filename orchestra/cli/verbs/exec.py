@@ -1,7 +1,7 @@
 """Implements `orchestra exec`, which runs a command in a container, like `kubectl exec`.
 
-A command without input and without a terminal runs on a blocking socket (`session.reader`), because importing
-asyncio would slow down the start. All other commands run on an event loop.
+A command without input and without a terminal runs on a blocking socket (`session.blocking_reader`), because
+importing asyncio would slow down the start. All other commands run on an event loop.
 """
 
 from orchestra.base.errors import UsageError
@@ -10,26 +10,30 @@ from orchestra.cli.command import Command
 from orchestra.cli.flags import QUIET, Flag
 from orchestra.cli.pods.pod_arguments import container_named, pod_named
 from orchestra.cli.session import Session
-from orchestra.cli.sink import Sink
+from orchestra.cli.sink import ByteWriter
 from orchestra.pb import core
 
 
 async def _exec(session: Session) -> int:
     options = session.options
-    if len(session.words) > 1:
+    if len(session.arguments) > 1:
         raise UsageError("exec [POD] [COMMAND] is not supported: use exec [POD] -- [COMMAND]")
-    if not session.words:
+    if not session.arguments:
         raise UsageError("pod, type/name must be specified")
-    if not session.trailing:
+    if not session.trailing_arguments:
         raise UsageError("you must specify at least one command for the container")
-    pod, _ = await pod_named(session, session.words[0])
+    pod, _ = await pod_named(session, session.arguments[0])
     container = container_named(session, pod, options.container)
-    if session.reader is not None:
-        exit_code = session.reader.run_command(
-            pod, container, session.trailing, Sink(session.out).write, Sink(session.err).write
+    if session.blocking_reader is not None:
+        exit_code = session.blocking_reader.run_command(
+            pod,
+            container,
+            session.trailing_arguments,
+            ByteWriter(session.out).write,
+            ByteWriter(session.err).write,
         )
     else:
-        exit_code = await _exec_on_event_loop(session, pod, container, session.trailing)
+        exit_code = await _exec_on_event_loop(session, pod, container, session.trailing_arguments)
     if exit_code:
         session.warn(f"command terminated with exit code {exit_code}")
     return exit_code
@@ -37,7 +41,7 @@ async def _exec(session: Session) -> int:
 
 async def _exec_on_event_loop(session: Session, pod: core.Pod, container: str, command: list[str]) -> int:
     """Runs the command with the user's standard streams connected to it, and returns its exit code."""
-    from orchestra.cli.pods.terminal import hold, size_of, stdin_descriptor
+    from orchestra.cli.pods.terminal import run_exchange, stdin_descriptor, terminal_size
 
     options = session.options
     stdin_fd = stdin_descriptor() if options.stdin else -1
@@ -51,10 +55,10 @@ async def _exec_on_event_loop(session: Session, pod: core.Pod, container: str, c
         container=container,
         stdin=options.stdin,
         tty=tty,
-        size=size_of(stdin_fd),
+        size=terminal_size(stdin_fd),
     )
     # Copies data in both directions until the command ends.
-    return await hold(session, exchange, stdin_fd, tty=tty) or 0
+    return await run_exchange(session, exchange, stdin_fd, tty=tty) or 0
 
 
 def _can_run_without_event_loop(session: Session) -> bool:
@@ -70,8 +74,8 @@ COMMANDS = (
         (
             Flag("container", "The container's name.", "c"),
             QUIET,
-            Flag("stdin", "Pass standard input to the command.", "i", shape="bool"),
-            Flag("tty", "Give the command a terminal.", "t", shape="bool"),
+            Flag("stdin", "Pass standard input to the command.", "i", type="bool"),
+            Flag("tty", "Give the command a terminal.", "t", type="bool"),
         ),
         """
         # List files of a pod

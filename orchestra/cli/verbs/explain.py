@@ -18,7 +18,7 @@ from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
 from orchestra.cli.printing.schemas import explain_schema
 from orchestra.cli.printing.tabs import printable
-from orchestra.cli.resources.arguments import kind_word, with_custom_kinds
+from orchestra.cli.resources.arguments import parse_kind, with_custom_kinds
 from orchestra.cli.session import Session
 from orchestra.objects.codec import Field, Schema, schema_of
 from orchestra.objects.generic.docs import choices, field_doc, message_doc
@@ -211,7 +211,7 @@ def _split_kind_and_path(
         for prefix in (f"{kind.version}.{kind.group}", kind.group):
             if (rest := path_after(prefix)) is not None:
                 return kind, rest
-    kind = matching_kinds[0] if api_version and matching_kinds else kind_word(name, custom)
+    kind = matching_kinds[0] if api_version and matching_kinds else parse_kind(name, custom)
     if api_version and api_version != kind.api_version:
         versions = [each.api_version for each in custom if each.resource == kind.resource]
         served = " or ".join(versions) or kind.api_version
@@ -232,9 +232,9 @@ def _may_name_custom_kind(words: Sequence[str], api_version: str) -> bool:
 
 
 async def _explain(session: Session) -> int:
-    if len(session.words) != 1:
+    if len(session.arguments) != 1:
         raise UsageError("you must specify the type of resource to explain: TYPE or TYPE.FIELD.FIELD")
-    words = session.words[0].strip(".").split(".")
+    words = session.arguments[0].strip(".").split(".")
     look_up = partial(_split_kind_and_path, words, session.options.api_version)
     custom: Sequence[Kind] = ()
     if _may_name_custom_kind(words, session.options.api_version):
@@ -256,7 +256,7 @@ COMMANDS = (
         "TYPE[.FIELD...] [--recursive] [options]",
         (
             Flag("api-version", "The API version of the resource."),
-            Flag("recursive", "Print the names of all nested fields.", shape="bool"),
+            Flag("recursive", "Print the names of all nested fields.", type="bool"),
         ),
         """
         orchestra explain pods

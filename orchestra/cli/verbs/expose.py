@@ -1,8 +1,8 @@
 """Implements `orchestra expose`, which creates a Service for a workload, a pod or another Service.
 
 It works like `kubectl expose`. With --host, which kubectl lacks, it also creates an Ingress with a TLS
-certificate: `expose_host.py` does that. `Changes` prints the results, and knows the --dry-run mode:
-`client_only` or `server_only`.
+certificate: `expose_host.py` does that. `ChangePrinter` prints the results, and knows the --dry-run mode:
+`is_client_dry_run` or `is_server_dry_run`.
 """
 
 from collections.abc import Mapping, Sequence
@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, cast
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, FILENAME, MANAGED_FIELDS, OUTPUT, RECURSIVE, Flag
-from orchestra.cli.printing.words import qualified
-from orchestra.cli.resources.changes import Changes
+from orchestra.cli.printing.words import qualified_kind
+from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.resources.finding import find
-from orchestra.cli.resources.generated import key_values, port_number
+from orchestra.cli.resources.generated import parse_key_values, parse_port_number
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.overrides import OVERRIDE_FLAGS, apply_overrides
 from orchestra.objects import intstr
@@ -53,7 +53,7 @@ def _pod_selector_of(obj: "ObjectWithSpec") -> Mapping[str, str]:
             raise OrchestraError("couldn't convert expressions to a selector of a service: use --selector")
         labels = obj.spec.selector.matchLabels
     else:
-        raise OrchestraError(f"cannot expose a {qualified(kind)}")
+        raise OrchestraError(f"cannot expose a {qualified_kind(kind)}")
     if not labels:
         raise OrchestraError("couldn't retrieve selectors via --selector flag or introspection")
     return dict(labels)
@@ -102,7 +102,7 @@ def build_service(
                 service_port.name = f"port-{number}-{port_protocol.lower()}"
             elif len(wanted) > 1:
                 service_port.name = f"port-{number}"
-            target_port = port_number(target) if target.isdecimal() else target
+            target_port = parse_port_number(target) if target.isdecimal() else target
             service_port.targetPort.CopyFrom(intstr.of(target_port or port))
     return service
 
@@ -120,7 +120,7 @@ def _service_from_flags(
         protocol=options.protocol,
         target=options.target_port,
     )
-    service.metadata.labels.update(key_values(options.labels, "label"))
+    service.metadata.labels.update(parse_key_values(options.labels, "label"))
     for field, value in (
         ("type", options.type),
         ("clusterIP", options.cluster_ip),
@@ -144,24 +144,24 @@ async def _find_objects(session: Session) -> "list[ObjectWithSpec]":
 
 async def _expose(session: Session) -> int:
     options = session.options
-    changes = Changes(session)
+    changes = ChangePrinter(session)
     # For expose, --selector is the service's selector and does not choose the objects.
-    selector = key_values(options.selector, "selector")
+    selector = parse_key_values(options.selector, "selector")
     options.selector = ""
-    if "host" in session.given:
+    if "host" in session.given_flags:
         return await _expose_with_host(session, changes, selector)
-    if flags := sorted({"certificate", "path", "timeout"} & {*session.given}):
+    if flags := sorted({"certificate", "path", "timeout"} & {*session.given_flags}):
         raise UsageError(f"--{flags[0]} goes with --host")
     for obj in await _find_objects(session):
-        service = _service_from_flags(session, obj, selector, *map(port_number, options.port))
-        if not changes.client_only:
-            service = await session.client.create(service, dry_run=changes.server_only)
+        service = _service_from_flags(session, obj, selector, *map(parse_port_number, options.port))
+        if not changes.is_client_dry_run:
+            service = await session.client.create(service, dry_run=changes.is_server_dry_run)
         changes.report(service, "exposed")
     changes.finish()
     return 0
 
 
-async def _expose_with_host(session: Session, changes: Changes, selector: Mapping[str, str]) -> int:
+async def _expose_with_host(session: Session, changes: ChangePrinter, selector: Mapping[str, str]) -> int:
     """Checks the flags for --host, and exposes the one named object through an Ingress."""
     from orchestra.cli.verbs.expose_host import expose_host, parse_hosts_and_paths
 
@@ -176,7 +176,7 @@ async def _expose_with_host(session: Session, changes: Changes, selector: Mappin
         # kubectl cannot expose these two kinds, so they are accepted only with --host.
         selector = selector or dict(obj.spec.selector.matchLabels)
     elif kind_of(obj) not in (DEPLOYMENT, POD, REPLICA_SET, REPLICATION_CONTROLLER, SERVICE):
-        raise OrchestraError(f"cannot expose a {qualified(kind_of(obj))}")
+        raise OrchestraError(f"cannot expose a {qualified_kind(kind_of(obj))}")
     return await expose_host(
         session, changes, obj, wanted, partial(_service_from_flags, session, obj, selector)
     )
@@ -204,20 +204,20 @@ COMMANDS = (
                 choices=("acme", "auto", "cluster"),
             ),
             Flag("cluster-ip", "The cluster IP (default: a free one); None makes a headless service."),
-            Flag("external-ip", "An additional address of the service.", shape="list"),
-            Flag("host", "A host name or a URL at which to serve the service with HTTPS.", shape="list"),
+            Flag("external-ip", "An additional address of the service.", type="list"),
+            Flag("host", "A host name or a URL at which to serve the service with HTTPS.", type="list"),
             Flag("labels", "Additional labels of the service (k=v,k=v).", "l"),
             Flag(
                 "load-balancer-ip", "The address to request from the cluster's pool, for type LoadBalancer."
             ),
             Flag("name", "The service's name (default: the exposed object's)."),
             Flag("path", "With --host: route only the paths with this prefix, such as /api."),
-            Flag("port", "The service's port (default: the containers' ports).", shape="list"),
+            Flag("port", "The service's port (default: the containers' ports).", type="list"),
             Flag("protocol", "The protocol of the ports: TCP, UDP or SCTP."),
             Flag("selector", "The pods' labels (k=v,k=v; default: those that the object selects)."),
             Flag("session-affinity", "The service's session affinity: None or ClientIP."),
             Flag("target-port", "The pods' port, a number or a name (default: the service's port)."),
-            Flag("timeout", "How long to wait for an answer at --host.", shape="duration", default=15.0),
+            Flag("timeout", "How long to wait for an answer at --host.", type="duration", default=15.0),
             Flag("type", "The service's type: ClusterIP, NodePort or LoadBalancer."),
         ),
         """

@@ -105,7 +105,7 @@ async def wait_and_advise(
     metadata = ingress.metadata
     timeout_seconds = session.options.timeout
     # With -o, standard output is reserved for the objects, so the advice goes to standard error.
-    print_advice = session.hint if session.options.output else session.say
+    print_advice = session.hint if session.options.output else session.print_line
     now = asyncio.get_running_loop().time
     deadline = now() + timeout_seconds
 

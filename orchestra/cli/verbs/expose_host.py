@@ -13,9 +13,9 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, cast
 
 from orchestra.base.errors import AlreadyExists, Conflict, Forbidden, NotFound, OrchestraError, UsageError
-from orchestra.cli.resources.changes import Changes
-from orchestra.cli.resources.generated import port_number
-from orchestra.cli.resources.typed_hosts import host_and_path, path_of
+from orchestra.cli.resources.changes import ChangePrinter
+from orchestra.cli.resources.generated import parse_port_number
+from orchestra.cli.resources.typed_hosts import host_and_path, parse_path_prefix
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.expose_advice import wait_and_advise
 from orchestra.objects import intstr
@@ -50,7 +50,7 @@ def parse_hosts_and_paths(hosts: Sequence[str], path: str, issuer: str) -> list[
     found = []
     for text in hosts:
         host, url_path = host_and_path(text)
-        if url_path and path and url_path != path_of(path):
+        if url_path and path and url_path != parse_path_prefix(path):
             raise UsageError(f"--host has the path {url_path}, and --path says {path}: give one of them")
         if issuer == https.ACME and https.is_at_home(host):
             raise UsageError(
@@ -61,7 +61,7 @@ def parse_hosts_and_paths(hosts: Sequence[str], path: str, issuer: str) -> list[
                 f"a public authority certifies {host} only by DNS, which Orchestra cannot write: name each "
                 "host, or add --certificate=cluster"
             )
-        found.append((host, url_path or path_of(path)))
+        found.append((host, url_path or parse_path_prefix(path)))
     return list(dict.fromkeys(found))
 
 
@@ -156,7 +156,7 @@ def _check_route_is_free(route: Route, namespace: str, other: networking.Ingress
 
 async def expose_host(
     session: Session,
-    changes: Changes,
+    changes: ChangePrinter,
     obj: "ObjectWithSpec",
     wanted: Sequence[tuple[str, str]],
     new_service: Callable[[int], core.Service],
@@ -191,7 +191,7 @@ async def expose_host(
                 outcome = "created"
             else:
                 outcome = "unchanged" if new == old else "configured"
-            if changes.client_only or new == old:
+            if changes.is_client_dry_run or new == old:
                 break
             send = client.create if old is None else client.update
             try:
@@ -204,9 +204,9 @@ async def expose_host(
     if is_new:
         # A dry run comes first, so that an Ingress that the server rejects leaves no Service behind.
         await write_ingress(dry_run=True)
-        if not changes.client_only:
-            service = await client.create(service, dry_run=changes.server_only)
-    ingress, outcome = await write_ingress(dry_run=changes.server_only)
+        if not changes.is_client_dry_run:
+            service = await client.create(service, dry_run=changes.is_server_dry_run)
+    ingress, outcome = await write_ingress(dry_run=changes.is_server_dry_run)
     if options.dry_run == "none":
         for each in replaced:
             with contextlib.suppress(NotFound):
@@ -231,7 +231,7 @@ async def _find_or_build_service(
     found = await _get_or_none(session, SERVICE, metadata.namespace, name)
     if found is None:
         if wanted.isdecimal():
-            port = port_number(wanted)
+            port = parse_port_number(wanted)
         elif options.target_port and not _declared_ports(obj):
             port = 80
         else:

@@ -17,19 +17,19 @@ _COMMON_FLAGS = (
         "f",
     ),
     Flag("ssh-config", "The file for ssh -F (default: ~/.ssh/config)."),
-    Flag("sudo-password-stdin", "Read the password for sudo from standard input.", shape="bool"),
-    Flag("timeout", "How long each step may take on a host.", shape="duration", default=300.0),
+    Flag("sudo-password-stdin", "Read the password for sudo from standard input.", type="bool"),
+    Flag("timeout", "How long each step may take on a host.", type="duration", default=300.0),
 )
-_DRY_RUN = Flag("dry-run", "Only print what would be done.", shape="bool")
-_SETTLE = Flag("settle", "How long a restarted host must stay healthy.", shape="duration", default=10.0)
-_FORCE = Flag("force", "When draining, also delete pods that no controller replaces.", shape="bool")
-_DELETE_DATA = Flag("delete-data", "Also delete the persistent volumes in the agent's folder.", shape="bool")
+_DRY_RUN = Flag("dry-run", "Only print what would be done.", type="bool")
+_SETTLE = Flag("settle", "How long a restarted host must stay healthy.", type="duration", default=10.0)
+_FORCE = Flag("force", "When draining, also delete pods that no controller replaces.", type="bool")
+_DELETE_DATA = Flag("delete-data", "Also delete the persistent volumes in the agent's folder.", type="bool")
 _RELEASE_SOURCE_HELP = "a wheel or a checkout of Orchestra (default: the one that runs this command)."
 _LAUNCH_FLAGS = (
     *_COMMON_FLAGS,
     _DRY_RUN,
     _SETTLE,
-    Flag("fix", "Apply the safe fixes for problems of hosts, and reboot those that need it.", shape="bool"),
+    Flag("fix", "Apply the safe fixes for problems of hosts, and reboot those that need it.", type="bool"),
     Flag("release", f"The release to install on new hosts: {_RELEASE_SOURCE_HELP}"),
 )
 
@@ -51,9 +51,7 @@ COMMANDS = (
                 "(-f FILE | [USER@]HOST...) [options]",
                 (
                     *_LAUNCH_FLAGS,
-                    Flag(
-                        "masters", "The number of masters (default: 3, or 1 with fewer hosts).", shape="int"
-                    ),
+                    Flag("masters", "The number of masters (default: 3, or 1 with fewer hosts).", type="int"),
                     Flag(
                         "restore", "Restore this backup, with its images and volumes: FILE, FOLDER or s3://."
                     ),
@@ -81,7 +79,7 @@ COMMANDS = (
                     _SETTLE,
                     _FORCE,
                     Flag("to", f"The new release: {_RELEASE_SOURCE_HELP}"),
-                    Flag("drain", "Drain each host first. Otherwise its pods keep running.", shape="bool"),
+                    Flag("drain", "Drain each host first. Otherwise its pods keep running.", type="bool"),
                 ),
                 "orchestra fleet upgrade --drain",
                 fleet_commands.upgrade,
@@ -92,7 +90,7 @@ COMMANDS = (
                 "[USER@]HOST... [options]",
                 (
                     *_LAUNCH_FLAGS,
-                    Flag("roles", "Their roles: agent (the default), master, or master,agent.", shape="list"),
+                    Flag("roles", "Their roles: agent (the default), master, or master,agent.", type="list"),
                 ),
                 "orchestra fleet add pi@pi4",
                 fleet_commands.add,
@@ -107,7 +105,7 @@ COMMANDS = (
                     Flag(
                         "force",
                         "Proceed even if a host is unreachable, or has volumes or pods without a controller.",
-                        shape="bool",
+                        type="bool",
                     ),
                 ),
                 "orchestra fleet remove pi4",
@@ -117,7 +115,7 @@ COMMANDS = (
                 "fleet reboot",
                 "Drain and reboot one host at a time.",
                 "(HOST... | --all) [options]",
-                (*_COMMON_FLAGS, _SETTLE, _FORCE, Flag("all", "Reboot every host.", shape="bool")),
+                (*_COMMON_FLAGS, _SETTLE, _FORCE, Flag("all", "Reboot every host.", type="bool")),
                 "orchestra fleet reboot --all",
                 fleet_commands.reboot,
             ),
@@ -128,10 +126,8 @@ COMMANDS = (
                 (
                     *_COMMON_FLAGS,
                     _DELETE_DATA,
-                    Flag("yes", "Do not ask for confirmation.", shape="bool"),
-                    Flag(
-                        "force", "Proceed even if the cluster has machines outside the fleet.", shape="bool"
-                    ),
+                    Flag("yes", "Do not ask for confirmation.", type="bool"),
+                    Flag("force", "Proceed even if the cluster has machines outside the fleet.", type="bool"),
                 ),
                 "orchestra fleet reset",
                 fleet_commands.reset,
@@ -140,7 +136,7 @@ COMMANDS = (
                 "fleet run",
                 "Run a command on the named hosts, or on all. A single argument is run as a shell script.",
                 "[HOST...] [options] -- COMMAND",
-                (*_COMMON_FLAGS, Flag("sudo", "Run the command as root.", shape="bool")),
+                (*_COMMON_FLAGS, Flag("sudo", "Run the command as root.", type="bool")),
                 "orchestra fleet run --sudo -- apt-get update",
                 fleet_commands.run,
                 takes_command=True,

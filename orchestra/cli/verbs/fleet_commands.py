@@ -61,7 +61,7 @@ def _check_no_host_failed(
 
 async def up(session: Session) -> int:
     """Launches a fleet, or brings it in line with its inventory."""
-    return await _launch(session, load_fleet(session, session.words), session.options.masters)
+    return await _launch(session, load_fleet(session, session.arguments), session.options.masters)
 
 
 async def add(session: Session) -> int:
@@ -69,7 +69,7 @@ async def add(session: Session) -> int:
     roles = session.options.roles
     if not set(roles) <= set(ROLES):
         raise UsageError("--roles takes agent, master, or master,agent")
-    saved = load_fleet(session, session.words, roles)
+    saved = load_fleet(session, session.arguments, roles)
     if not saved.known or not saved.given:
         raise UsageError(
             "name the new hosts of a fleet that `orchestra fleet up` has launched from this computer"
@@ -108,9 +108,9 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
     )
     if len({each.installed.release for each in fleet.working}) > 1:
         session.warn("warning: the hosts run different releases: run `orchestra fleet upgrade`")
-    session.say(f"If this computer is lost, run on another: orchestra user revoke {user}")
-    session.say(f'The context "{saved.name}" is in use. Next: orchestra get nodes')
-    session.say("For kubectl, helm and k9s: orchestra config kubeconfig")
+    session.print_line(f"If this computer is lost, run on another: orchestra user revoke {user}")
+    session.print_line(f'The context "{saved.name}" is in use. Next: orchestra get nodes')
+    session.print_line("For kubectl, helm and k9s: orchestra config kubeconfig")
     return _check_no_host_failed(fleet.remotes)
 
 
@@ -138,7 +138,7 @@ async def _inspect_hosts(fleet: FleetOperation) -> None:
 
 async def status(session: Session) -> int:
     """Prints a row for each host and each other machine of the cluster. Returns 1 unless all are healthy."""
-    session.take_no_words()
+    session.reject_arguments()
     async with connect_to_fleet(session, _load_existing_fleet(session), changes=False) as fleet:
         await _inspect_hosts(fleet)
         members = {}
@@ -215,11 +215,11 @@ async def upgrade(session: Session) -> int:
 
     async with connect_to_fleet(session, _load_existing_fleet(session), changes=not options.dry_run) as fleet:
         await _inspect_hosts(fleet)
-        remotes = fleet.select_hosts(session.words)
+        remotes = fleet.select_hosts(session.arguments)
         bundles = BundleBuilder(options.to, say=fleet.print_line)
         await fleet.run_on_each(remotes, partial(prepare, bundles, await bundles.release()))
         await RollingChanges(fleet, options.settle, options.drain, options.force).upgrade(release_by_host)
-        if not session.words and len(fleet.working) == len(fleet.remotes):
+        if not session.arguments and len(fleet.working) == len(fleet.remotes):
             await _warn_of_unlisted_machines(fleet)
     return _check_no_host_failed(remotes, "`orchestra fleet status` shows the release of each host")
 
@@ -227,11 +227,11 @@ async def upgrade(session: Session) -> int:
 async def reboot(session: Session) -> int:
     """Reboots hosts one by one."""
     options = session.options
-    if options.all == bool(session.words):
+    if options.all == bool(session.arguments):
         raise UsageError("name the hosts to reboot, or use --all")
     async with connect_to_fleet(session, _load_existing_fleet(session)) as fleet:
         await _inspect_hosts(fleet)
-        remotes = fleet.select_hosts(session.words)
+        remotes = fleet.select_hosts(session.arguments)
         await RollingChanges(fleet, options.settle, force=options.force).reboot(remotes)
         if options.all and len(fleet.working) == len(fleet.remotes):
             await _warn_of_unlisted_machines(fleet)
@@ -240,13 +240,13 @@ async def reboot(session: Session) -> int:
 
 async def remove(session: Session) -> int:
     """Removes hosts from the cluster one by one, and stops at the first failure."""
-    if not session.words:
+    if not session.arguments:
         raise UsageError("name the hosts to remove")
     options = session.options
     saved = _load_existing_fleet(session)
     async with connect_to_fleet(session, saved) as fleet:
         await _inspect_hosts(fleet)
-        remotes = fleet.select_hosts(session.words)
+        remotes = fleet.select_hosts(session.arguments)
         if not options.force:
             _check_no_host_failed(remotes, "if a host is gone permanently, add --force")
         # Unreachable hosts come first.
@@ -272,7 +272,7 @@ async def remove(session: Session) -> int:
 
 async def reset(session: Session) -> int:
     """Uninstalls Orchestra on all hosts, after the user has confirmed it."""
-    session.take_no_words()
+    session.reject_arguments()
     options = session.options
     saved = _load_existing_fleet(session)
     if not options.yes:
@@ -315,9 +315,13 @@ async def _check_fleet_covers_cluster(fleet: FleetOperation, *, force: bool) -> 
 
 async def run(session: Session) -> int:
     """Runs a command on hosts, and prints each host's output as one block."""
-    if not session.trailing:
+    if not session.trailing_arguments:
         raise UsageError("name the command after --, as in: orchestra fleet run -- uptime")
-    script = session.trailing[0] if len(session.trailing) == 1 else shlex.join(session.trailing)
+    script = (
+        session.trailing_arguments[0]
+        if len(session.trailing_arguments) == 1
+        else shlex.join(session.trailing_arguments)
+    )
 
     async def work(remote: RemoteHost) -> None:
         result = await remote.shell.run(
@@ -329,6 +333,6 @@ async def run(session: Session) -> int:
             raise OrchestraError(f"exit code {result.code}")
 
     async with connect_to_fleet(session, _load_existing_fleet(session), changes=False) as fleet:
-        remotes = fleet.select_hosts(session.words)
+        remotes = fleet.select_hosts(session.arguments)
         await fleet.run_on_each(remotes, work)
     return 1 if any(each.failure for each in remotes) else 0

@@ -22,10 +22,10 @@ from orchestra.cli.flags import (
     SELECTOR,
     Flag,
 )
-from orchestra.cli.printing.output import Output, output_of
+from orchestra.cli.printing.output import OutputFormat, parse_output_format
 from orchestra.cli.printing.tables import TableOptions, TablePrinter
-from orchestra.cli.resources.arguments import Selection, select_served, views_named
-from orchestra.cli.resources.finding import Found, check_words, filenames, find, scope
+from orchestra.cli.resources.arguments import Selection, select_with_custom_kinds, views_named
+from orchestra.cli.resources.finding import FoundObjects, check_arguments, filenames, find, request_namespace
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import ApiObject, Kind, kind_of
 from orchestra.objects.workloads.scale_to_zero import ASLEEP, waking_replicas
@@ -37,10 +37,12 @@ if TYPE_CHECKING:
 _SLEEPING_NAMES_MAX: Final = 5
 
 
-def _table_options(session: Session, output: Output, *, with_kind: bool, namespaced: bool) -> TableOptions:
+def _table_options(
+    session: Session, output: OutputFormat, *, with_kind: bool, namespaced: bool
+) -> TableOptions:
     options = session.options
     return TableOptions(
-        wide=output.form == "wide",
+        wide=output.name == "wide",
         headers=not options.no_headers,
         with_namespace=options.all_namespaces and namespaced,
         with_kind=with_kind or options.show_kind,
@@ -60,10 +62,10 @@ def _sorted_by(expression: str, objects: Sequence[ApiObject]) -> list[ApiObject]
 
 
 def _in_requested_versions(
-    session: Session, output: Output, objects: Sequence[ApiObject]
+    session: Session, output: OutputFormat, objects: Sequence[ApiObject]
 ) -> Sequence[ApiObject]:
     """Converts objects to the views that the arguments name. `-o name` needs no conversion."""
-    views = {} if output.form == "name" else views_named(session.words)
+    views = {} if output.name == "name" else views_named(session.arguments)
     return [views[kind_of(obj)].from_stored(obj) if kind_of(obj) in views else obj for obj in objects]
 
 
@@ -74,7 +76,7 @@ def _no_resources_message(session: Session, kinds: Sequence[Kind]) -> str:
 
 
 def _print_tables(
-    session: Session, output: Output, found: Found, kinds: Sequence[Kind], with_kind: bool
+    session: Session, output: OutputFormat, found: FoundObjects, kinds: Sequence[Kind], with_kind: bool
 ) -> None:
     """Prints a table for each kind, separated by blank lines."""
     now = session.now_ns()
@@ -121,17 +123,19 @@ async def _get(session: Session) -> int:
         from orchestra.cli.verbs.get_raw import get_raw
 
         return await get_raw(session)
-    output = output_of(
+    output = parse_output_format(
         options.output,
         headers=not options.no_headers,
         managed_fields=options.show_managed_fields,
         template=options.template,
     )
-    selection = Selection() if filenames(session) else await select_served(session, session.words)
-    if not filenames(session) and not session.words:
+    selection = (
+        Selection() if filenames(session) else await select_with_custom_kinds(session, session.arguments)
+    )
+    if not filenames(session) and not session.arguments:
         raise UsageError('you must specify the type of resource to get: see "orchestra api-resources"')
     if len(selection.kinds) == 1:
-        view = views_named(session.words).get(selection.kinds[0])
+        view = views_named(session.arguments).get(selection.kinds[0])
         if view:
             options.field_selector = view.stored_selector(options.field_selector)
     if options.watch or options.watch_only:
@@ -139,9 +143,9 @@ async def _get(session: Session) -> int:
     found = await find(session, need_names=False, custom=True)
     if options.ignore_not_found:
         found.ignore_missing()
-    if output.tabular:
+    if output.is_table:
         kinds = selection.kinds or tuple(dict.fromkeys(map(kind_of, found.objects)))
-        _print_tables(session, output, found, kinds, selection.several or len(kinds) > 1)
+        _print_tables(session, output, found, kinds, selection.has_several_kinds or len(kinds) > 1)
     elif found.objects or (found.as_list and not selection.targets):
         objects = _sorted_by(options.sort_by, _in_requested_versions(session, output, found.objects))
         output.write(session.out, objects, as_list=found.as_list)
@@ -153,7 +157,7 @@ def _is_short_read(session: Session) -> bool:
     """Whether the command needs only a few requests, which a blocking socket can make one after another."""
     options = session.options
     streams = options.watch or options.watch_only or options.raw
-    return not (streams or filenames(session) or len(session.words) > 4)
+    return not (streams or filenames(session) or len(session.arguments) > 4)
 
 
 async def _watch_events(
@@ -162,7 +166,11 @@ async def _watch_events(
     options = session.options
     fields = f"metadata.name={name}" if name else options.field_selector
     async with session.client.watch(
-        kind, scope(kind, session.namespace), labels=options.selector, fields=fields, revision=revision
+        kind,
+        request_namespace(kind, session.namespace),
+        labels=options.selector,
+        fields=fields,
+        revision=revision,
     ) as watch:
         async for event in watch:
             yield event
@@ -171,7 +179,7 @@ async def _watch_events(
 class _WatchPrinter:
     """Prints the objects of a watch, as rows of a table or in a format of -o."""
 
-    def __init__(self, session: Session, output: Output, kind: Kind) -> None:
+    def __init__(self, session: Session, output: OutputFormat, kind: Kind) -> None:
         self._session = session
         self._output = output
         self._table = TablePrinter(
@@ -181,27 +189,29 @@ class _WatchPrinter:
     def show(self, objects: Sequence[ApiObject], event: str = "ADDED") -> None:
         """Prints objects. `event` is the type of the watch event that brought them."""
         shows_event_type = self._session.options.output_watch_events
-        if self._output.tabular:
+        if self._output.is_table:
             leading_cells = (event,) if shows_event_type else ()
-            self._session.write(self._table.text(objects, self._session.now_ns(), first=leading_cells))
+            self._session.write(
+                self._table.text(objects, self._session.now_ns(), leading_cells=leading_cells)
+            )
             return
         for obj in _in_requested_versions(self._session, self._output, objects):
-            if shows_event_type and self._output.form in ("json", "yaml"):
+            if shows_event_type and self._output.name in ("json", "yaml"):
                 from orchestra.cli.printing.structured import json_text, manifest
                 from orchestra.objects.syntax.yaml_writer import yaml_text
 
                 data = {"type": event, "object": manifest(obj, managed_fields=self._output.managed_fields)}
                 self._session.write(
-                    json_text(data) if self._output.form == "json" else "---\n" + yaml_text(data)
+                    json_text(data) if self._output.name == "json" else "---\n" + yaml_text(data)
                 )
                 continue
-            self._session.write("---\n" if self._output.form == "yaml" else "")
+            self._session.write("---\n" if self._output.name == "yaml" else "")
             self._output.write(self._session.out, [obj], as_list=False)
-            if self._output.form == "jsonpath":
+            if self._output.name == "jsonpath":
                 self._session.write("\n")
 
 
-async def _watch(session: Session, output: Output, selection: Selection) -> int:
+async def _watch(session: Session, output: OutputFormat, selection: Selection) -> int:
     """Prints the current objects of one kind, or one object, and then each change."""
     options = session.options
     if filenames(session):
@@ -210,7 +220,7 @@ async def _watch(session: Session, output: Output, selection: Selection) -> int:
         raise UsageError("you may only specify a single resource type or name with -w")
     if options.sort_by:
         raise UsageError("--watch and --sort-by exclude each other: rows are printed as they come")
-    check_words(session, selection, need_names=False)
+    check_arguments(session, selection, need_names=False)
     kind = selection.kinds[0]
     name = selection.targets[0][1] if selection.targets else ""
     printer = _WatchPrinter(session, output, kind)
@@ -219,7 +229,7 @@ async def _watch(session: Session, output: Output, selection: Selection) -> int:
     revision: int | None
     while True:
         if name:
-            obj = await session.client.get(kind, scope(kind, session.namespace), name)
+            obj = await session.client.get(kind, request_namespace(kind, session.namespace), name)
             if obj.metadata.resourceVersion != fetched_version:
                 fetched_version = obj.metadata.resourceVersion
                 revision = int(fetched_version or 0)
@@ -232,7 +242,7 @@ async def _watch(session: Session, output: Output, selection: Selection) -> int:
         else:
             listed = await session.client.list(
                 kind,
-                scope(kind, session.namespace),
+                request_namespace(kind, session.namespace),
                 labels=options.selector,
                 fields=options.field_selector,
             )
@@ -270,16 +280,16 @@ COMMANDS = (
             OUTPUT,
             NO_HEADERS,
             MANAGED_FIELDS,
-            Flag("ignore-not-found", "Do not fail if an object does not exist.", shape="bool"),
-            Flag("label-columns", "Labels to show as columns.", "L", shape="list"),
-            Flag("output-watch-events", "With -w, show the type of each event.", shape="bool"),
+            Flag("ignore-not-found", "Do not fail if an object does not exist.", type="bool"),
+            Flag("label-columns", "Labels to show as columns.", "L", type="list"),
+            Flag("output-watch-events", "With -w, show the type of each event.", type="bool"),
             Flag("raw", "Send an HTTP GET to this proxy path of a pod or a service, and print the response."),
-            Flag("show-kind", "Show names with their kind.", shape="bool"),
-            Flag("show-labels", "Show all labels in the last column.", shape="bool"),
+            Flag("show-kind", "Show names with their kind.", type="bool"),
+            Flag("show-labels", "Show all labels in the last column.", type="bool"),
             Flag("template", "The template, or its file, for -o go-template (the default) or jsonpath."),
             Flag("sort-by", "Sort by the value at a path (.metadata.creationTimestamp)."),
-            Flag("watch", "After printing the table, watch for changes.", "w", shape="bool"),
-            Flag("watch-only", "Watch for changes without printing the table first.", shape="bool"),
+            Flag("watch", "After printing the table, watch for changes.", "w", type="bool"),
+            Flag("watch-only", "Watch for changes without printing the table first.", type="bool"),
         ),
         """
         # The pods of the namespace

@@ -9,7 +9,7 @@ import re
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.flags import GLOBALS
 from orchestra.cli.session import Session
-from orchestra.cli.sink import Sink
+from orchestra.cli.sink import ByteWriter
 from orchestra.client.proxy import TIMEOUT_S, proxy_request
 
 # The groups are the namespace, the resource, [SCHEME:]NAME[:PORT], and the path with its query.
@@ -18,8 +18,8 @@ _PROXY_PATH = re.compile(r"/api/v1/namespaces/([^/?]+)/(pods|services)/([^/?]+)/
 
 async def get_raw(session: Session) -> int:
     """Prints the response body for the path of --raw. Raises OrchestraError for a status of 300 or more."""
-    session.take_no_words()
-    if other_flags := set(session.given) - {"raw", *(flag.name for flag in GLOBALS)}:
+    session.reject_arguments()
+    if other_flags := set(session.given_flags) - {"raw", *(flag.name for flag in GLOBALS)}:
         raise UsageError(f"--raw and --{min(other_flags)} exclude each other")
     parsed = _PROXY_PATH.fullmatch(session.options.raw)
     if parsed is None:
@@ -33,5 +33,5 @@ async def get_raw(session: Session) -> int:
     if response.status >= 300:
         detail = dict(response.headers).get("location") or response.body[:1000].decode(errors="replace")
         raise OrchestraError(f"{kind}/{target} answered with status {response.status}: {detail.strip()!r}")
-    Sink(session.out).write(response.body)
+    ByteWriter(session.out).write(response.body)
     return 0

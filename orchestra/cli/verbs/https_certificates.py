@@ -75,7 +75,7 @@ def _certificate_row(obj: ApiObject, status: https.Standing, now_seconds: int) -
 
 
 async def _list(session: Session) -> int:
-    session.take_no_words()
+    session.reject_arguments()
     found = await list_ingresses_and_gateways(
         session.client, session.namespace, lambda what: session.warn(f"Left out: {what}")
     )
@@ -99,7 +99,7 @@ async def _list(session: Session) -> int:
 
 
 async def _print_root(session: Session) -> int:
-    session.take_no_words()
+    session.reject_arguments()
     session.write((await session.client.home_root()).decode())
     return 0
 
@@ -108,9 +108,9 @@ async def _permit_domains(session: Session) -> int:
     """Issues the CA's root certificate again, with the same key and more permitted domains."""
     from orchestra.security.pki import local_ca
 
-    if not session.words:
+    if not session.arguments:
         raise UsageError("one or more domains must be specified: certificate permit DOMAIN")
-    for domain in session.words:
+    for domain in session.arguments:
         # `dns_subdomain` returns a message if the name is invalid. A numeric last label means an IP address.
         if dns_subdomain(domain) or domain.rpartition(".")[2].isdigit():
             raise UsageError(f'"{domain}" is not a domain in lower case, such as home.example.org')
@@ -120,13 +120,15 @@ async def _permit_domains(session: Session) -> int:
     key = secret.data["tls.key"]
     domains = local_ca.permitted_domains(secret.data["tls.crt"], key)
     new_domains = [
-        each for each in session.words if not any(https.is_in_domain(each, parent) for parent in domains)
+        each for each in session.arguments if not any(https.is_in_domain(each, parent) for parent in domains)
     ]
     if new_domains:
         secret.data["tls.crt"] = local_ca.root_certificate(key, [*domains, *new_domains])
         await session.client.update(secret)
-    for domain in session.words:
-        session.say(f"{domain} permitted" if domain in new_domains else f"{domain} is permitted already")
+    for domain in session.arguments:
+        session.print_line(
+            f"{domain} permitted" if domain in new_domains else f"{domain} is permitted already"
+        )
     if new_domains:
         session.hint("For these names, clients have to trust the new root: orchestra certificate root")
     return 0
@@ -134,7 +136,7 @@ async def _permit_domains(session: Session) -> int:
 
 async def _retry(session: Session) -> int:
     """Ends the back-off after a failure, by writing a new value (the time) into the retry annotation."""
-    if not session.words:
+    if not session.arguments:
         raise UsageError("an Ingress or a Gateway must be specified: certificate retry ingress/NAME")
     found = await find(session, custom=True)
     patch = {
@@ -145,7 +147,7 @@ async def _retry(session: Session) -> int:
         if https.STANDINGS not in metadata.annotations:
             raise OrchestraError(f"{object_name(obj)} asks for no certificate")
         await session.client.patch(kind_of(obj), metadata.namespace, metadata.name, patch, "merge")
-        session.say(f"{object_name(obj)} is tried again, as soon as the authority's limits allow")
+        session.print_line(f"{object_name(obj)} is tried again, as soon as the authority's limits allow")
     found.raise_failures()
     return 0
 

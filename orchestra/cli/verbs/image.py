@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.base.errors import ApiError, NotSupported, OrchestraError, Reported, UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.errors import is_unreached
+from orchestra.cli.errors import is_connection_failure
 from orchestra.cli.flags import NO_HEADERS, SELECTOR, Flag
 from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.printing.tables import plain_table
@@ -32,10 +32,10 @@ _PROGRESS_INTERVAL_SECONDS: Final = 1.0
 
 
 def _parse_references(session: Session) -> list[Reference]:
-    if not session.words:
+    if not session.arguments:
         raise UsageError("name an image, such as nginx:1.29")
     try:
-        return list(dict.fromkeys(map(parse_reference, session.words)))
+        return list(dict.fromkeys(map(parse_reference, session.arguments)))
     except FormatError as error:
         raise UsageError(str(error)) from None
 
@@ -64,8 +64,8 @@ async def _run_on_nodes(session: Session, action: Callable[[str], Awaitable[None
         except NotSupported:
             return "error: a master is too old for images (0.3.0): upgrade it"
         except ApiError as error:
-            if is_unreached(error):
-                return "\n".join(session.sentences(error))
+            if is_connection_failure(error):
+                return "\n".join(session.error_lines(error))
             return f"error: node/{node}: {error}"
         return ""
 
@@ -88,7 +88,7 @@ def _digest_text(session: Session, digest: str) -> str:
 def _print_images(session: Session, header: Sequence[str], rows: list[list[str]], items: list[Any]) -> None:
     """Prints `rows` as a table, or with `-o json` the same images as `items`."""
     if session.options.output == "json":
-        session.say(json.dumps(items, indent=4))
+        session.print_line(json.dumps(items, indent=4))
     elif rows:
         session.write(plain_table(header, sorted(rows), headers=not session.options.no_headers))
     else:
@@ -96,7 +96,7 @@ def _print_images(session: Session, header: Sequence[str], rows: list[list[str]]
 
 
 async def _list_images(session: Session) -> int:
-    session.take_no_words()
+    session.reject_arguments()
     if _targets_registry(session):
         from orchestra.cli.images.masters_images import list_tags
 
@@ -156,7 +156,7 @@ async def _pull_on_node(session: Session, name: str, docker_configs: Sequence[by
     image = await session.client.pull_image(
         node, name, secrets=docker_configs, progress=progress, timeout=session.options.request_timeout or None
     )
-    session.say(f"node/{node}: {name} pulled ({size_text(image.size_bytes)})")
+    session.print_line(f"node/{node}: {name} pulled ({size_text(image.size_bytes)})")
 
 
 async def _remove_images(session: Session) -> int:
@@ -179,7 +179,7 @@ async def _remove_from_nodes(session: Session, reference: Reference) -> list[str
     async def remove(node: str) -> None:
         if any(names & {each.id, *each.names} for each in await session.client.node_images(node)):
             await session.client.remove_image(node, str(reference), timeout=session.options.request_timeout)
-            session.say(f"node/{node}: {reference} removed")
+            session.print_line(f"node/{node}: {reference} removed")
             removed.append(node)
 
     failures = await _run_on_nodes(session, remove)
@@ -189,23 +189,23 @@ async def _remove_from_nodes(session: Session, reference: Reference) -> list[str
 
 
 async def _prune(session: Session) -> int:
-    session.take_no_words()
+    session.reject_arguments()
 
     async def prune(node: str) -> None:
         removed = await session.client.prune_images(node, timeout=session.options.request_timeout)
         for image in removed:
-            session.say(f"node/{node}: {', '.join(image.names) or image.id} removed")
+            session.print_line(f"node/{node}: {', '.join(image.names) or image.id} removed")
         if not removed:
-            session.say(f"node/{node}: no unused images")
+            session.print_line(f"node/{node}: no unused images")
 
     return _raise_failures(await _run_on_nodes(session, prune))
 
 
 _NODE_FLAGS: Final = (
-    Flag("node", "A node's name; may be repeated. Default: all nodes.", shape="list"),
+    Flag("node", "A node's name; may be repeated. Default: all nodes.", type="list"),
     SELECTOR,
 )
-_MASTERS_FLAG: Final = Flag("masters", "Work on the masters' registry, and not on the nodes.", shape="bool")
+_MASTERS_FLAG: Final = Flag("masters", "Work on the masters' registry, and not on the nodes.", type="bool")
 
 COMMANDS = (
     Command(
@@ -249,7 +249,7 @@ COMMANDS = (
                 "IMAGE... [--node=NAME | -l SELECTOR] [options]",
                 (
                     *_NODE_FLAGS,
-                    Flag("secret", "A pull secret of the namespace; may be repeated.", shape="list"),
+                    Flag("secret", "A pull secret of the namespace; may be repeated.", type="list"),
                 ),
                 """
                     orchestra image pull nginx:1.29 redis:7

@@ -1,8 +1,8 @@
 """Implements `orchestra image save` and `image load`, which carry images to clusters without internet access.
 
 `_save` writes images into a tar archive, and `_load` pushes the images of such an archive to the registry
-that the masters (control plane servers) run. `shipping` opens the connections to that registry and to others,
-together with a temporary folder for blobs. `image.py` registers the commands.
+that the masters (control plane servers) run. `open_registry_access` opens the connections to that registry
+and to others, together with a temporary folder for blobs. `image.py` registers the commands.
 """
 
 import contextlib
@@ -23,15 +23,15 @@ from orchestra.images.oci.references import parse_reference
 
 async def _save(session: Session) -> int:
     """Writes images from the masters' registry or from other registries to an archive."""
-    if not session.words or session.options.output in ("", "-"):
+    if not session.arguments or session.options.output in ("", "-"):
         raise UsageError("name images and a file, as in: orchestra image save nginx:1.29 -o images.tar")
-    from orchestra.cli.images.shipping import platforms_of, shipping
+    from orchestra.cli.images.shipping import open_registry_access, parse_platforms
     from orchestra.images.building.archives import Named, write_archive
 
-    names = list(dict.fromkeys(map(parse_reference, session.words)))
-    platforms = platforms_of(session.options.platform)
+    names = list(dict.fromkeys(map(parse_reference, session.arguments)))
+    platforms = parse_platforms(session.options.platform)
     path = Path(session.options.output)
-    async with shipping(session, session.warn) as registries:
+    async with open_registry_access(session, session.warn) as registries:
         with _open_replacement(file_to_replace(path)) as file:
             images = []
             for name in names:
@@ -43,10 +43,10 @@ async def _save(session: Session) -> int:
                 size = size_text(sum(each.descriptor.size for each in image.all_blobs()))
                 has_all_platforms = len(image.images) > 1 and not platforms
                 note = ", for all platforms (--platform picks some)" if has_all_platforms else ""
-                session.say(f"{name}: {size} from {source.host or 'the masters'}{note}")
+                session.print_line(f"{name}: {size} from {source.host or 'the masters'}{note}")
                 images.append(Named(str(source), image))
             await write_archive(images, file)
-    session.say(f"saved; to store it with a cluster's masters: orchestra image load {path}")
+    session.print_line(f"saved; to store it with a cluster's masters: orchestra image load {path}")
     return 0
 
 
@@ -72,12 +72,14 @@ def _open_replacement(path: Path) -> Iterator[IO[bytes]]:
 
 async def _load(session: Session) -> int:
     """Pushes the named images of an archive to the masters' registry."""
-    file_name = session.one_word("file")
-    from orchestra.cli.images.shipping import name_with_masters, shipping
+    file_name = session.single_argument("file")
+    from orchestra.cli.images.shipping import name_in_masters_registry, open_registry_access
     from orchestra.images.building.archives import read_archive
 
-    async with shipping(session, session.warn) as registries:
-        found = await read_archive(Path(STANDARD_INPUT if file_name == "-" else file_name), registries.place)
+    async with open_registry_access(session, session.warn) as registries:
+        found = await read_archive(
+            Path(STANDARD_INPUT if file_name == "-" else file_name), registries.workplace
+        )
         named = [(parse_reference(name), image) for name, image in found if name]
         if not named:
             raise OrchestraError(f"{file_name} does not name its image: orchestra push {file_name} NAME:TAG")
@@ -88,9 +90,9 @@ async def _load(session: Session) -> int:
         for archive_name, image in named:
             # The registry's host is dropped from the name, since nodes ask the masters only for such names.
             digest = image.descriptor.digest if archive_name.digest else ""
-            name = name_with_masters(archive_name)._replace(digest=digest)
+            name = name_in_masters_registry(archive_name)._replace(digest=digest)
             transfer_summary = await registries.send(image, name)
-            session.say(f"{archive_name} loaded: {transfer_summary}; in manifests write image: {name}")
+            session.print_line(f"{archive_name} loaded: {transfer_summary}; in manifests write image: {name}")
     return 0
 
 
@@ -100,7 +102,7 @@ SAVE_COMMAND = Command(
     usage="NAME... -o FILE [options]",
     flags=(
         Flag("output", "The archive to write.", short="o"),
-        Flag("platform", "The platforms to keep, such as linux/arm64 (default: all).", shape="list"),
+        Flag("platform", "The platforms to keep, such as linux/arm64 (default: all).", type="list"),
         REGISTRIES,
     ),
     examples="""

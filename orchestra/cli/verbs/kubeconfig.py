@@ -11,7 +11,7 @@ import os
 from orchestra.base.addresses import is_loopback
 from orchestra.base.errors import UsageError
 from orchestra.cli.kubeconfig.entries import build_entries, default_name
-from orchestra.cli.kubeconfig.files import Origin, merge_into, merged
+from orchestra.cli.kubeconfig.files import Origin, merge_into, with_entries
 from orchestra.cli.kubeconfig.locations import default_path
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.master_addresses import reachable_master_addresses
@@ -22,7 +22,7 @@ from orchestra.objects.syntax.yaml_writer import yaml_text
 
 async def write_kubeconfig(session: Session) -> int:
     """Merges the cluster's entries into the kubeconfig file, or prints them with `--kubeconfig=-`."""
-    session.take_no_words()
+    session.reject_arguments()
     options = session.options
     credentials = session.credentials
     settings = session.settings
@@ -40,10 +40,10 @@ async def write_kubeconfig(session: Session) -> int:
         masters=tuple(masters) if options.master else (),
     )
     built = await build_entries(session.client, credentials, masters, name, origin, session.warn)
-    namespace = settings.namespace if settings.namespace_given else context.namespace
+    namespace = settings.namespace if settings.is_namespace_explicit else context.namespace
     entries = built.entries._replace(namespace=namespace)
     if options.kubeconfig == "-":
-        session.write(yaml_text(merged(None, entries)))
+        session.write(yaml_text(with_entries(None, entries)))
         if built.needs_forwarder:
             session.warn_all(built.notes)
         return 0
@@ -51,7 +51,7 @@ async def write_kubeconfig(session: Session) -> int:
     remarks = merge_into(path, entries, overwrite=options.overwrite)
     as_user = f', as the user "{built.user}"' if built.user else ""
     for line in (f'Context "{name}" is in use in {path}{as_user}.', *built.notes, *remarks):
-        session.say(line)
+        session.print_line(line)
     return 0
 
 

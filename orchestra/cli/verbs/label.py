@@ -1,7 +1,7 @@
 """Implements `orchestra label` and `annotate`, which set and remove labels and annotations, like kubectl's.
 
-`orchestra set image` reuses the parser of `KEY=VALUE` arguments. `Changes` prints the result for each object,
-and knows the --dry-run mode: `client_only` or `server_only`.
+`orchestra set image` reuses the parser of `KEY=VALUE` arguments. `ChangePrinter` prints the result for each
+object, and knows the --dry-run mode: `is_client_dry_run` or `is_server_dry_run`.
 """
 
 from collections.abc import Callable, Coroutine, Mapping, Sequence
@@ -10,7 +10,7 @@ from typing import Any
 from orchestra.base.errors import OrchestraError, Reported, UsageError
 from orchestra.base.records import dataclass
 from orchestra.cli.command import Command
-from orchestra.cli.errors import sentences
+from orchestra.cli.errors import format_error
 from orchestra.cli.flags import (
     ALL,
     ALL_NAMESPACES,
@@ -24,8 +24,8 @@ from orchestra.cli.flags import (
     Flag,
 )
 from orchestra.cli.printing.words import object_name
-from orchestra.cli.resources.changes import Changes
-from orchestra.cli.resources.finding import find, scope
+from orchestra.cli.resources.changes import ChangePrinter
+from orchestra.cli.resources.finding import find, request_namespace
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import ApiObject, kind_of
 
@@ -91,33 +91,33 @@ def _make_handler(verb: str) -> Callable[[Session], Coroutine[Any, Any, int]]:
 
     async def run(session: Session) -> int:
         options = session.options
-        changes = Changes(session)
-        named, edits = split_names_and_edits(session.words, noun)
+        changes = ChangePrinter(session)
+        named, edits = split_names_and_edits(session.arguments, noun)
         if not named and not options.filename:
             raise UsageError(
                 "one or more resources must be specified as <resource> <name> or <resource>/<name>"
             )
         if not edits.set and not edits.remove and not options.list:
             raise UsageError(f"at least one {noun} update is required")
-        session.words = named
+        session.arguments = named
         found = await find(session, custom=True)
         error_lines: list[str] = []
         for obj in found.objects:
             if options.list:
                 if found.as_list:
-                    session.say(f"Listing {field} for {object_name(obj)}:")
+                    session.print_line(f"Listing {field} for {object_name(obj)}:")
                 values: Mapping[str, str] = getattr(obj.metadata, field)
                 for key in sorted(values):
-                    session.say(f"{' ' if found.as_list else ''}{key}={values[key]}")
+                    session.print_line(f"{' ' if found.as_list else ''}{key}={values[key]}")
                 if not edits.set and not edits.remove:
                     continue
             try:
                 await _update_object(session, changes, obj, edits, field)
             except OrchestraError as error:
-                error_lines += sentences(error)
+                error_lines += format_error(error)
         changes.finish()
         for failure in found.failures:
-            error_lines += sentences(failure)
+            error_lines += format_error(failure)
         if error_lines:
             raise Reported(error_lines)
         return 0
@@ -126,7 +126,7 @@ def _make_handler(verb: str) -> Callable[[Session], Coroutine[Any, Any, int]]:
 
 
 async def _update_object(
-    session: Session, changes: Changes, obj: ApiObject, edits: KeyEdits, field: str
+    session: Session, changes: ChangePrinter, obj: ApiObject, edits: KeyEdits, field: str
 ) -> None:
     """Patches one object, and prints the result. `field` is "labels" or "annotations"."""
     options = session.options
@@ -137,7 +137,7 @@ async def _update_object(
         if key not in getattr(metadata, field):
             session.warn(f'{field.removesuffix("s")} "{key}" not found.')
     updated = obj
-    if patch and changes.client_only:
+    if patch and changes.is_client_dry_run:
         from orchestra.cli.verbs.patch import patch_locally
 
         updated = patch_locally(obj, {"metadata": {field: patch}}, "merge")
@@ -147,11 +147,11 @@ async def _update_object(
             body["resourceVersion"] = options.resource_version
         updated = await session.client.patch(
             kind,
-            scope(kind, metadata.namespace),
+            request_namespace(kind, metadata.namespace),
             metadata.name,
             {"metadata": body},
             "merge",
-            dry_run=changes.server_only,
+            dry_run=changes.is_server_dry_run,
         )
     if kind.is_built_in:
         from orchestra.objects.validation.workload.scale_to_zero import sleeping_warnings
@@ -184,9 +184,9 @@ def _make_command(verb: str) -> Command:
             FIELD_MANAGER,
             FIELD_SELECTOR,
             FILENAME,
-            Flag("list", f"Print the {field}.", shape="bool"),
+            Flag("list", f"Print the {field}.", type="bool"),
             OUTPUT,
-            Flag("overwrite", "Allow values to be replaced.", shape="bool"),
+            Flag("overwrite", "Allow values to be replaced.", type="bool"),
             RECURSIVE,
             Flag("resource-version", "Change the object only if this is its current resourceVersion."),
             SELECTOR,

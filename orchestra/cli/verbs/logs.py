@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING, cast
 from orchestra.base.errors import ApiError, OrchestraError, Reported, UsageError
 from orchestra.base.records import dataclass
 from orchestra.cli.command import Command
-from orchestra.cli.errors import sentences
+from orchestra.cli.errors import format_error
 from orchestra.cli.flags import SELECTOR, Flag
-from orchestra.cli.pods.pod_arguments import DEFAULT_CONTAINER, no_pods, object_named, selected_pods
+from orchestra.cli.pods.pod_arguments import DEFAULT_CONTAINER, no_pods_error, object_named, selected_pods
 from orchestra.cli.session import Session
-from orchestra.cli.sink import Sink
+from orchestra.cli.sink import ByteWriter
 from orchestra.objects.kinds import CRON_JOB, JOB, POD
 from orchestra.objects.times import parse_time
 from orchestra.pb import core, meta
@@ -45,19 +45,19 @@ class _LineRange:
 
 def _line_range(session: Session) -> _LineRange:
     options = session.options
-    if "since" in session.given and options.since_time:
+    if "since" in session.given_flags and options.since_time:
         raise UsageError("at most one of --since-time and --since may be specified")
     tail = options.tail if options.tail >= 0 else None
-    if "tail" not in session.given and (options.selector or options.all_pods):
+    if "tail" not in session.given_flags and (options.selector or options.all_pods):
         tail = _TAIL_WITH_SELECTOR
-    if "tail" in session.given and options.tail < -1:
+    if "tail" in session.given_flags and options.tail < -1:
         raise UsageError("--tail must be greater than or equal to -1")
     try:
         since_time = parse_time(options.since_time) if options.since_time else None
     except ValueError as error:
         raise UsageError(f"--since-time: {error}") from None
     seconds = None
-    if "since" in session.given:
+    if "since" in session.given_flags:
         # Rounded up to whole seconds, so that no line is missing.
         seconds = -(-int(options.since * 1000) // 1000)
         if seconds <= 0:
@@ -68,7 +68,7 @@ def _line_range(session: Session) -> _LineRange:
 async def _find_pods(session: Session) -> tuple[list[core.Pod], list[str]]:
     """Returns the pods that the arguments or --selector name, and any second argument (a container)."""
     options = session.options
-    words = session.words
+    words = session.arguments
     if options.selector:
         if words:
             raise UsageError("only a selector (-l) or a POD name is allowed")
@@ -99,7 +99,7 @@ async def _find_pods(session: Session) -> tuple[list[core.Pod], list[str]]:
     else:
         pods = await selected_pods(session.client, obj)
     if not pods:
-        raise await no_pods(session.client, obj, words[0])
+        raise await no_pods_error(session.client, obj, words[0])
     if len(pods) > 1 and not options.all_pods:
         session.warn(f"Found {len(pods)} pods, using pod/{pods[0].metadata.name}")
         pods = pods[:1]
@@ -129,7 +129,7 @@ def _choose_containers(session: Session, pod: core.Pod, container_name: str) -> 
 
 
 async def _print_log(
-    session: Session, sink: Sink, source: _LogSource, line_range: _LineRange, prefixed: bool
+    session: Session, sink: ByteWriter, source: _LogSource, line_range: _LineRange, prefixed: bool
 ) -> None:
     options = session.options
     partial_line = b""
@@ -174,7 +174,7 @@ async def _logs(session: Session) -> int:
             f"{options.max_log_requests}, use --max-log-requests to increase the limit"
         )
     prefixed = options.prefix or options.all_pods
-    sink = Sink(session.out)
+    sink = ByteWriter(session.out)
     if options.follow and len(sources) > 1:
         return await _follow_all(session, sink, sources, line_range, prefixed)
     has_failed = False
@@ -184,13 +184,13 @@ async def _logs(session: Session) -> int:
         except ApiError as error:
             if len(sources) == 1 and not options.ignore_errors:
                 raise
-            session.warn_all(sentences(error))
+            session.warn_all(format_error(error))
             has_failed = not options.ignore_errors
     return 1 if has_failed else 0
 
 
 async def _follow_all(
-    session: Session, sink: Sink, sources: Sequence[_LogSource], line_range: _LineRange, prefixed: bool
+    session: Session, sink: ByteWriter, sources: Sequence[_LogSource], line_range: _LineRange, prefixed: bool
 ) -> int:
     """Follows several logs at once, and reports their errors after all of them have ended."""
     results = await asyncio.gather(
@@ -200,7 +200,7 @@ async def _follow_all(
     lines: list[str] = []
     for answer in results:
         if isinstance(answer, ApiError):
-            lines += sentences(answer)
+            lines += format_error(answer)
         elif isinstance(answer, BaseException):
             raise answer
     if lines and not session.options.ignore_errors:
@@ -214,31 +214,31 @@ COMMANDS = (
         "Print what a container writes to its standard output and standard error.",
         "[-f] [-p] (POD | TYPE/NAME | -l label) [-c CONTAINER] [options]",
         (
-            Flag("all-containers", "Print the logs of all containers of the pod.", shape="bool"),
-            Flag("all-pods", "Print the logs of all pods of the workload. Implies --prefix.", shape="bool"),
+            Flag("all-containers", "Print the logs of all containers of the pod.", type="bool"),
+            Flag("all-pods", "Print the logs of all pods of the workload. Implies --prefix.", type="bool"),
             Flag("container", "The container's name.", "c"),
-            Flag("follow", "Keep printing new lines as they are written.", "f", shape="bool"),
-            Flag("ignore-errors", "Do not fail if a container's log cannot be read.", shape="bool"),
-            Flag("limit-bytes", "The maximum number of bytes to print.", shape="int", bits=64),
+            Flag("follow", "Keep printing new lines as they are written.", "f", type="bool"),
+            Flag("ignore-errors", "Do not fail if a container's log cannot be read.", type="bool"),
+            Flag("limit-bytes", "The maximum number of bytes to print.", type="int", bits=64),
             Flag(
                 "max-log-requests",
                 "The maximum number of containers to follow at once.",
-                shape="int",
+                type="int",
                 default=5,
             ),
-            Flag("prefix", "Print the pod and the container before each line.", shape="bool"),
-            Flag("previous", "Print the log of the container's previous run.", "p", shape="bool"),
+            Flag("prefix", "Print the pod and the container before each line.", type="bool"),
+            Flag("previous", "Print the log of the container's previous run.", "p", type="bool"),
             SELECTOR,
-            Flag("since", "Only lines newer than a duration (5s, 2m, 3h).", shape="duration"),
+            Flag("since", "Only lines newer than a duration (5s, 2m, 3h).", type="duration"),
             Flag("since-time", "Only lines newer than a time (RFC 3339)."),
             Flag(
                 "tail",
                 "The number of lines to print from the end (-1: all; default with -l: 10).",
-                shape="int",
+                type="int",
                 default=-1,
                 bits=64,
             ),
-            Flag("timestamps", "Print the time before each line.", shape="bool"),
+            Flag("timestamps", "Print the time before each line.", type="bool"),
         ),
         """
         # Follow a pod's output

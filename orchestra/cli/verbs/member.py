@@ -12,7 +12,16 @@ from orchestra.base.addresses import is_loopback
 from orchestra.base.errors import ApiError, NotFound, OrchestraError, Unauthorized, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import NO_HEADERS, Flag
-from orchestra.cli.printing.members import COLUMNS, WIDE, data, name, ordered, role, row, wide_row
+from orchestra.cli.printing.members import (
+    COLUMNS,
+    WIDE_COLUMNS,
+    members_data,
+    name,
+    role,
+    row,
+    sorted_members,
+    wide_row,
+)
 from orchestra.cli.session import Session
 from orchestra.objects.names import dns_subdomain
 from orchestra.pb import api_v1_pb2 as api
@@ -24,9 +33,9 @@ _OUTPUT = Flag("output", "The output format: json, yaml, name or wide.", "o")
 
 
 def _member_argument(session: Session) -> str:
-    if len(session.words) != 1:
+    if len(session.arguments) != 1:
         raise UsageError("exactly one member, by its NAME or ID, is required")
-    return session.words[0]
+    return session.arguments[0]
 
 
 def _output_format(session: Session) -> str:
@@ -42,17 +51,19 @@ def _output_format(session: Session) -> str:
 def _print_members(session: Session, response: api.MembersResponse, output_format: str) -> None:
     from orchestra.cli.printing.tables import plain_table
 
-    members = ordered(response.members)
+    members = sorted_members(response.members)
     if output_format == "name":
         session.write("".join(name(member) + "\n" for member in members))
     elif output_format in ("json", "yaml"):
-        from orchestra.cli.printing.structured import STRUCTURED
+        from orchestra.cli.printing.structured import FORMATTERS
 
-        session.write(STRUCTURED[output_format](data(response)))
+        session.write(FORMATTERS[output_format](members_data(response)))
     else:
         wide = output_format == "wide"
         rows = [wide_row(member) if wide else row(member) for member in members]
-        session.write(plain_table(WIDE if wide else COLUMNS, rows, headers=not session.options.no_headers))
+        session.write(
+            plain_table(WIDE_COLUMNS if wide else COLUMNS, rows, headers=not session.options.no_headers)
+        )
 
 
 def find_member(response: api.MembersResponse, wanted: str) -> api.ClusterMember:
@@ -60,12 +71,12 @@ def find_member(response: api.MembersResponse, wanted: str) -> api.ClusterMember
     for member in response.members:
         if wanted in (member.name, member.id):
             return member
-    known = ", ".join(member.name or member.id for member in ordered(response.members))
+    known = ", ".join(member.name or member.id for member in sorted_members(response.members))
     raise NotFound(f'member "{wanted}" not found (there are: {known})', kind="members", name=wanted)
 
 
 async def _list(session: Session) -> int:
-    session.take_no_words()
+    session.reject_arguments()
     output_format = _output_format(session)
     _print_members(session, await fetch_members_with_health(session), output_format)
     return 0
@@ -120,9 +131,9 @@ async def fetch_members_from(session: Session, address: str) -> api.MembersRespo
 async def _add(session: Session) -> int:
     options = session.options
     output_format = _output_format(session)
-    if len(session.words) != 1:
+    if len(session.arguments) != 1:
         raise UsageError("exactly one NAME, the new master's, is required")
-    new = session.words[0]
+    new = session.arguments[0]
     # The check returns a message if the name is invalid.
     if dns_subdomain(new):
         raise UsageError(f'''a master's name takes lower case letters, digits, "-" and "."; got "{new}"''')
@@ -139,16 +150,16 @@ async def _add(session: Session) -> int:
         return 0
     added = find_member(response, response.added)
     suffix = " as learner" if added.learner else ""
-    session.say(f"Member {added.id} ({new}) added to cluster {response.cluster}{suffix}")
+    session.print_line(f"Member {added.id} ({new}) added to cluster {response.cluster}{suffix}")
     api_addresses = (
         ",".join(m.api_address for m in response.members if m.api_address) or session.settings.server
     )
-    session.say(
+    session.print_line(
         f"Start it with:\n  orchestra master --name {new} --listen HOST:PORT "
         f"--peer-listen {options.peer_addresses[0]} --join {api_addresses}"
     )
     if not all(map(is_loopback, options.peer_addresses)):
-        session.say(
+        session.print_line(
             "Unless the cluster is open, add --token with the string of: orchestra token create --role master"
         )
     return 0
@@ -159,7 +170,7 @@ async def _remove(session: Session) -> int:
     client = session.client
     removed = find_member(await client.members(), wanted)
     response = await client.remove_member(removed.id)
-    session.say(f"Member {removed.id} ({removed.name}) removed from cluster {response.cluster}")
+    session.print_line(f"Member {removed.id} ({removed.name}) removed from cluster {response.cluster}")
     if session.err.isatty():
         session.warn(
             "Its disk has the cluster's keys. Unless you erase it, run: "
@@ -178,27 +189,27 @@ async def _promote(session: Session) -> int:
     wanted = _member_argument(session)
     response = await session.client.promote_member(wanted)
     member = find_member(response, wanted)
-    session.say(f"Member {member.id} ({member.name}) promoted in cluster {response.cluster}")
+    session.print_line(f"Member {member.id} ({member.name}) promoted in cluster {response.cluster}")
     return 0
 
 
 async def _move_leader(session: Session) -> int:
-    if len(session.words) > 1:
+    if len(session.arguments) > 1:
         raise UsageError("at most one member, by its NAME or ID, may be given")
     client = session.client
-    wanted = session.words[0] if session.words else ""
+    wanted = session.arguments[0] if session.arguments else ""
     before = await client.members()
     target = find_member(before, wanted) if wanted else None
     old = next((member for member in before.members if member.leader), None)
     if target is not None and target.leader:
-        session.say(f"Member {target.id} ({target.name}) leads already")
+        session.print_line(f"Member {target.id} ({target.name}) leads already")
         return 0
     response = await client.move_leader(target.id if target else "")
     new = next((member for member in response.members if role(member) == "leader"), None)
     if new is None or (old is not None and new.id == old.id):
         raise OrchestraError("the leadership has not moved: check orchestra member list, and try again")
     moved = f" from {old.id} ({old.name})" if old else ""
-    session.say(f"Leadership transferred{moved} to {new.id} ({new.name})")
+    session.print_line(f"Leadership transferred{moved} to {new.id} ({new.name})")
     return 0
 
 
@@ -219,9 +230,9 @@ COMMANDS = (
             Command("member add", "Register a new master before it is started with --join.",
                     "NAME --peer-addresses=HOST:PORT",
                     (Flag("learner", "Add it without a vote, which it gets once it has caught up.",
-                          shape="bool", default=True),
+                          type="bool", default=True),
                      NO_HEADERS, _OUTPUT,
-                     Flag("peer-addresses", "The new master's address for the other masters.", shape="list")),
+                     Flag("peer-addresses", "The new master's address for the other masters.", type="list")),
                     "orchestra member add m4 --peer-addresses=10.0.0.4:7071", _add),
             Command("member list", "List the masters.", "", (NO_HEADERS, _OUTPUT),
                     "orchestra member list -o wide", _list),

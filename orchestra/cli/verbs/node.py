@@ -40,7 +40,7 @@ _RETRY_DELAY_SECONDS: Final = 1.0
 
 async def _select_nodes(session: Session) -> Sequence[core.Node]:
     if session.options.all:
-        if session.words or session.options.selector:
+        if session.arguments or session.options.selector:
             raise UsageError("--all cannot be used with names or --selector")
         nodes = list((await session.client.list(NODE, "")).items)
     else:
@@ -91,7 +91,7 @@ async def _cancel_reboots(session: Session, nodes: Sequence[core.Node]) -> None:
     # Waiting reboots are cancelled first. Otherwise one would begin when the running one is cancelled.
     for name in map(name_of, sorted(nodes, key=lambda node: not _is_at_stage(node, stages.WAITING))):
         is_cancelled = await _update_reboot(session, name, change)
-        session.say(f"node/{name} {'reboot cancelled' if is_cancelled else 'has no reboot to cancel'}")
+        session.print_line(f"node/{name} {'reboot cancelled' if is_cancelled else 'has no reboot to cancel'}")
 
 
 async def _request_reboots(session: Session, nodes: Sequence[core.Node]) -> None:
@@ -106,7 +106,7 @@ async def _request_reboots(session: Session, nodes: Sequence[core.Node]) -> None
         raise Reported([f'error: cannot reboot node "{name_of(n)}": {why_unable(n)}' for n in unable])
     for name in map(name_of, nodes):
         await _update_reboot(session, name, change)
-        session.say(f"node/{name} reboot requested")
+        session.print_line(f"node/{name} reboot requested")
 
 
 class _RebootProgress:
@@ -155,12 +155,12 @@ class _RebootProgress:
         line = ": ".join(filter(None, (reboot.stage.lower(), reboot.message)))
         if reboot.stage == stages.DONE:
             del self._last_line_by_node[name]
-            self._session.say(f"node/{name} rebooted")
+            self._session.print_line(f"node/{name} rebooted")
         elif reboot.stage in stages.ENDED:
             raise OrchestraError(f'reboot of node "{name}" {line}')
         elif line != self._last_line_by_node[name]:
             self._last_line_by_node[name] = line
-            self._session.say(f"node/{name} {line}")
+            self._session.print_line(f"node/{name} {line}")
 
 
 async def _reboot(session: Session) -> int:
@@ -195,8 +195,8 @@ def _status_row(node: core.Node, now_ns: int) -> list[str]:
 
 
 async def _status(session: Session) -> int:
-    if session.words:
-        raise UsageError(f"node status takes no arguments, got {session.words[0]!r}")
+    if session.arguments:
+        raise UsageError(f"node status takes no arguments, got {session.arguments[0]!r}")
     rows = [_status_row(node, session.now_ns()) for node in (await session.client.list(NODE, "")).items]
     columns = ["NAME", "NEEDS-REBOOT", "REBOOT", "SINCE", "MESSAGE"]
     session.write(plain_table(columns, rows, headers=not session.options.no_headers))
@@ -225,21 +225,21 @@ COMMANDS = (
                 "emptyDir volumes is deleted.",
                 "(NODE... | --all | -l SELECTOR) [options]",
                 (
-                    Flag("all", "Reboot all nodes.", shape="bool"),
-                    Flag("cancel", "Cancel the nodes' reboots, or dismiss failed ones.", shape="bool"),
+                    Flag("all", "Reboot all nodes.", type="bool"),
+                    Flag("cancel", "Cancel the nodes' reboots, or dismiss failed ones.", type="bool"),
                     Flag(
                         "force",
                         "Also delete pods without a controller, which are not replaced. With --cancel: also "
                         "stop waiting for a machine that has not come back yet.",
-                        shape="bool",
+                        type="bool",
                     ),
                     Flag("selector", "Reboot the nodes whose labels match.", "l"),
                     Flag(
                         "timeout",
                         "How long to wait. 0 means no limit. The reboots continue after a timeout.",
-                        shape="duration",
+                        type="duration",
                     ),
-                    Flag("wait", "Wait until all reboots are done.", shape="bool", default=True),
+                    Flag("wait", "Wait until all reboots are done.", type="bool", default=True),
                 ),
                 _EXAMPLES,
                 _reboot,

@@ -1,7 +1,7 @@
 """Implements `orchestra patch`, which works like `kubectl patch`.
 
-It sends a strategic merge patch, a JSON merge patch or a JSON patch. `Changes` prints the result for each
-object, and knows the --dry-run mode: `client_only` or `server_only`.
+It sends a strategic merge patch, a JSON merge patch or a JSON patch. `ChangePrinter` prints the result for
+each object, and knows the --dry-run mode: `is_client_dry_run` or `is_server_dry_run`.
 """
 
 from typing import Any
@@ -9,9 +9,9 @@ from typing import Any
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, FILENAME, OUTPUT, RECURSIVE, Flag
-from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.resources.files import read_bytes
-from orchestra.cli.resources.finding import find, scope
+from orchestra.cli.resources.finding import find, request_namespace
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.syntax.documents import read_value
@@ -55,7 +55,7 @@ def patch_locally(obj: ApiObject, patch: Any, patch_type: str) -> ApiObject:
 
 async def _patch(session: Session) -> int:
     options = session.options
-    changes = Changes(session)
+    changes = ChangePrinter(session)
     if bool(options.patch) == bool(options.patch_file):
         raise UsageError("must specify --patch or --patch-file, and not both")
     text = (
@@ -67,20 +67,20 @@ async def _patch(session: Session) -> int:
         kind = kind_of(obj)
         if options.type == "strategic" and not kind.is_built_in:
             raise UsageError(f"{kind.resource} take no strategic merge patch: add --type=merge")
-        if changes.client_only:
+        if changes.is_client_dry_run:
             result = patch_locally(obj, patch, options.type)
         else:
             result = await session.client.patch(
                 kind,
-                scope(kind, obj.metadata.namespace),
+                request_namespace(kind, obj.metadata.namespace),
                 obj.metadata.name,
                 patch,
                 options.type,
                 subresource=options.subresource,
-                dry_run=changes.server_only,
+                dry_run=changes.is_server_dry_run,
             )
         # A dry run never changes the resourceVersion, so it does not show whether the patch had an effect.
-        is_dry_run = changes.client_only or changes.server_only
+        is_dry_run = changes.is_client_dry_run or changes.is_server_dry_run
         is_unchanged = not is_dry_run and result.metadata.resourceVersion == obj.metadata.resourceVersion
         changes.report(result, "patched (no change)" if is_unchanged else "patched")
     changes.finish()

@@ -13,10 +13,10 @@ from typing import NamedTuple
 from orchestra.base.errors import ApiError, Forbidden, OrchestraError, UsageError
 from orchestra.base.system.portability import socket_error_message
 from orchestra.cli.command import Command
-from orchestra.cli.errors import sentences
+from orchestra.cli.errors import format_error
 from orchestra.cli.flags import Flag
 from orchestra.cli.pods.pod_arguments import object_named, pod_named
-from orchestra.cli.resources.generated import port_number
+from orchestra.cli.resources.generated import parse_port_number
 from orchestra.cli.session import Session
 from orchestra.client.proxy_target import keep_awake
 from orchestra.client.waiting.watches import watch_object_until
@@ -40,7 +40,7 @@ class _PortMapping(NamedTuple):
 def _parse_port(text: str, word: str) -> int:
     """Parses a port number. `word` is the whole argument, for the error message."""
     try:
-        return port_number(text)
+        return parse_port_number(text)
     except UsageError as error:
         raise UsageError(f'{error}, as [LOCAL:]REMOTE; got "{word[:99]}"') from None
 
@@ -77,9 +77,9 @@ def parse_ports(word: str, pod: core.Pod, target_object: ApiObject) -> _PortMapp
 
 
 async def _port_forward(session: Session) -> int:
-    if len(session.words) < 2:
+    if len(session.arguments) < 2:
         raise UsageError("TYPE/NAME and list of ports are required for port-forward")
-    target, *words = session.words
+    target, *words = session.arguments
     async with AsyncExitStack() as stack:
         kind, target_object = await object_named(session, target)
         if kind is SERVICE:
@@ -147,15 +147,15 @@ async def _listen(
         local = forward.port
         is_listening = True
         forward.on_error = partial(_warn_of_error, session, local, ports.remote)
-        forward.on_connection = partial(session.say, f"Handling connection for {local}")
+        forward.on_connection = partial(session.print_line, f"Handling connection for {local}")
         host = f"[{address}]" if ":" in address else address
-        session.say(f"Forwarding from {host}:{local} -> {ports.remote}")
+        session.print_line(f"Forwarding from {host}:{local} -> {ports.remote}")
     if not is_listening:
         raise OrchestraError(first_error)
 
 
 def _warn_of_error(session: Session, local_port: int, remote_port: int, error: ApiError) -> None:
-    reason = "; ".join(sentences(error))
+    reason = "; ".join(format_error(error))
     session.warn(f"an error occurred forwarding {local_port} -> {remote_port}: {reason}")
 
 
@@ -168,7 +168,7 @@ COMMANDS = (
             Flag(
                 "address",
                 "The local addresses to listen on, or localhost.",
-                shape="list",
+                type="list",
                 default=["localhost"],
             ),
         ),

@@ -2,7 +2,8 @@
 
 The masters (control plane servers) run that registry, and nodes pull from it any image whose name has no
 host. The source is a folder, a Python wheel, a single program, or a finished image as an archive or an OCI
-layout. `shipping` opens the connections to the registries, and a temporary folder for the build. A "recipe"
+layout. `open_registry_access` opens the connections to the registries, and a temporary folder for the build.
+A "recipe"
 is the input of a build: the source, the command, the platforms and the base image.
 """
 
@@ -19,7 +20,7 @@ from orchestra.cli.session import Session
 from orchestra.images.oci.references import Reference, parse_reference
 
 if TYPE_CHECKING:
-    from orchestra.cli.images.shipping import Shipping
+    from orchestra.cli.images.shipping import RegistryAccess
     from orchestra.images.building.images import Image
 
 _BUILD_FLAGS = (BASE, BUILDER, INCLUDE, PLATFORM, PYTHON)
@@ -27,28 +28,28 @@ _BUILD_FLAGS = (BASE, BUILDER, INCLUDE, PLATFORM, PYTHON)
 
 async def _push(session: Session) -> int:
     """Builds an image of the source, or reads it from an archive, and sends it to the masters."""
-    if len(session.words) != 2:
+    if len(session.arguments) != 2:
         raise UsageError("name what to send and the image's name, as in: orchestra push ./app web:1")
-    source = Path(session.words[0])
-    name = parse_reference(session.words[1])
+    source = Path(session.arguments[0])
+    name = parse_reference(session.arguments[1])
     if name.host or name.digest:
         raise UsageError(f"the masters' images are named NAME:TAG, without a host or a digest; got {name}")
     if not source.exists():
         raise OrchestraError(f"there is no file or folder {source}")
-    from orchestra.cli.images.shipping import platforms_of, shipping
+    from orchestra.cli.images.shipping import open_registry_access, parse_platforms
     from orchestra.images.building.archives import is_layout
     from orchestra.images.building.build import build_and_check
     from orchestra.images.building.nodes import warnings_of
     from orchestra.images.building.programs import is_program
 
     # With --quiet, `hint` prints nothing.
-    print_line = session.hint if session.options.quiet else session.say
+    print_line = session.hint if session.options.quiet else session.print_line
     is_folder = source.is_dir() and not is_layout(source)
-    async with shipping(session, session.warn) as registries:
+    async with open_registry_access(session, session.warn) as registries:
         if is_folder or (source.is_file() and (source.suffix == ".whl" or is_program(source))):
-            recipe = await registries.recipe(source, platforms_of(session.options.platform))
+            recipe = await registries.recipe(source, parse_platforms(session.options.platform))
             image, command, targets, base_description, warnings = await build_and_check(
-                recipe, registries.place
+                recipe, registries.workplace
             )
             nodes = ", ".join(map(str, targets)) or "any node"
             base = base_description or session.options.base or "the node's own programs"
@@ -61,7 +62,7 @@ async def _push(session: Session) -> int:
     pinned_name = name._replace(digest=image.descriptor.digest)
     workload = workload_name(name.repository)
     if session.options.quiet:
-        session.say(str(pinned_name))
+        session.print_line(str(pinned_name))
     session.warn_all(warnings)
     print_line(f"to run it:     orchestra create deployment {workload} --image={name} --port=8080")
     print_line(f"in a manifest: image: {pinned_name}")
@@ -74,21 +75,25 @@ def workload_name(path: str) -> str:
     return words.lstrip("0123456789-")[:40].rstrip("-") or "app"
 
 
-async def _read_image_from_archive(registries: "Shipping", source: Path, name: Reference) -> "Image":
+async def _read_image_from_archive(registries: "RegistryAccess", source: Path, name: Reference) -> "Image":
     """Returns the archive's image that is called `name`, or else its only image."""
-    from orchestra.cli.images.shipping import name_with_masters
+    from orchestra.cli.images.shipping import name_in_masters_registry
     from orchestra.images.building.archives import read_archive
     from orchestra.images.building.images import BuildError
 
     try:
-        found = await read_archive(source, registries.place)
+        found = await read_archive(source, registries.workplace)
     except BuildError as error:
         raise BuildError(
             f"{error}\npush takes a folder, a wheel, a program, or an archive of an image"
         ) from None
-    if registries.session.trailing or any(each.name in registries.session.given for each in _BUILD_FLAGS):
+    if registries.session.trailing_arguments or any(
+        each.name in registries.session.given_flags for each in _BUILD_FLAGS
+    ):
         raise UsageError(f"{source} is a finished image: it takes no command and no flags for building")
-    matching = [each for each in found if each.name and name_with_masters(parse_reference(each.name)) == name]
+    matching = [
+        each for each in found if each.name and name_in_masters_registry(parse_reference(each.name)) == name
+    ]
     found = matching or found
     if len({each.image.descriptor.digest for each in found}) > 1:
         raise BuildError(f"{source} has several images, and none is {name}: `orchestra image load` takes all")
@@ -103,7 +108,7 @@ COMMANDS = (
         flags=(
             *_BUILD_FLAGS,
             REGISTRIES,
-            Flag("quiet", "Print only the name with its digest.", short="q", shape="bool"),
+            Flag("quiet", "Print only the name with its digest.", short="q", type="bool"),
         ),
         examples="""
     # A folder with a Procfile or a main.py, and perhaps a requirements.txt

@@ -21,7 +21,7 @@ from orchestra.base.errors import (
 )
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, Flag
-from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.session import Session
 from orchestra.client.waiting.replacements import WorkloadReader
 from orchestra.client.waiting.watches import wait_until_deleted
@@ -47,7 +47,7 @@ async def _plan_moves(
     nodes = (await client.list(NODE, "")).items
     if node := rebooting(nodes):
         raise OrchestraError(f'node "{node}" is being rebooted: rebalance after that')
-    namespace = session.namespace if "namespace" in session.given else ""
+    namespace = session.namespace if "namespace" in session.given_flags else ""
     owners = [each for kind in OWNER_KINDS for each in (await client.list(kind, namespace)).items]
     owners = [each for each in owners if each.metadata.uid not in skipped_owner_uids]
     budgets = (await client.list(POD_DISRUPTION_BUDGET, namespace)).items if honors_budgets else []
@@ -100,7 +100,7 @@ async def _carry_out(session: Session, move: Move) -> str:
     reader = WorkloadReader(session.client, kind_of(move.owner), owner)
     if reason := await _evict(session, move, reader):
         return reason
-    session.say(_describe_move(move))
+    session.print_line(_describe_move(move))
     try:
         async with asyncio.timeout(session.options.timeout or None):
             await wait_until_deleted(session.client, move.pod)
@@ -111,13 +111,13 @@ async def _carry_out(session: Session, move: Move) -> str:
 
 
 async def _rebalance(session: Session) -> int:
-    if session.words:
-        raise UsageError(f"rebalance takes no arguments, got {session.words[0]!r}")
-    changes = Changes(session)
+    if session.arguments:
+        raise UsageError(f"rebalance takes no arguments, got {session.arguments[0]!r}")
+    changes = ChangePrinter(session)
     moved = 0
     # Owners for which a move has failed. Their pods are not moved again, or the loop might never end.
     skipped_owner_uids: set[str] = set()
-    if changes.client_only or changes.server_only:
+    if changes.is_client_dry_run or changes.is_server_dry_run:
         for planned in await _plan_moves(session, skipped_owner_uids, honors_budgets=True):
             changes.line(_describe_move(planned))
             moved += 1
@@ -147,7 +147,7 @@ COMMANDS = (
             Flag(
                 "timeout",
                 "How long to wait for each pod. 0 means no limit.",
-                shape="duration",
+                type="duration",
                 default=300.0,
             ),
         ),

@@ -1,11 +1,12 @@
 """Implements `orchestra replace`, which replaces whole objects with those of manifests, like kubectl's.
 
-`Changes` prints the result for each object, and knows the --dry-run mode: `client_only` or `server_only`.
+`ChangePrinter` prints the result for each object, and knows the --dry-run mode: `is_client_dry_run` or
+`is_server_dry_run`.
 """
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, NotFound, Reported, Unavailable, UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.errors import sentences
+from orchestra.cli.errors import format_error
 from orchestra.cli.flags import (
     DRY_RUN,
     FIELD_MANAGER,
@@ -16,26 +17,26 @@ from orchestra.cli.flags import (
     VALIDATE,
     Flag,
 )
-from orchestra.cli.printing.words import qualified
-from orchestra.cli.resources.changes import Changes
-from orchestra.cli.resources.custom import load_all
-from orchestra.cli.resources.files import Loaded, set_namespaces
-from orchestra.cli.resources.finding import filenames, scope, target_of
-from orchestra.cli.resources.verdicts import check_here, judged
+from orchestra.cli.printing.words import qualified_kind
+from orchestra.cli.resources.changes import ChangePrinter
+from orchestra.cli.resources.custom import load_with_custom_kinds
+from orchestra.cli.resources.files import LoadedManifests, set_namespaces
+from orchestra.cli.resources.finding import filenames, request_namespace, target_of
+from orchestra.cli.resources.verdicts import validate_locally, write_manifest
 from orchestra.cli.session import Session
 from orchestra.client.waiting.watches import wait_until_deleted
 from orchestra.objects.kinds import ApiObject, kind_of
 
 
 async def _replace(session: Session) -> int:
-    session.take_no_words()
+    session.reject_arguments()
     if not filenames(session):
         raise UsageError("must specify -f: a file, a folder, or - for standard input")
-    changes = Changes(session)
-    loaded = await load_all(session, filenames(session), validate=session.options.validate)
+    changes = ChangePrinter(session)
+    loaded = await load_with_custom_kinds(session, filenames(session), validate=session.options.validate)
     if not loaded.objects and not loaded.problems:
         raise UsageError("no objects passed to replace")
-    set_namespaces(loaded.objects, session.settings.namespace, session.settings.namespace_given)
+    set_namespaces(loaded.objects, session.settings.namespace, session.settings.is_namespace_explicit)
     session.warn_all(loaded.warnings)
     failures = [*loaded.problems]
     for obj in loaded.objects:
@@ -44,20 +45,22 @@ async def _replace(session: Session) -> int:
         except (Unavailable, DeadlineExceeded):
             raise
         except (ApiError, Reported) as error:
-            failures += sentences(error)
+            failures += format_error(error)
     changes.finish()
     if failures:
         raise Reported(failures)
     return 0
 
 
-async def _replace_object(session: Session, changes: Changes, loaded: Loaded, obj: ApiObject) -> ApiObject:
+async def _replace_object(
+    session: Session, changes: ChangePrinter, loaded: LoadedManifests, obj: ApiObject
+) -> ApiObject:
     """Updates one object, or with --force deletes and creates it. Returns the stored object."""
-    recreates = session.options.force and not changes.server_only
-    if changes.client_only or recreates:
+    recreates = session.options.force and not changes.is_server_dry_run
+    if changes.is_client_dry_run or recreates:
         # Validates a custom object locally, so that errors show before the old object is deleted.
-        await check_here(session, loaded, obj)
-    if changes.client_only:
+        await validate_locally(session, loaded, obj)
+    if changes.is_client_dry_run:
         return obj
     if recreates:
         await _delete_existing(session, changes, obj)
@@ -66,22 +69,22 @@ async def _replace_object(session: Session, changes: Changes, loaded: Loaded, ob
         obj.metadata.resourceVersion = (await session.client.get(*target_of(obj))).metadata.resourceVersion
     write = session.client.create if recreates else session.client.update
     # The wrapper adds the file and the line to each of the server's validation errors.
-    return await judged(
-        session, loaded, obj, lambda dry_run: write(obj, dry_run=dry_run), dry_run=changes.server_only
+    return await write_manifest(
+        session, loaded, obj, lambda dry_run: write(obj, dry_run=dry_run), dry_run=changes.is_server_dry_run
     )
 
 
-async def _delete_existing(session: Session, changes: Changes, obj: ApiObject) -> None:
+async def _delete_existing(session: Session, changes: ChangePrinter, obj: ApiObject) -> None:
     """Deletes the existing object, if there is one, and waits until it is gone."""
     kind = kind_of(obj)
     name = obj.metadata.name
     try:
         old, removed = await session.client.delete(
-            kind, scope(kind, obj.metadata.namespace), name, grace_seconds=0
+            kind, request_namespace(kind, obj.metadata.namespace), name, grace_seconds=0
         )
     except NotFound:
         return
-    changes.line(f'{qualified(kind)} "{name}" deleted')
+    changes.line(f'{qualified_kind(kind)} "{name}" deleted')
     if not removed:
         await wait_until_deleted(session.client, old)
 
@@ -99,7 +102,7 @@ COMMANDS = (
             MANAGED_FIELDS,
             FIELD_MANAGER,
             VALIDATE,
-            Flag("force", "Delete the resource at once, and create it again.", shape="bool"),
+            Flag("force", "Delete the resource at once, and create it again.", type="bool"),
         ),
         """
         orchestra get pod web -o yaml | sed 's/app:1/app:2/' | orchestra replace -f -

@@ -2,7 +2,8 @@
 
 Beyond kubectl, `rollout status` also prints the progress of image pulls, and explains why pods cannot be
 scheduled or are not ready. A revision's "holder" is the ReplicaSet or ControllerRevision that stores its pod
-template. `Changes` prints the results, and knows the --dry-run mode: `client_only` or `server_only`.
+template. `ChangePrinter` prints the results, and knows the --dry-run mode: `is_client_dry_run` or
+`is_server_dry_run`.
 """
 
 import asyncio
@@ -15,12 +16,12 @@ from orchestra.base.errors import OrchestraError, Reported, UsageError
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, FILENAME, OUTPUT, RECURSIVE, SELECTOR, Flag
-from orchestra.cli.printing.descriptions import text_of
-from orchestra.cli.printing.output import output_of
+from orchestra.cli.printing.descriptions import format_description
+from orchestra.cli.printing.output import parse_output_format
 from orchestra.cli.printing.tabs import align
 from orchestra.cli.printing.words import object_name
-from orchestra.cli.resources.changes import Changes
-from orchestra.cli.resources.finding import Found, find, target_of
+from orchestra.cli.resources.changes import ChangePrinter
+from orchestra.cli.resources.finding import FoundObjects, find, target_of
 from orchestra.cli.session import Session
 from orchestra.cli.why import hints
 from orchestra.client.revisions import (
@@ -50,9 +51,9 @@ if TYPE_CHECKING:
 
 async def _find_workloads(
     session: Session, command_name: str, kinds: Sequence[Kind] = ROLLOUT_KINDS
-) -> "Found[RevisionedObject]":
+) -> "FoundObjects[RevisionedObject]":
     """Fetches the named workloads. Raises OrchestraError if one is of none of these kinds."""
-    if not session.words and not session.options.filename:
+    if not session.arguments and not session.options.filename:
         raise UsageError("required resource not specified")
     found = await find(session, need_names=False)
     for obj in found.objects:
@@ -60,7 +61,7 @@ async def _find_workloads(
             raise OrchestraError(
                 f"{object_name(obj)}: {command_name} is for {', '.join(kind.plural for kind in kinds)}"
             )
-    return cast("Found[RevisionedObject]", found)
+    return cast("FoundObjects[RevisionedObject]", found)
 
 
 async def _status(session: Session) -> int:
@@ -70,8 +71,8 @@ async def _status(session: Session) -> int:
         raise OrchestraError("no resources found")
     # The workload that is being waited for, which the error after a timeout explains.
     current = found.objects[0]
-    # `hints.follow` records here what it has printed about unscheduled pods, so that the error does not
-    # repeat it.
+    # `hints.print_scheduling_hints` records here what it has printed about unscheduled pods, so that the
+    # error does not repeat it.
     explained: set[str] = set()
     try:
         async with asyncio.timeout(session.options.timeout or None):
@@ -98,7 +99,7 @@ async def _error_with_reasons(
 
     It adds why pods cannot be scheduled, unless `is_explained` says that this was printed already.
     """
-    hint = [] if is_explained else await hints.short_form(session, obj)
+    hint = [] if is_explained else await hints.scheduling_hint(session, obj)
     return Reported([f"error: {message}", *await unready_reasons(session.client, obj), *hint])
 
 
@@ -112,7 +113,9 @@ async def _follow_rollout(session: Session, obj: "RevisionedObject", explained: 
         session.client, obj.metadata.namespace, labels
     )
     await first_of(
-        _until_complete(session, obj, status), pull_progress, hints.follow(session, obj, explained)
+        _until_complete(session, obj, status),
+        pull_progress,
+        hints.print_scheduling_hints(session, obj, explained),
     )
 
 
@@ -143,7 +146,7 @@ async def _print_status(session: Session, obj: "RevisionedObject", last_line: st
     except ValueError as error:
         raise _RolloutStuck(str(error)) from None
     if line != last_line:
-        session.say(line)
+        session.print_line(line)
     return line, done
 
 
@@ -161,18 +164,18 @@ def _describe_template(template: core.PodTemplateSpec, cause: str, now_ns: int) 
     if cause:
         shown.metadata.annotations[CHANGE_CAUSE] = cause
     describe_template(description, shown)
-    return text_of(description)
+    return format_description(description)
 
 
 async def _history(session: Session) -> int:
-    output = output_of(session.options.output)
+    output = parse_output_format(session.options.output)
     found = await _find_workloads(session, "rollout history")
     revision = session.options.revision
     if revision < 0:
         raise UsageError("revision must be a positive integer")
     for obj in found.objects:
         revisions = await revisions_of(session.client, obj)
-        if not output.tabular:
+        if not output.is_table:
             chosen = [find_revision(obj, revisions, revision)] if revision else revisions
             session.write(output.text([each.holder for each in chosen], as_list=not revision))
             continue
@@ -207,7 +210,7 @@ def _is_paused(obj: "RevisionedObject") -> bool:
 async def _undo(session: Session) -> int:
     if session.options.to_revision < 0:
         raise UsageError("revision must be a positive integer")
-    changes = Changes(session)
+    changes = ChangePrinter(session)
     found = await _find_workloads(session, "rollout undo")
     for obj in found.objects:
         await _roll_back(session, changes, obj)
@@ -216,7 +219,7 @@ async def _undo(session: Session) -> int:
     return 0
 
 
-async def _roll_back(session: Session, changes: Changes, obj: "RevisionedObject") -> None:
+async def _roll_back(session: Session, changes: ChangePrinter, obj: "RevisionedObject") -> None:
     name = obj.metadata.name
     if _is_paused(obj):
         raise OrchestraError(
@@ -229,7 +232,7 @@ async def _roll_back(session: Session, changes: Changes, obj: "RevisionedObject"
     if same_template(template, obj.spec.template):
         changes.report(obj, f"skipped rollback (current template already matches revision {old.number})")
         return
-    if changes.client_only:
+    if changes.is_client_dry_run:
         text = _describe_template(template, "", session.now_ns())
         session.write(f"{object_name(obj)} {text}")
         return
@@ -238,7 +241,7 @@ async def _roll_back(session: Session, changes: Changes, obj: "RevisionedObject"
         {"op": "replace", "path": "/spec/template", "value": to_json(template, fill_required=False)},
         {"op": "add", "path": "/metadata/annotations", "value": annotations_after_undo(obj, old)},
     ]
-    updated = await session.client.patch(*target_of(obj), patch, "json", dry_run=changes.server_only)
+    updated = await session.client.patch(*target_of(obj), patch, "json", dry_run=changes.is_server_dry_run)
     changes.report(updated, "rolled back")
 
 
@@ -255,7 +258,7 @@ def _make_patch_handler(
     """
 
     async def run(session: Session) -> int:
-        changes = Changes(session)
+        changes = ChangePrinter(session)
         found = await _find_workloads(session, f"rollout {verb}", kinds)
         error_lines = []
         for obj in found.objects:
@@ -264,9 +267,9 @@ def _make_patch_handler(
                 error_lines.append(f'error: {kind_of(obj).resource} "{obj.metadata.name}" {reason}')
                 continue
             updated = obj
-            if not changes.client_only:
+            if not changes.is_client_dry_run:
                 updated = await session.client.patch(
-                    *target_of(obj), build_patch(session), dry_run=changes.server_only
+                    *target_of(obj), build_patch(session), dry_run=changes.is_server_dry_run
                 )
             changes.report(updated, past_tense)
         changes.finish()
@@ -305,9 +308,9 @@ COMMANDS = (
                 _USAGE,
                 (
                     *_SELECTION_FLAGS,
-                    Flag("revision", "Fail if another revision is rolled out.", shape="int", bits=64),
-                    Flag("timeout", "How long to watch. 0 means no limit.", shape="duration"),
-                    Flag("watch", "Watch until the rollout is complete.", "w", shape="bool", default=True),
+                    Flag("revision", "Fail if another revision is rolled out.", type="int", bits=64),
+                    Flag("timeout", "How long to watch. 0 means no limit.", type="duration"),
+                    Flag("watch", "Watch until the rollout is complete.", "w", type="bool", default=True),
                 ),
                 "orchestra rollout status deploy/web --timeout=60s",
                 _status,
@@ -319,7 +322,7 @@ COMMANDS = (
                 (
                     *_SELECTION_FLAGS,
                     OUTPUT,
-                    Flag("revision", "Show this revision's pod template.", shape="int", bits=64),
+                    Flag("revision", "Show this revision's pod template.", type="int", bits=64),
                 ),
                 "orchestra rollout history deploy/web --revision=2",
                 _history,
@@ -333,7 +336,7 @@ COMMANDS = (
                     Flag(
                         "to-revision",
                         "The revision to go back to. 0 means the previous one.",
-                        shape="int",
+                        type="int",
                         bits=64,
                     ),
                 ),

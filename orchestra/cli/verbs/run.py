@@ -1,7 +1,7 @@
 """Implements `orchestra run`, which creates a pod with one container from flags, like `kubectl run`.
 
 Unlike with kubectl, --image is optional: without an image, the command runs from the node's own file system.
-`Changes` prints the result, and knows the --dry-run mode: `client_only` or `server_only`.
+`ChangePrinter` prints the result, and knows the --dry-run mode: `is_client_dry_run` or `is_server_dry_run`.
 """
 
 import asyncio
@@ -12,7 +12,7 @@ from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, QUIET, Flag
 from orchestra.cli.resources import generated
-from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.attach import attach_when_running
 from orchestra.cli.verbs.overrides import OVERRIDE_FLAGS, apply_overrides
@@ -26,11 +26,11 @@ _DELETION_WAIT_SECONDS: Final = 5
 
 async def _run(session: Session) -> int:
     options = session.options
-    changes = Changes(session)
-    if not session.words:
+    changes = ChangePrinter(session)
+    if not session.arguments:
         raise UsageError("NAME is required for run")
-    name, *rest = session.words
-    words = [*rest, *(session.trailing or [])]
+    name, *rest = session.arguments
+    words = [*rest, *(session.trailing_arguments or [])]
     if not (options.image or words or options.overrides):
         raise UsageError("nothing to run: give a command after --, or --image")
     # Without an image there is no entrypoint that could take arguments.
@@ -44,16 +44,16 @@ async def _run(session: Session) -> int:
             command=words if as_command else (),
             args=() if as_command else words,
             env=generated.environment(options.env),
-            port=generated.port_number(options.port) if options.port else 0,
+            port=generated.parse_port_number(options.port) if options.port else 0,
         ),
-        generated.key_values(options.labels, "label"),
+        generated.parse_key_values(options.labels, "label"),
         options.restart,
     )
     new_pod.metadata.annotations.update(generated.annotations(options.annotations))
     attaches = options.attach or options.stdin
     if options.rm and not attaches:
         raise UsageError("--rm should only be used for attached containers")
-    if attaches and "dry-run" in session.given:
+    if attaches and "dry-run" in session.given_flags:
         raise UsageError("--dry-run can't be used with attached containers options (--attach, --stdin)")
     container = new_pod.spec.containers[0]
     if options.stdin:
@@ -62,7 +62,9 @@ async def _run(session: Session) -> int:
         container.tty = True
     new_pod = apply_overrides(session, new_pod)
     obj = (
-        new_pod if changes.client_only else await session.client.create(new_pod, dry_run=changes.server_only)
+        new_pod
+        if changes.is_client_dry_run
+        else await session.client.create(new_pod, dry_run=changes.is_server_dry_run)
     )
     if attaches:
         return await _run_attached(session, obj)
@@ -107,16 +109,16 @@ COMMANDS = (
         "Run a pod with one container: a program of the node, or an image.",
         "NAME [--image=IMAGE] [options] -- COMMAND [ARG...]",
         (
-            Flag("attach", "Print the container's output until it ends (implied by -i).", shape="bool"),
-            Flag("annotations", "An annotation of the pod (k=v); may be repeated.", shape="array"),
+            Flag("attach", "Print the container's output until it ends (implied by -i).", type="bool"),
+            Flag("annotations", "An annotation of the pod (k=v); may be repeated.", type="array"),
             Flag(
                 "command",
                 "With an image: the words after -- replace its entrypoint, instead of being its arguments.",
-                shape="bool",
+                type="bool",
             ),
             DRY_RUN,
             FIELD_MANAGER,
-            Flag("env", "A variable of the container's environment (NAME=value).", shape="array"),
+            Flag("env", "A variable of the container's environment (NAME=value).", type="array"),
             Flag("image", "The image to run; without one the command runs from the node's files."),
             Flag("labels", "Labels of the pod (k=v,k=v; default: run=NAME).", "l"),
             OUTPUT,
@@ -125,13 +127,13 @@ COMMANDS = (
             Flag(
                 "pod-running-timeout",
                 "How long to wait until the pod runs, before attaching.",
-                shape="duration",
+                type="duration",
                 default=60.0,
             ),
             QUIET,
-            Flag("rm", "Delete the pod when it ends or you detach.", shape="bool"),
-            Flag("stdin", "Pass standard input to the container, and stay attached.", "i", shape="bool"),
-            Flag("tty", "Give the container a terminal.", "t", shape="bool"),
+            Flag("rm", "Delete the pod when it ends or you detach.", type="bool"),
+            Flag("stdin", "Pass standard input to the container, and stay attached.", "i", type="bool"),
+            Flag("tty", "Give the container a terminal.", "t", type="bool"),
             Flag(
                 "port",
                 "The port that the container serves. It gets the port to listen on as $PORT.",

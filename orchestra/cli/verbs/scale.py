@@ -1,7 +1,7 @@
 """Implements `orchestra scale`, which sets the replicas through the `scale` subresource, like kubectl's.
 
-It works on built-in workloads, and on custom objects whose definition has that subresource. `Changes` prints
-the result for each object, and knows the --dry-run mode: `client_only` or `server_only`.
+It works on built-in workloads, and on custom objects whose definition has that subresource. `ChangePrinter`
+prints the result for each object, and knows the --dry-run mode: `is_client_dry_run` or `is_server_dry_run`.
 """
 
 import asyncio
@@ -10,8 +10,8 @@ from typing import Any
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import ALL, DRY_RUN, FILENAME, OUTPUT, RECURSIVE, SELECTOR, Flag
-from orchestra.cli.printing.words import qualified
-from orchestra.cli.resources.changes import Changes
+from orchestra.cli.printing.words import qualified_kind
+from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.resources.finding import find, target_of
 from orchestra.cli.session import Session
 from orchestra.client.waiting.watches import object_changes
@@ -22,13 +22,13 @@ from orchestra.pb import autoscaling
 
 async def _scale(session: Session) -> int:
     options = session.options
-    if "replicas" not in session.given:
+    if "replicas" not in session.given_flags:
         raise UsageError('required flag(s) "replicas" not set')
     if options.replicas < 0:
         raise UsageError(
             "the --replicas=COUNT flag is required, and COUNT must be greater than or equal to 0"
         )
-    changes = Changes(session)
+    changes = ChangePrinter(session)
     found = await find(session, custom=True)
     if not found.objects and not found.failures:
         raise OrchestraError("no objects passed to scale")
@@ -39,19 +39,19 @@ async def _scale(session: Session) -> int:
     return 0
 
 
-async def _scale_object(session: Session, changes: Changes, obj: Any) -> None:
+async def _scale_object(session: Session, changes: ChangePrinter, obj: Any) -> None:
     """Checks the preconditions of the flags, scales one object, and with --timeout waits for its replicas."""
     options = session.options
     kind = kind_of(obj)
     metadata = obj.metadata
     if not kind.scalable and not kind.is_built_in:
         raise OrchestraError(
-            f"cannot scale {qualified(kind)}/{metadata.name}: its definition has no subresource scale"
+            f"cannot scale {qualified_kind(kind)}/{metadata.name}: its definition has no subresource scale"
         )
     if not kind.scalable:
         scalable = ", ".join(sorted(each.plural for each in KINDS if each.scalable))
         raise OrchestraError(
-            f"cannot scale {qualified(kind)}/{metadata.name}: only these have replicas: {scalable}"
+            f"cannot scale {qualified_kind(kind)}/{metadata.name}: only these have replicas: {scalable}"
         )
     if options.current_replicas >= 0:
         # A custom object keeps its replicas at a path of its own, which the subresource knows.
@@ -63,7 +63,7 @@ async def _scale_object(session: Session, changes: Changes, obj: Any) -> None:
         raise OrchestraError(
             f"Expected resource version to be {options.resource_version}, was {metadata.resourceVersion}"
         )
-    if not changes.client_only:
+    if not changes.is_client_dry_run:
         scale = autoscaling.Scale()
         scale.metadata.name = metadata.name
         scale.metadata.namespace = metadata.namespace
@@ -71,7 +71,9 @@ async def _scale_object(session: Session, changes: Changes, obj: Any) -> None:
             scale.metadata.resourceVersion = options.resource_version
         scale.spec.replicas = options.replicas
         current = options.current_replicas if options.current_replicas >= 0 else None
-        await session.client.update_scale(kind, scale, current_replicas=current, dry_run=changes.server_only)
+        await session.client.update_scale(
+            kind, scale, current_replicas=current, dry_run=changes.is_server_dry_run
+        )
     # The server returns only a Scale, but -o prints the whole object.
     scaled = obj
     if kind.is_built_in:
@@ -80,7 +82,7 @@ async def _scale_object(session: Session, changes: Changes, obj: Any) -> None:
     elif options.output and options.dry_run == "none":
         scaled = await session.client.get(*target_of(obj))
     changes.report(scaled, "scaled")
-    if options.timeout and not (changes.client_only or changes.server_only):
+    if options.timeout and not (changes.is_client_dry_run or changes.is_server_dry_run):
         await _wait_for_replicas(session, obj)
 
 
@@ -114,17 +116,17 @@ COMMANDS = (
             Flag(
                 "current-replicas",
                 "Scale only if this is the current number of replicas. -1 means no precondition.",
-                shape="int",
+                type="int",
                 default=-1,
             ),
             DRY_RUN,
             FILENAME,
             OUTPUT,
             RECURSIVE,
-            Flag("replicas", "The new number of replicas.", shape="int"),
+            Flag("replicas", "The new number of replicas.", type="int"),
             Flag("resource-version", "Scale only if this is the current resourceVersion."),
             SELECTOR,
-            Flag("timeout", "How long to wait for the replicas. 0 means not to wait.", shape="duration"),
+            Flag("timeout", "How long to wait for the replicas. 0 means not to wait.", type="duration"),
         ),
         """
         # Six replicas

@@ -25,15 +25,15 @@ _TIMEOUT_MAX_SECONDS = 86_400
 
 
 def _service_from_arguments(session: Session, *, needs_root: bool = True) -> SystemService:
-    if len(session.words) != 1 or session.words[0] not in ROLES:
-        got = f', got "{" ".join(session.words)}"' if session.words else ""
+    if len(session.arguments) != 1 or session.arguments[0] not in ROLES:
+        got = f', got "{" ".join(session.arguments)}"' if session.arguments else ""
         raise UsageError(f"name one role, master or agent{got}")
     if needs_root and os.geteuid():
         raise OrchestraError("only root manages this machine's services: run it with sudo")
     # Imported here because it needs Linux, and `--help` works everywhere.
     from orchestra.hosts.services.init_systems import detect_service
 
-    return detect_service(ServiceLayout(session.words[0]))
+    return detect_service(ServiceLayout(session.arguments[0]))
 
 
 def _installed_service(session: Session) -> SystemService:
@@ -63,7 +63,7 @@ def _install(session: Session) -> int:
     check_program_path(program)
     if not os.path.isfile(program) or not os.access(program, os.X_OK):
         raise OrchestraError(f"{program} is not a program: give the path of `orchestra` with --program")
-    session.say(service.install(program))
+    session.print_line(service.install(program))
     if not service.layout.config.exists():
         session.warn(f"Warning: {service.layout.config} does not exist: write the flags there first")
     return 0
@@ -74,7 +74,7 @@ def _start(session: Session, *, restart: bool = False) -> int:
         raise UsageError("--timeout must be more than 0s and at most 24h")
     service = _installed_service(session)
     service.start(session.options.timeout, restart=restart)
-    session.say(f"the {service.layout.role} is {service.status().text}")
+    session.print_line(f"the {service.layout.role} is {service.status().text}")
     return 0
 
 
@@ -85,14 +85,14 @@ def _reload(session: Session) -> int:
     if not status.pid:
         raise OrchestraError(f"the {role} is {status.text}; only one that runs can reload")
     service.reload()
-    session.say(f"the {role} reads {service.layout.config} again: see `orchestra service logs {role}`")
+    session.print_line(f"the {role} reads {service.layout.config} again: see `orchestra service logs {role}`")
     return 0
 
 
 def _stop(session: Session) -> int:
     service = _service_from_arguments(session)
     service.stop()
-    session.say(f"the {service.layout.role} is {_status_of(service).text}")
+    session.print_line(f"the {service.layout.role} is {_status_of(service).text}")
     return 0
 
 
@@ -105,9 +105,9 @@ def _status(session: Session) -> int:
     service = _service_from_arguments(session, needs_root=False)
     status = _status_of(service)
     if not session.options.pid:
-        session.say(f"the {service.layout.role} is {status.text}")
+        session.print_line(f"the {service.layout.role} is {status.text}")
     elif status.pid:
-        session.say(str(status.pid))
+        session.print_line(str(status.pid))
     return 0 if status.pid else _EXIT_NOT_RUNNING
 
 
@@ -128,7 +128,7 @@ def _uninstall(session: Session) -> int:
         else "not installed"
     )
     service.uninstall()
-    session.say(f"the {service.layout.role} is {result}")
+    session.print_line(f"the {service.layout.role} is {result}")
     return 0
 
 
@@ -145,10 +145,12 @@ def _supervise(session: Session) -> int:
 
 def _subcommand(name: str, summary: str, process: Callable[[Session], int], *flags: Flag) -> Command:
     example = f"# For this machine's agent\norchestra service {name} agent"
-    return Command(f"service {name}", summary, "master|agent [options]", flags, example, process=process)
+    return Command(
+        f"service {name}", summary, "master|agent [options]", flags, example, run_standalone=process
+    )
 
 
-_TIMEOUT = Flag("timeout", "How long to wait until the service is ready.", shape="duration", default=120.0)
+_TIMEOUT = Flag("timeout", "How long to wait until the service is ready.", type="duration", default=120.0)
 
 COMMANDS = (
     Command(
@@ -178,7 +180,7 @@ COMMANDS = (
                 "status",
                 "Print whether the service is running. The exit code is 0 if it is, and otherwise 3.",
                 _status,
-                Flag("pid", "Print only its process ID.", shape="bool"),
+                Flag("pid", "Print only its process ID.", type="bool"),
             ),
             _subcommand(
                 "logs",
@@ -187,10 +189,10 @@ COMMANDS = (
                 Flag(
                     "tail",
                     "The number of lines to print from the end. -1 means all.",
-                    shape="int",
+                    type="int",
                     default=100,
                 ),
-                Flag("follow", "Keep printing new lines as they are written.", short="f", shape="bool"),
+                Flag("follow", "Keep printing new lines as they are written.", short="f", type="bool"),
             ),
             _subcommand(
                 "uninstall", "Stop and remove the service. Its configuration, data and pods stay.", _uninstall

@@ -8,8 +8,15 @@ from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
 from orchestra.cli.printing.words import object_name
-from orchestra.cli.resources.generated import key_values
-from orchestra.cli.resources.setting import CONTAINERS, FLAGS, TARGETS, change_all, containers_of, pod_spec_of
+from orchestra.cli.resources.generated import parse_key_values
+from orchestra.cli.resources.setting import (
+    CONTAINERS,
+    FLAGS,
+    TARGETS_USAGE,
+    change_all,
+    containers_of,
+    pod_spec_of,
+)
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.label import split_names_and_edits
 from orchestra.cli.verbs.set_env import SET_ENV_COMMAND
@@ -19,7 +26,7 @@ from orchestra.objects.selectors import parse_label_selector
 
 
 async def _set_image(session: Session) -> int:
-    object_words, edits = split_names_and_edits(session.words, "container")
+    object_words, edits = split_names_and_edits(session.arguments, "container")
     if edits.remove or not edits.set or not all(edits.set.values()):
         raise UsageError("name each image as CONTAINER=IMAGE, or as '*=IMAGE' for all containers")
     if "*" in edits.set and len(edits.set) > 1:
@@ -36,7 +43,7 @@ async def _set_image(session: Session) -> int:
 def _parse_quantities(text: str, flag: str) -> dict[str, str | None]:
     """Parses `cpu=1,memory=0` into quantities by resource. A 0 becomes None, which means removal."""
     try:
-        pairs = key_values(text, flag).items()
+        pairs = parse_key_values(text, flag).items()
         return {name: value if parse_quantity(value).nanos else None for name, value in pairs}
     except ValueError as error:
         raise UsageError(f"invalid {flag}: {error}") from None
@@ -60,14 +67,14 @@ async def _set_resources(session: Session) -> int:
                     elif name in quantities:
                         del quantities[name]
 
-    return await change_all(session, session.words, change, "resource requirements updated")
+    return await change_all(session, session.arguments, change, "resource requirements updated")
 
 
 def _split_last_argument(session: Session, description: str) -> tuple[list[str], str]:
     """Splits the arguments into those that name objects, and the last one, which is the new value."""
-    if len(session.words) < (1 if session.options.filename else 2) or not session.words[-1].strip():
+    if len(session.arguments) < (1 if session.options.filename else 2) or not session.arguments[-1].strip():
         raise UsageError(f"name the resources, then {description}")
-    return session.words[:-1], session.words[-1]
+    return session.arguments[:-1], session.arguments[-1]
 
 
 async def _set_selector(session: Session) -> int:
@@ -98,7 +105,7 @@ async def _set_service_account(session: Session) -> int:
 _SERVICE_ACCOUNT = Command(
     "set serviceaccount",
     "Update the service account of a pod template.",
-    f"{TARGETS} SERVICE_ACCOUNT [options]",
+    f"{TARGETS_USAGE} SERVICE_ACCOUNT [options]",
     FLAGS,
     "orchestra set serviceaccount deploy/web reader",
     _set_service_account,
@@ -114,7 +121,7 @@ COMMANDS = (
             Command(
                 "set image",
                 "Update the images of a pod or a pod template.",
-                f"{TARGETS} CONTAINER_1=IMAGE_1 ... CONTAINER_N=IMAGE_N [options]",
+                f"{TARGETS_USAGE} CONTAINER_1=IMAGE_1 ... CONTAINER_N=IMAGE_N [options]",
                 FLAGS,
                 """
                 # One container, or all
@@ -128,7 +135,7 @@ COMMANDS = (
             Command(
                 "set resources",
                 "Update the requests and limits of a pod template.",
-                f"{TARGETS} [--limits=LIMITS] [--requests=REQUESTS] [options]",
+                f"{TARGETS_USAGE} [--limits=LIMITS] [--requests=REQUESTS] [options]",
                 (
                     *FLAGS,
                     CONTAINERS,
@@ -141,7 +148,7 @@ COMMANDS = (
             Command(
                 "set selector",
                 "Replace the selector of a service.",
-                f"{TARGETS} KEY_1=VAL_1,...,KEY_N=VAL_N [options]",
+                f"{TARGETS_USAGE} KEY_1=VAL_1,...,KEY_N=VAL_N [options]",
                 (*FLAGS, Flag("resource-version", "Change the service only if this is its resourceVersion.")),
                 "orchestra set selector svc/web app=web,colour=green",
                 _set_selector,

@@ -14,7 +14,14 @@ from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
 from orchestra.cli.resources.arguments import select
 from orchestra.cli.resources.generated import environment
-from orchestra.cli.resources.setting import CONTAINERS, FLAGS, TARGETS, change_all, containers_of, targets
+from orchestra.cli.resources.setting import (
+    CONTAINERS,
+    FLAGS,
+    TARGETS_USAGE,
+    change_all,
+    containers_of,
+    find_targets,
+)
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import CONFIG_MAP, SECRET, ApiObject, Kind, kind_of
 from orchestra.pb import core
@@ -25,8 +32,8 @@ _REFERENCE_FIELD_BY_KIND: dict[Kind, str] = {CONFIG_MAP: "configMapKeyRef", SECR
 
 async def _set_env(session: Session) -> int:
     options = session.options
-    named = [word for word in session.words if "=" not in word and not word.endswith("-")]
-    edits = [*options.env, *(word for word in session.words if word not in named)]
+    named = [word for word in session.arguments if "=" not in word and not word.endswith("-")]
+    edits = [*options.env, *(word for word in session.arguments if word not in named)]
     if "-" in edits and "-" in options.filename:
         raise UsageError("standard input can hold the manifests or the variables, not both")
     # The edit "-" stands for the lines of standard input.
@@ -115,12 +122,12 @@ def _update_container(
 
 
 async def _list_variables(session: Session, named: Sequence[str]) -> int:
-    found = await targets(session, named)
+    found = await find_targets(session, named)
     for obj in found.objects:
         for container in containers_of(obj, session.options.containers):
-            session.say(f"# {kind_of(obj).kind} {obj.metadata.name}, container {container.name}")
+            session.print_line(f"# {kind_of(obj).kind} {obj.metadata.name}, container {container.name}")
             for variable in container.env:
-                session.say(
+                session.print_line(
                     await _describe_variable(session, obj.metadata.namespace or session.namespace, variable)
                 )
     found.raise_failures()
@@ -156,7 +163,7 @@ async def _describe_variable(session: Session, namespace: str, variable: core.En
 SET_ENV_COMMAND = Command(
     "set env",
     "Update or list the variables of a pod template: NAME=VALUE sets, NAME- removes.",
-    f"{TARGETS} NAME_1=VAL_1 ... NAME_N- [options]",
+    f"{TARGETS_USAGE} NAME_1=VAL_1 ... NAME_N- [options]",
     (
         *FLAGS,
         CONTAINERS,
@@ -164,14 +171,14 @@ SET_ENV_COMMAND = Command(
             "env",
             "NAME=VALUE, or - to read such lines from standard input; may be repeated.",
             "e",
-            shape="array",
+            type="array",
         ),
         Flag("from", "Set a variable for each key of this configmap/NAME or secret/NAME."),
-        Flag("keys", "Use only these keys of --from.", shape="list"),
-        Flag("list", "Print the variables.", shape="bool"),
-        Flag("overwrite", "Allow values to be replaced.", shape="bool", default=True),
+        Flag("keys", "Use only these keys of --from.", type="list"),
+        Flag("list", "Print the variables.", type="bool"),
+        Flag("overwrite", "Allow values to be replaced.", type="bool", default=True),
         Flag("prefix", "A prefix for the names of the variables that are set."),
-        Flag("resolve", "With --list: print the values of config maps and secrets.", shape="bool"),
+        Flag("resolve", "With --list: print the values of config maps and secrets.", type="bool"),
     ),
     """
     # Set one variable and remove another

@@ -53,7 +53,7 @@ COMMANDS = (
                         "initial-cluster",
                         "All masters of the new cluster with peer addresses (m1=HOST:PORT,...; default: "
                         "one master). Restore the same file with the same list for each of them.",
-                        shape="list",
+                        type="list",
                     ),
                     Flag(
                         "initial-cluster-token",
@@ -64,7 +64,7 @@ COMMANDS = (
                     Flag(
                         "no-keys",
                         "Restore without the keys, which leaves out Secrets and credentials.",
-                        shape="bool",
+                        type="bool",
                     ),
                     *S3_FLAGS,
                     NO_HEADERS,
@@ -81,10 +81,10 @@ COMMANDS = (
                     Flag(
                         "force",
                         "Also delete pods without a controller, which are not replaced.",
-                        shape="bool",
+                        type="bool",
                     ),
                     Flag("to", "The node that gets the data (default: the volume's own node, if it exists)."),
-                    Flag("timeout", "How long to wait for each volume. 0 means no limit.", shape="duration"),
+                    Flag("timeout", "How long to wait for each volume. 0 means no limit.", type="duration"),
                     *S3_FLAGS,
                 ),
                 "orchestra snapshot restore-volumes backup.snapshot",
@@ -104,13 +104,13 @@ COMMANDS = (
                     Flag(
                         "no-keys",
                         "Write no key file, because you have saved the current keys already.",
-                        shape="bool",
+                        type="bool",
                     ),
-                    Flag("no-images", "Leave out the images that were pushed to the masters.", shape="bool"),
+                    Flag("no-images", "Leave out the images that were pushed to the masters.", type="bool"),
                     Flag(
                         "volumes",
                         "Also save the data of all volumes. Their pods pause briefly.",
-                        shape="bool",
+                        type="bool",
                     ),
                     NO_HEADERS,
                     _OUTPUT,

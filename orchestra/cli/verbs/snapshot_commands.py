@@ -31,9 +31,9 @@ _DATA_DIR_DESCRIPTION = "the data directory of a master"
 
 
 def _file_argument(session: Session) -> Path:
-    if len(session.words) != 1:
+    if len(session.arguments) != 1:
         raise UsageError("exactly one FILE is required")
-    return Path(session.words[0])
+    return Path(session.arguments[0])
 
 
 def _output_format(session: Session) -> str:
@@ -52,7 +52,7 @@ def _print_summary(
     contents = print_contents(session, file)
     output_format = _output_format(session)
     if output_format:
-        from orchestra.cli.printing.structured import STRUCTURED
+        from orchestra.cli.printing.structured import FORMATTERS
 
         fields = {
             "hash": info.hash,
@@ -67,7 +67,7 @@ def _print_summary(
             "customResources": contents.custom,
             **(extra_fields or {}),
         }
-        session.write(STRUCTURED[output_format](fields))
+        session.write(FORMATTERS[output_format](fields))
         return contents
     from orchestra.cli.printing.tables import plain_table
 
@@ -87,7 +87,7 @@ async def save(session: Session) -> int:
     resolved_path = file_to_replace(path)
     if file_to_replace(_key_file_path(session, path)).resolve() == resolved_path.resolve():
         raise UsageError("--key-file names the backup itself: the keys need a file of their own")
-    if "data-dir" in session.given:
+    if "data-dir" in session.given_flags:
         return await _save_offline(session, path, resolved_path)
     from orchestra.cli.verbs.backup_contents import save_images_and_volumes
     from orchestra.store.replication.backups.backup import BackupWriter
@@ -116,7 +116,7 @@ async def save(session: Session) -> int:
     finally:
         await chunks.aclose()
     if not session.options.output:
-        session.say(f"Snapshot saved at {path}")
+        session.print_line(f"Snapshot saved at {path}")
     contents = _print_summary(session, resolved_path, info)
     _remind_of_key_file(session, keys)
     # An incomplete backup is a failure only if the user has asked for volumes.
@@ -180,15 +180,15 @@ async def _save_offline(session: Session, path: Path, resolved_path: Path) -> in
     info = saved.info
     uncommitted = saved.uncommitted
     if not session.options.output:
-        session.say(f"Snapshot saved at {path}")
-        session.say(f"It holds the log of {saved.name} up to term {info.term}, index {info.index}")
+        session.print_line(f"Snapshot saved at {path}")
+        session.print_line(f"It holds the log of {saved.name} up to term {info.term}, index {info.index}")
         committed = "All of its entries are known to be committed"
         if uncommitted:
             committed = (
                 f"Entries at its end that are not known to be committed: {uncommitted}; they are saved too, "
                 "since they may have been acknowledged"
             )
-        session.say(committed)
+        session.print_line(committed)
     _print_summary(session, resolved_path, info, {"member": saved.name, "uncommitted": uncommitted})
     _remind_of_key_file(session, keys)
     return 0
@@ -205,7 +205,7 @@ async def export_keys(session: Session) -> int:
     if not keyring.version:
         raise OrchestraError("the cluster is open: it has no keys, and its backups need none")
     save_keyring(resolved_path, keyring, is_shared=True, remedy="name another file")
-    session.say(
+    session.print_line(
         f"Keys saved at {path}. Keep them apart from the backups: they give access to Secrets and the "
         "cluster."
     )
@@ -248,7 +248,7 @@ async def restore(session: Session) -> int:
         info = _make_data_dir(session, path, bootstrap)
         restore_images(path, Path(options.data_dir))
         if not options.output:
-            session.say(
+            session.print_line(
                 f"Snapshot restored to {options.data_dir}, as member {bootstrap.member_id:016x} "
                 f"({bootstrap.name}) of the new cluster {bootstrap.cluster_id}"
             )
@@ -256,14 +256,14 @@ async def restore(session: Session) -> int:
     if not options.output:
         others = [name for name in _initial_master_names(session) if name != bootstrap.name]
         for name in others:
-            session.say(f"Do the same, with the same file, for {name}")
-        session.say(
+            session.print_line(f"Do the same, with the same file, for {name}")
+        session.print_line(
             f"Start it with:\n  orchestra master --name {bootstrap.name} --data-dir {options.data_dir}"
             + (f" --initial-cluster {','.join(options.initial_cluster)}" if others else "")
         )
         if contents.volumes.held:
-            session.say("Once the nodes have joined, bring back the volumes that they have lost with:")
-            session.say(f"  orchestra snapshot restore-volumes {session.words[0]}")
+            session.print_line("Once the nodes have joined, bring back the volumes that they have lost with:")
+            session.print_line(f"  orchestra snapshot restore-volumes {session.arguments[0]}")
     return 0
 
 
@@ -271,8 +271,8 @@ async def restore_volume_data(session: Session) -> int:
     """Restores the data of volumes from the backup of the first argument. Further arguments name claims."""
     from orchestra.cli.verbs.volume_backups import restore_volumes
 
-    async with local_backup(session, text=session.words[0] if session.words else "") as path:
-        return await restore_volumes(session, path, session.words[1:])
+    async with local_backup(session, text=session.arguments[0] if session.arguments else "") as path:
+        return await restore_volumes(session, path, session.arguments[1:])
 
 
 def _make_data_dir(session: Session, path: Path, bootstrap: "Bootstrap") -> "BackupInfo":

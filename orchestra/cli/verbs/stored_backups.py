@@ -23,9 +23,9 @@ from orchestra.store.persistence.errors import StorageError
 
 async def print_backups(session: Session, output_format: str) -> None:
     """Prints the backups at the location of the argument. An empty `output_format` means a table."""
-    if len(session.words) != 1:
+    if len(session.arguments) != 1:
         raise UsageError("exactly one FOLDER or s3://BUCKET/FOLDER is required: the masters' --backup-to")
-    location = location_of(session.words[0], session.options)
+    location = location_of(session.arguments[0], session.options)
     async with open_place(location) as storage:
         found = backups_among(await storage.sizes())
     rows = [
@@ -33,10 +33,10 @@ async def print_backups(session: Session, output_format: str) -> None:
         for each in found
     ]
     if output_format:
-        from orchestra.cli.printing.structured import STRUCTURED
+        from orchestra.cli.printing.structured import FORMATTERS
 
         items = [dict(zip(("name", "series", "taken", "totalSize"), row, strict=True)) for row in rows]
-        session.write(STRUCTURED[output_format]({"items": items}))
+        session.write(FORMATTERS[output_format]({"items": items}))
     elif rows:
         from orchestra.cli.printing.tables import plain_table
 
@@ -55,9 +55,9 @@ async def local_backup(
     A backup in S3 is downloaded, and deleted again after the block. A folder stands for its newest backup,
     unless `must_be_named` forbids that.
     """
-    if not text and len(session.words) != 1:
+    if not text and len(session.arguments) != 1:
         raise UsageError("exactly one FILE is required, or a folder of scheduled backups")
-    text = text or session.words[0]
+    text = text or session.arguments[0]
     name = ""
     if "://" not in text and not os.path.isdir(text):
         yield Path(text)

@@ -1,6 +1,7 @@
 """Implements `orchestra taint`, which sets and removes the taints of nodes, like `kubectl taint`.
 
-`Changes` prints the result for each node, and knows the --dry-run mode: `client_only` or `server_only`.
+`ChangePrinter` prints the result for each node, and knows the --dry-run mode: `is_client_dry_run` or
+`is_server_dry_run`.
 """
 
 from collections.abc import Sequence
@@ -8,9 +9,9 @@ from typing import Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError, Reported, UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.errors import sentences
+from orchestra.cli.errors import format_error
 from orchestra.cli.flags import ALL, DRY_RUN, FIELD_MANAGER, OUTPUT, SELECTOR, Flag
-from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.resources.finding import find
 from orchestra.cli.session import Session
 from orchestra.objects.codec import to_json
@@ -70,8 +71,8 @@ def _apply_edits(
 
 async def _taint(session: Session) -> int:
     options = session.options
-    changes = Changes(session)
-    words = session.words
+    changes = ChangePrinter(session)
+    words = session.arguments
     # The edits begin at the first argument that cannot be a node's name. The index is 0 if there is none.
     first_edit = next(
         (index for index, word in enumerate(words) if ":" in word or "=" in word or word.endswith("-")), 0
@@ -79,9 +80,9 @@ async def _taint(session: Session) -> int:
     edits = [_parse_edit(word) for word in words[first_edit:]] if first_edit else []
     if not edits:
         raise UsageError("at least one taint update is required: taint node NAME KEY=VALUE:EFFECT")
-    session.words = words[:first_edit]
+    session.arguments = words[:first_edit]
     found = await find(session)
-    error_lines = [line for failure in found.failures for line in sentences(failure)]
+    error_lines = [line for failure in found.failures for line in format_error(failure)]
     for node in found.objects:
         name = node.metadata.name
         if not isinstance(node, core.Node):
@@ -91,7 +92,7 @@ async def _taint(session: Session) -> int:
         except OrchestraError as error:
             error_lines.append(f"error: node {name} {error}")
             continue
-        if changes.client_only:
+        if changes.is_client_dry_run:
             updated = copy_of(node)
             del updated.spec.taints[:]
             updated.spec.taints.extend(taints)
@@ -101,7 +102,9 @@ async def _taint(session: Session) -> int:
                 "metadata": {"resourceVersion": node.metadata.resourceVersion},
                 "spec": {"taints": [to_json(taint) for taint in taints]},
             }
-            updated = await session.client.patch(NODE, "", name, patch, "merge", dry_run=changes.server_only)
+            updated = await session.client.patch(
+                NODE, "", name, patch, "merge", dry_run=changes.is_server_dry_run
+            )
         changes.report(updated, "untainted" if all(edit.remove for edit in edits) else "tainted")
     changes.finish()
     if error_lines:
@@ -120,7 +123,7 @@ COMMANDS = (
             DRY_RUN,
             FIELD_MANAGER,
             OUTPUT,
-            Flag("overwrite", "Allow taints to be replaced.", shape="bool"),
+            Flag("overwrite", "Allow taints to be replaced.", type="bool"),
             SELECTOR,
         ),
         """

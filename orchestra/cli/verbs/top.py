@@ -114,7 +114,7 @@ async def _top_pods(session: Session, name: str) -> int:
 
 async def _top(session: Session) -> int:
     options = session.options
-    words = session.words
+    words = session.arguments
     kind = kind_named(words[0]) if words else None
     if kind not in (NODE, POD) or len(words) > 2:
         raise UsageError("name what to measure: top node [NAME] or top pod [NAME]")
@@ -135,12 +135,12 @@ COMMANDS = (
         "(node | pod) [NAME | -l SELECTOR] [options]",
         (
             ALL_NAMESPACES,
-            Flag("containers", "Print a line for each container.", shape="bool"),
+            Flag("containers", "Print a line for each container.", type="bool"),
             FIELD_SELECTOR,
             NO_HEADERS,
             SELECTOR,
             Flag("sort-by", "Sort by usage, highest first.", choices=("", "cpu", "memory")),
-            Flag("sum", "Also print the sum.", shape="bool"),
+            Flag("sum", "Also print the sum.", type="bool"),
         ),
         """
         orchestra top node

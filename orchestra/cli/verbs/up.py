@@ -38,7 +38,7 @@ from orchestra.cli.flags import (
     Flag,
 )
 from orchestra.cli.images.building_flags import BASE, BUILDER, INCLUDE, PYTHON, registries_file
-from orchestra.cli.kubeconfig.locations import paths_with_own_entries
+from orchestra.cli.kubeconfig.locations import paths_with_orchestra_entries
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.up_progress import ProgressPrinter, run_and_report
 from orchestra.cli.verbs.up_report import print_state
@@ -59,8 +59,8 @@ if TYPE_CHECKING:
 def _run_up(session: Session) -> int:
     """Checks the flags, runs the cluster until it is stopped, and returns the exit code."""
     options = session.options
-    if session.words:
-        raise UsageError(f"up takes no arguments, got {session.words[0]!r}: give manifests with -f")
+    if session.arguments:
+        raise UsageError(f"up takes no arguments, got {session.arguments[0]!r}: give manifests with -f")
     if not 1 <= options.masters <= MASTERS_MAX:
         raise UsageError(f"--masters must be between 1 and {MASTERS_MAX}")
     if not 0 <= options.agents <= 200:
@@ -105,8 +105,8 @@ def _install_nft(session: Session) -> None:
 def _check_watch_flags(session: Session) -> None:
     options = session.options
     if not options.watch:
-        if session.trailing or any(
-            each in session.given for each in ("base", "builder", "include", "python", "app-port")
+        if session.trailing_arguments or any(
+            each in session.given_flags for each in ("base", "builder", "include", "python", "app-port")
         ):
             raise UsageError(
                 "a command, --base, --builder, --include, --python and --app-port go with --watch FOLDER"
@@ -127,16 +127,16 @@ def _load_manifests(session: Session) -> list[ApiObject] | None:
     """Returns the objects of -f, in the order to apply them. After printing errors it returns None."""
     if not session.options.filename:
         return []
-    from orchestra.cli.resources.custom import defined_kinds, resolve
+    from orchestra.cli.resources.custom import defined_kinds, resolve_custom_objects
     from orchestra.cli.resources.files import load, namespaces_first, set_namespaces
 
     loaded = load(session.options.filename, recursive=session.options.recursive, custom=True)
-    resolve(loaded, defined_kinds(loaded), "add its CustomResourceDefinition to the files")
+    resolve_custom_objects(loaded, defined_kinds(loaded), "add its CustomResourceDefinition to the files")
     session.warn_all((*loaded.warnings, *loaded.problems))
     settings = session.settings
     # The current context's default namespace is ignored, because that context is for another cluster.
-    namespace = settings.namespace if settings.namespace_given else DEFAULT_NAMESPACE
-    set_namespaces(loaded.objects, namespace, settings.namespace_given)
+    namespace = settings.namespace if settings.is_namespace_explicit else DEFAULT_NAMESPACE
+    set_namespaces(loaded.objects, namespace, settings.is_namespace_explicit)
     return None if loaded.problems else namespaces_first(loaded.objects)
 
 
@@ -148,20 +148,20 @@ async def _run_cluster(session: Session, objects: Sequence[ApiObject], stop: asy
         masters=options.masters,
         data_dir=Path(options.data_dir) if options.data_dir else None,
         port=options.port,
-        exact_port="port" in session.given,
+        exact_port="port" in session.given_flags,
         capacity=options.capacity,
         runtime=options.runtime,
         master_flags=[
             f"--node-eviction-grace={options.node_eviction_grace:g}s",
             *(["--insecure"] if options.insecure else []),
-            *network_flags.passed_on(options),
-            *acme_flags.passed_on(options),
+            *network_flags.master_arguments(options),
+            *acme_flags.master_arguments(options),
         ],
         agent_flags=[
             f"--network={options.network}",
             f"--images={options.images}",
             "--node-log-dir=log",
-            *([f"--registries={registries_file(session)}"] if "registries" in session.given else []),
+            *([f"--registries={registries_file(session)}"] if "registries" in session.given_flags else []),
         ],
         keeps_volumes=True,
         # With several masters, a load balancer (`up_balancer.py`) gives them one common port.
@@ -199,7 +199,7 @@ async def _bring_up(
     async with Client(cluster.server, credentials=Credentials()) as client:
         await wait_for_nodes(client, cluster, progress.show)
         progress.say(await _describe_listeners(client, cluster))
-        if paths_with_own_entries(os.environ):
+        if paths_with_orchestra_entries(os.environ):
             # A kubeconfig may have entries for an earlier local cluster, which need this one's credentials.
             from orchestra.cli.kubeconfig.renewal import KnownCluster, renew_entries, warn_of_stopped_cluster
 
@@ -250,8 +250,8 @@ async def _run_watched_folder(
     names: LocalhostIngresses,
 ) -> None:
     """Builds and deploys the folder of --watch, and does so again whenever one of its files changes."""
-    from orchestra.cli.errors import sentences
-    from orchestra.cli.images.shipping import shipping
+    from orchestra.cli.errors import format_error
+    from orchestra.cli.images.shipping import open_registry_access
     from orchestra.cli.verbs.push import workload_name
     from orchestra.hosts.local.watched_folder import WatchCallbacks, WatchedApp, WatchedFolder
 
@@ -259,9 +259,9 @@ async def _run_watched_folder(
     folder = Path(session.options.watch).resolve()
     app = WatchedApp(folder, workload_name(folder.name), options.include, options.app_port)
     output = WatchCallbacks(
-        progress.say, session.write, lambda error: progress.say("\n".join(sentences(error)))
+        progress.say, session.write, lambda error: progress.say("\n".join(format_error(error)))
     )
-    open_registries = partial(shipping, session, progress.say, cluster.server, client)
+    open_registries = partial(open_registry_access, session, progress.say, cluster.server, client)
     await WatchedFolder(app, cluster, client, open_registries, output).run(names)
 
 
@@ -292,10 +292,10 @@ COMMANDS = (
             Flag(
                 "masters",
                 f"The number of masters, odd and up to {MASTERS_MAX}: three tolerate the loss of one.",
-                shape="int",
+                type="int",
                 default=1,
             ),
-            Flag("agents", "The number of agents, each a node with its own address.", shape="int", default=3),
+            Flag("agents", "The number of agents, each a node with its own address.", type="int", default=3),
             Flag(
                 "data-dir",
                 "A directory for the cluster's state (default: a temporary one, removed at the end unless "
@@ -305,7 +305,7 @@ COMMANDS = (
                 "port",
                 "The first master's port on 127.0.0.1. Further masters use the following ports. Without this "
                 "flag, other ports are chosen if one is in use.",
-                shape="int",
+                type="int",
                 default=DEFAULT_PORT,
             ),
             Flag(
@@ -315,7 +315,7 @@ COMMANDS = (
             *network_flags.FLAGS,
             *acme_flags.FLAGS,
             NODE_EVICTION_GRACE,
-            Flag("fix", "As root: install nft, which the pod network needs, if it is missing.", shape="bool"),
+            Flag("fix", "As root: install nft, which the pod network needs, if it is missing.", type="bool"),
             INSECURE,
             NETWORK,
             IMAGES,
@@ -323,13 +323,13 @@ COMMANDS = (
             Flag(
                 "localhost",
                 "Give the web Services of -f and --watch host names such as web.localhost.",
-                shape="bool",
+                type="bool",
                 default=True,
             ),
             Flag(
                 "watch", "A folder to run as an application, and to redeploy whenever a file in it is saved."
             ),
-            Flag("app-port", "The port on which the watched program listens.", shape="int", default=8080),
+            Flag("app-port", "The port on which the watched program listens.", type="int", default=8080),
             BASE,
             BUILDER,
             INCLUDE,
@@ -349,7 +349,7 @@ COMMANDS = (
     # Five nodes, with state that is kept
     orchestra up --agents 5 --data-dir ./cluster
     """,
-        process=_run_up,
+        run_standalone=_run_up,
         takes_command=True,
     ),
 )

@@ -16,10 +16,10 @@ from orchestra.aio.lifetime import run_until_stopped
 from orchestra.aio.waiting import first_of
 from orchestra.base.addresses import host_and_port
 from orchestra.base.system.open_files_limit import raise_open_files_limit
-from orchestra.cli.relay import Relay, pass_on, untrusted
+from orchestra.cli.relay import MasterRelay, marked_as_relay, relay_bytes
 
 
-class _MasterBalancer(Relay):
+class _MasterBalancer(MasterRelay):
     """Passes every connection to a master that is ready."""
 
     connections_max = 4096
@@ -29,8 +29,8 @@ class _MasterBalancer(Relay):
         with client_socket, contextlib.suppress(OSError):
             client_socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             # The base class chooses a ready master's address, or "" if none answers.
-            if master := await self._master_for_this():
-                await pass_on(client_socket, b"", master)
+            if master := await self._assign_master():
+                await relay_bytes(client_socket, b"", master)
 
 
 async def _run(address: str, masters: list[str], stop: asyncio.Event) -> int:
@@ -39,9 +39,9 @@ async def _run(address: str, masters: list[str], stop: asyncio.Event) -> int:
     except OSError as error:
         print(f"error: cannot listen on {address}: {error.strerror}", file=sys.stderr)
         return 1
-    # A master trusts local processes of its own system user. `untrusted` exempts this one, since any local
-    # user can connect through it.
-    with listener, untrusted():
+    # A master trusts local processes of its own system user. `marked_as_relay` exempts this one, since any
+    # local user can connect through it.
+    with listener, marked_as_relay():
         await first_of(stop.wait(), _MasterBalancer(masters).serve(listener))
     return 0
 

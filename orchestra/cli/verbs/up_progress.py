@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import aclosing
 
 from orchestra.base.errors import OrchestraError
-from orchestra.cli.kubeconfig.locations import paths_with_own_entries
+from orchestra.cli.kubeconfig.locations import paths_with_orchestra_entries
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.hosts.local.haproxy_provider import HAProxyProvider
 
@@ -65,7 +65,7 @@ async def run_and_report(
         print(f"error: {error}", file=sys.stderr)
         failed = True
     # A cluster whose data directory was temporary is gone permanently, so its kubeconfig entries are removed.
-    if not cluster.data_dir.exists() and paths_with_own_entries(os.environ):
+    if not cluster.data_dir.exists() and paths_with_orchestra_entries(os.environ):
         from orchestra.cli.kubeconfig.renewal import KnownCluster, remove_entries
 
         remove_entries(KnownCluster(list(cluster.servers.values())), progress.say)

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from orchestra.base.addresses import host_port
-from orchestra.cli.config import DEFAULT_NAMESPACE, settle
+from orchestra.cli.config import DEFAULT_NAMESPACE, resolve_settings
 from orchestra.cli.dashboard import sign_in_link
 from orchestra.client.contexts import load_config
 from orchestra.client.credentials import DEFAULT_SERVER
@@ -56,7 +56,7 @@ async def print_state(client: "Client", cluster: LocalCluster, host_name_lines: 
     instructions = how_to_reach(cluster.server, cluster.data_dir, os.environ)
     print("\n".join([*host_name_lines, f"to see it in a browser: {link}", *instructions]))
     # The command needs --server if a context or a variable names a server, or if the port is not the default.
-    needs_server_flag = settle().server_named or first_server != DEFAULT_SERVER
+    needs_server_flag = resolve_settings().is_server_configured or first_server != DEFAULT_SERVER
     flag = f" --server={first_server}" if needs_server_flag else ""
     print(f"for kubectl, helm and k9s: orchestra config kubeconfig{flag}", flush=True)
 
@@ -94,7 +94,7 @@ def how_to_reach(server: str, data_dir: Path, environment: Mapping[str, str]) ->
     context, because terminals that use it would change clusters unnoticed, and change back at Ctrl-C.
     """
     # The server and the namespace that a command without flags would use.
-    settings = settle(environment=environment)
+    settings = resolve_settings(environment=environment)
     lines = []
     context = load_config(environment).current
     separate_config = shlex.quote(str(data_dir / "config.yaml"))
@@ -102,7 +102,7 @@ def how_to_reach(server: str, data_dir: Path, environment: Mapping[str, str]) ->
     if context:
         # A separate configuration file keeps commands from using that context's credentials and namespace.
         variables += f" ORCHESTRA_CONFIG={separate_config}"
-    is_elsewhere = settings.server != server and settings.server_named
+    is_elsewhere = settings.server != server and settings.is_server_configured
     if is_elsewhere:
         source = "$ORCHESTRA_SERVER" if environment.get("ORCHESTRA_SERVER") else f'the context "{context}"'
         lines.append(f"warning: commands go to ANOTHER cluster, {settings.server}, because {source} says so")

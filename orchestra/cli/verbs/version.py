@@ -5,16 +5,16 @@ import platform
 from orchestra import __version__
 from orchestra.base.errors import ApiError, UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.errors import sentences
+from orchestra.cli.errors import format_error
 from orchestra.cli.flags import Flag
-from orchestra.cli.printing.structured import STRUCTURED
+from orchestra.cli.printing.structured import FORMATTERS
 from orchestra.cli.session import Session
 
 
 async def _version(session: Session) -> int:
-    session.take_no_words()
+    session.reject_arguments()
     options = session.options
-    if options.output not in ("", *STRUCTURED):
+    if options.output not in ("", *FORMATTERS):
         raise UsageError("--output must be 'yaml' or 'json'")
     local_platform = f"{platform.system().lower()}/{platform.machine()}"
     client = _version_fields(__version__, platform.python_version(), local_platform)
@@ -27,13 +27,13 @@ async def _version(session: Session) -> int:
         except ApiError as error:
             server_error = error
     if options.output:
-        session.write(STRUCTURED[options.output](versions))
+        session.write(FORMATTERS[options.output](versions))
     else:
-        session.say(f"Client Version: v{__version__}")
+        session.print_line(f"Client Version: v{__version__}")
         if not options.client and server_error is None:
-            session.say(f"Server Version: v{server.version}")
+            session.print_line(f"Server Version: v{server.version}")
     if server_error is not None:
-        session.warn_all(sentences(server_error))
+        session.warn_all(format_error(server_error))
         return 1
     return 0
 
@@ -56,7 +56,7 @@ COMMANDS = (
         "Print the client's and the server's version.",
         "[options]",
         (
-            Flag("client", "Print only the client's version, without asking a master.", shape="bool"),
+            Flag("client", "Print only the client's version, without asking a master.", type="bool"),
             Flag("output", "The output format: json or yaml.", "o"),
         ),
         "orchestra version\norchestra version --client -o json",

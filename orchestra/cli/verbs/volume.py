@@ -31,12 +31,12 @@ from orchestra.objects.volumes.copies import Copies, Copy, Task, read_copies, ti
 from orchestra.objects.volumes.failover_readiness import NO_FAILOVER
 from orchestra.pb import storage
 
-_FORCE: Final = Flag("force", "Also delete pods without a controller, which are not replaced.", shape="bool")
+_FORCE: Final = Flag("force", "Also delete pods without a controller, which are not replaced.", type="bool")
 _WAIT_FLAGS: Final = (
     Flag(
-        "timeout", "How long to wait. 0 means no limit. The task continues after a timeout.", shape="duration"
+        "timeout", "How long to wait. 0 means no limit. The task continues after a timeout.", type="duration"
     ),
-    Flag("wait", "Wait until the task has ended.", shape="bool", default=True),
+    Flag("wait", "Wait until the task has ended.", type="bool", default=True),
 )
 
 
@@ -45,7 +45,7 @@ def _parse_arguments(session: Session, *wanted: str) -> list[str]:
 
     A placeholder in brackets, such as "[NAME]", is optional, and its argument is "" if it is left out.
     """
-    words = list(session.words)
+    words = list(session.arguments)
     required_count = sum(not each.startswith("[") for each in wanted)
     if not required_count <= len(words) <= len(wanted) or "" in words:
         raise UsageError(f"expected {' '.join(wanted)}")
@@ -60,12 +60,12 @@ async def _run_task(session: Session, name: str, verb: str, node: str = "", snap
     claim = ClaimedVolume(session, session.namespace, name)
     volume, task = await claim.request_task(verb, node, snapshot)
     if not session.options.wait:
-        session.say(f"persistentvolumeclaim/{name}: {title(task)} requested")
+        session.print_line(f"persistentvolumeclaim/{name}: {title(task)} requested")
         return 0
     ended = await claim.follow(volume, task)
     if ended.failed:
         raise OrchestraError(ended.message)
-    session.say(f"persistentvolumeclaim/{name} {ended.message}")
+    session.print_line(f"persistentvolumeclaim/{name} {ended.message}")
     return 0
 
 
@@ -108,7 +108,7 @@ async def _cancel(session: Session) -> int:
         # A cancelled task ends as failed.
         if not ended.failed:
             raise OrchestraError(f'too late: claim "{claim}" {ended.message}')
-    session.say(f"persistentvolumeclaim/{claim}: {title(task)} cancelled")
+    session.print_line(f"persistentvolumeclaim/{claim}: {title(task)} cancelled")
     return 0
 
 
@@ -214,7 +214,7 @@ COMMANDS = (
                     Flag(
                         "force",
                         "Also delete pods without a controller, and accept a damaged snapshot.",
-                        shape="bool",
+                        type="bool",
                     ),
                     Flag(
                         "to", "The node to restore onto, for example because the volume's own node is lost."

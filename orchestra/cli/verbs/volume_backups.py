@@ -98,11 +98,13 @@ async def _volume_to_restore(
     except NotFound:
         if is_named:
             raise
-        session.say(f"{title} no longer exists: to get its data, create it with its pod, and name it here")
+        session.print_line(
+            f"{title} no longer exists: to get its data, create it with its pod, and name it here"
+        )
         return None
     if is_named or not await session.client.has_volume(volume.metadata.name):
         return volume
-    session.say(f"{title} keeps the data that it has on node {volumes.node_of(volume)}")
+    session.print_line(f"{title} keeps the data that it has on node {volumes.node_of(volume)}")
     return None
 
 
@@ -132,4 +134,4 @@ async def _restore_volume(session: Session, annex: Annex, saved: SavedVolume, no
             raise OrchestraError(ended.message)
     finally:
         await claim.update_record(lambda copies: copies.drop_snapshot(name))
-    session.say(f"claim {saved.namespace}/{saved.claim} is restored on node {node}")
+    session.print_line(f"claim {saved.namespace}/{saved.claim} is restored on node {node}")

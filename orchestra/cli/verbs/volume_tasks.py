@@ -115,7 +115,7 @@ class ClaimedVolume:
             is_new_line = current.stage != record.ASKED and describe_progress(current) not in printed_lines
             if is_new_line and not current.cancelled and (current.problem or not quietly):
                 printed_lines.add(describe_progress(current))
-                session.say(describe_progress(current))
+                session.print_line(describe_progress(current))
             return False
 
         try:

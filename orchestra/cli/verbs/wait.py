@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, cast
 
 from orchestra.base.errors import OrchestraError, Reported, UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.errors import sentences
+from orchestra.cli.errors import format_error
 from orchestra.cli.flags import ALL, ALL_NAMESPACES, FIELD_SELECTOR, FILENAME, RECURSIVE, SELECTOR, Flag
 from orchestra.cli.printing.structured import manifest
 from orchestra.cli.printing.words import object_name, typed_name
-from orchestra.cli.resources.arguments import select_served
-from orchestra.cli.resources.finding import Found, find, scope
+from orchestra.cli.resources.arguments import select_with_custom_kinds
+from orchestra.cli.resources.finding import FoundObjects, find, request_namespace
 from orchestra.cli.session import Session
 from orchestra.client.waiting.unready import outcome_of, unready_reasons
 from orchestra.client.waiting.watches import wait_until_deleted, watch_object_until
@@ -103,7 +103,7 @@ async def _wait_for_object(session: Session, kind: Kind, namespace: str, name: s
     """Waits until one object meets `wanted`, the value of --for. Returns the line to print."""
     if wanted == "create":
         obj = await watch_object_until(
-            session.client, kind, scope(kind, namespace), name, lambda found: found is not None
+            session.client, kind, request_namespace(kind, namespace), name, lambda found: found is not None
         )
         assert obj is not None
         return f"{object_name(obj)} condition met"
@@ -121,7 +121,7 @@ async def _wait_for_object(session: Session, kind: Kind, namespace: str, name: s
                 raise OrchestraError(outcome)
         return False
 
-    await watch_object_until(session.client, kind, scope(kind, namespace), name, is_met)
+    await watch_object_until(session.client, kind, request_namespace(kind, namespace), name, is_met)
     return f"{typed_name(kind, name)} condition met"
 
 
@@ -170,7 +170,7 @@ async def _wait(session: Session) -> int:
 
     async def wait_and_print(wait: Awaitable[str]) -> None:
         async with asyncio.timeout(timeout_seconds):
-            session.say(await wait)
+            session.print_line(await wait)
 
     answers = await asyncio.gather(*map(wait_and_print, waits), return_exceptions=True)
     lines = []
@@ -179,14 +179,14 @@ async def _wait(session: Session) -> int:
             plural = kind.resource if kind.is_built_in else kind.plural
             lines.append(f"error: timed out waiting for the condition on {plural}/{name}")
             if obj is not None and wanted.startswith("condition=") and len(names) <= _EXPLAINED_MAX:
-                from orchestra.cli.why.hints import short_form
+                from orchestra.cli.why.hints import scheduling_hint
 
                 lines += await unready_reasons(session.client, obj)
                 if len(names) == 1:
                     # Explains why a pod cannot be scheduled.
-                    lines += await short_form(session, obj)
+                    lines += await scheduling_hint(session, obj)
         elif isinstance(answer, Exception):
-            lines += sentences(answer)
+            lines += format_error(answer)
         elif answer is not None:
             raise answer
     if lines:
@@ -194,12 +194,12 @@ async def _wait(session: Session) -> int:
     return 0
 
 
-async def _find_targets(session: Session, wanted: str) -> tuple[Found, list[tuple[Kind, str]]]:
+async def _find_targets(session: Session, wanted: str) -> tuple[FoundObjects, list[tuple[Kind, str]]]:
     """Returns the existing objects to wait for, and for --for=create each awaited kind and name."""
-    if wanted == "create" and session.words:
-        selection = await select_served(session, session.words)
+    if wanted == "create" and session.arguments:
+        selection = await select_with_custom_kinds(session, session.arguments)
         if selection.targets:
-            return Found(), list(selection.targets)
+            return FoundObjects(), list(selection.targets)
     found = await find(session, custom=True)
     if wanted == "delete":
         found.ignore_missing()
@@ -223,7 +223,7 @@ COMMANDS = (
             RECURSIVE,
             SELECTOR,
             Flag(
-                "timeout", "How long to wait. A negative value means a week.", shape="duration", default=30.0
+                "timeout", "How long to wait. A negative value means a week.", type="duration", default=30.0
             ),
         ),
         """

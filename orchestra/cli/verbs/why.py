@@ -29,16 +29,16 @@ from orchestra.base.errors import (
 )
 from orchestra.cli.command import Command
 from orchestra.cli.flags import FILENAME, RECURSIVE, Flag
-from orchestra.cli.printing.structured import STRUCTURED
+from orchestra.cli.printing.structured import FORMATTERS
 from orchestra.cli.printing.tabs import printable
 from orchestra.cli.printing.words import object_name
-from orchestra.cli.resources.arguments import select_served
-from orchestra.cli.resources.files import expand, load, set_namespaces
+from orchestra.cli.resources.arguments import select_with_custom_kinds
+from orchestra.cli.resources.files import expand_paths, load, set_namespaces
 from orchestra.cli.resources.finding import filenames, find
 from orchestra.cli.session import Session
-from orchestra.cli.why.diagnosis import Diagnosis, data_of_steps, lines_of, ref_of, with_logs
-from orchestra.cli.why.hints import named_namespace, nearest_event
-from orchestra.cli.why.printing import data_of, text_of, verdict_of
+from orchestra.cli.why.diagnosis import Diagnosis, data_of_steps, diagnosis_lines, ref_of, with_logs
+from orchestra.cli.why.hints import implicit_namespace, nearest_node_message
+from orchestra.cli.why.printing import answer_data, answer_text, summary_sentence
 from orchestra.control.why.admission import checked_here, is_denied
 from orchestra.control.why.cluster_reader import Reading
 from orchestra.control.why.query import Result, ask
@@ -59,7 +59,7 @@ async def _resolve_arguments(session: Session) -> list[ApiObject] | str:
 
     An ambiguous argument counts as a host name only if no pod or resource type has that name.
     """
-    words = session.words
+    words = session.arguments
     if not words:
         raise UsageError("name a pod, a host, an object such as deploy/web, or a manifest with -f FILE")
     may_be_url = len(words) == 1 and _LIKE_A_HOST.match(words[0]) is not None
@@ -74,10 +74,10 @@ async def _resolve_arguments(session: Session) -> list[ApiObject] | str:
                 return words[1]
     elif may_be_url:
         try:
-            await select_served(session, [words[0].partition("/")[0]])
+            await select_with_custom_kinds(session, [words[0].partition("/")[0]])
         except UsageError:
             return words[0]
-    found = await find(session, words=words, need_names=False, custom=True)
+    found = await find(session, arguments=words, need_names=False, custom=True)
     found.raise_failures()
     if not found.objects:
         raise OrchestraError(f"no resources found in the namespace {session.namespace}")
@@ -88,15 +88,15 @@ async def _resolve_arguments(session: Session) -> list[ApiObject] | str:
 
 def _load_manifests(session: Session) -> dict[str, list[ApiObject]]:
     """Returns the objects of each file. Custom objects make no pods themselves, and so are left out."""
-    if session.words:
+    if session.arguments:
         raise UsageError("name either objects or files, not both")
     by_file = {}
-    for name in expand(filenames(session), session.options.recursive):
+    for name in expand_paths(filenames(session), session.options.recursive):
         loaded = load([name], custom=True)
         if loaded.problems:
             raise Reported(loaded.problems)
         objects = [obj for obj in loaded.objects if not isinstance(obj, dict)]
-        set_namespaces(objects, session.settings.namespace, session.settings.namespace_given)
+        set_namespaces(objects, session.settings.namespace, session.settings.is_namespace_explicit)
         by_file["the manifest" if name == "-" else name] = objects
     return by_file
 
@@ -156,7 +156,7 @@ async def _simulate_scheduling(
     for index, result in enumerate(results):
         if result.hidden and result.fits is False:
             # The user may not list all that the simulation needs, so the real scheduler's event is added.
-            results[index] = replace(result, event=await nearest_event(session, result.answer.pod))
+            results[index] = replace(result, event=await nearest_node_message(session, result.answer.pod))
     known = {node.metadata.name for node in await cluster.stored(NODE)}
     unknown = sorted(set(session.options.node) - known)
     if cluster.may_list(NODE) and unknown:
@@ -179,18 +179,18 @@ class _SubjectAnswer(NamedTuple):
 
         For a pod or a workload, all that counts is whether its pods get nodes.
         """
-        return not self.diagnosis.is_unwell if self.placement is None else self.placement.fits
+        return not self.diagnosis.is_unhealthy if self.placement is None else self.placement.fits
 
     def text(self, session: Session) -> str:
         """Returns the diagnosis, the placement, or both, whichever shows what is wrong."""
-        chain = "\n".join(lines_of(self.diagnosis, session.namespace, session.cluster_flags)) + "\n"
+        chain = "\n".join(diagnosis_lines(self.diagnosis, session.namespace, session.cluster_flags)) + "\n"
         if self.placement is None:
             return chain
-        placement = text_of(self.placement, named_namespace(session), session.options.node)
-        if not self.diagnosis.is_unwell:
+        placement = answer_text(self.placement, implicit_namespace(session), session.options.node)
+        if not self.diagnosis.is_unhealthy:
             return placement
         if self.placement.fits and not session.options.node:
-            return f"{verdict_of(self.placement)}\n\n{chain}"
+            return f"{summary_sentence(self.placement)}\n\n{chain}"
         has_other_cause = any(
             step.container or (step.ref.kind == "PersistentVolumeClaim" and step.state == BAD)
             for step in self.diagnosis.steps
@@ -201,7 +201,7 @@ class _SubjectAnswer(NamedTuple):
         """Returns the item of `-o json` and `-o yaml`."""
         data: dict[str, object] = dict(zip(("kind", "namespace", "name"), self.subject, strict=True))
         if self.placement is not None:
-            data = data_of(self.placement, named_namespace(session))
+            data = answer_data(self.placement, implicit_namespace(session))
         return {**data, "diagnosis": data_of_steps(self.diagnosis, session.cluster_flags)}
 
 
@@ -252,13 +252,13 @@ async def _answer_all(session: Session) -> tuple[list[_SubjectAnswer], Reading]:
 
 async def _why(session: Session) -> int:
     options = session.options
-    if options.output and options.output not in STRUCTURED:
+    if options.output and options.output not in FORMATTERS:
         raise UsageError("--output must be 'yaml' or 'json'")
     items, cluster = await _answer_all(session)
     notes = list(cluster.notes)
     if options.output:
         data = [item.data(session) for item in items]
-        session.write(STRUCTURED[options.output]({"items": data, "notes": notes}))
+        session.write(FORMATTERS[options.output]({"items": data, "notes": notes}))
     elif not options.quiet:
         text = "\n\n".join(item.text(session) for item in items)
         if notes:
@@ -281,9 +281,9 @@ COMMANDS = (
         "(HOST | URL | POD | TYPE/NAME | TYPE NAME | -f FILE) [options]",
         (
             FILENAME,
-            Flag("node", "Show only this node. It may be repeated.", shape="list"),
+            Flag("node", "Show only this node. It may be repeated.", type="list"),
             Flag("output", "The output format: json or yaml.", "o"),
-            Flag("quiet", "Print nothing, and only set the exit code.", "q", shape="bool"),
+            Flag("quiet", "Print nothing, and only set the exit code.", "q", type="bool"),
             RECURSIVE,
         ),
         """

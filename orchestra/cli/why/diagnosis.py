@@ -1,6 +1,8 @@
-"""Gets the leader's chain of causes and prints it, for `orchestra why` and `orchestra doctor`.
+"""Prints the chain of causes behind a problem, for `orchestra why` and `orchestra doctor`.
 
-The leader's steps hold no logs. Like the dashboard, the command reads those itself with the user's rights.
+The leader of the control plane explains an object as a tree of "steps", such as Ingress, Service, pod and
+container. Each step has a state, a text, events and advice, and its `depth` in the tree. The steps contain no
+logs. Like the dashboard, the command reads the logs itself, with the user's permissions.
 """
 
 import asyncio
@@ -17,7 +19,8 @@ from orchestra.pb import insight_v1_pb2 as pb
 _LOG_LINES: Final = 8
 _LOG_BYTES: Final = 4000
 _LOG_SECONDS: Final = 5.0
-_UNWELL: Final = pb.BAD, pb.BUSY, pb.FAILED
+# BAD needs intervention, BUSY is starting or rolling out, and FAILED is a failed pod.
+_UNHEALTHY_STATES: Final = pb.BAD, pb.BUSY, pb.FAILED
 
 
 class Log(NamedTuple):
@@ -35,13 +38,13 @@ class Diagnosis(NamedTuple):
     logs: Sequence[Log] = ()
 
     @property
-    def is_unwell(self) -> bool:
-        """Whether the subject has a fault or is on its way."""
-        return any(step.state in _UNWELL for step in self.steps if not step.depth)
+    def is_unhealthy(self) -> bool:
+        """Whether the explained object has a fault or is not ready yet."""
+        return any(step.state in _UNHEALTHY_STATES for step in self.steps if not step.depth)
 
 
 def ref_of(obj: ApiObject) -> pb.Ref:
-    """Returns the name by which the leader is asked about an object."""
+    """Returns the reference with which to ask the leader about an object."""
     kind = kind_of(obj)
     return pb.Ref(group=kind.group, kind=kind.kind, namespace=obj.metadata.namespace, name=obj.metadata.name)
 
@@ -49,15 +52,17 @@ def ref_of(obj: ApiObject) -> pb.Ref:
 async def with_logs(session: Session, explanation: pb.Explanation) -> Diagnosis:
     """Adds the last lines of each container that an explanation points to."""
     return Diagnosis(
-        explanation.steps, await session.gather(_log_of(session, it) for it in explanation.steps)
+        explanation.steps, await session.gather(_log_of(session, item) for item in explanation.steps)
     )
 
 
 async def _log_of(session: Session, step: pb.Step) -> Log:
+    """Reads the log that a step points to: of the container's previous run, or else of its current one."""
     if not step.log:
         return Log()
     problem = ""
-    # The container may have been restarted since the leader has looked, or its first run has just ended.
+    # Try the other run too: the container may have restarted since the leader looked, or its first run may
+    # have just ended.
     for previous in (step.log == "previous", step.log != "previous"):
         stream = session.client.logs(
             step.ref.namespace,
@@ -85,10 +90,11 @@ def _commands(advice: pb.Advice, flags: Sequence[str]) -> list[str]:
     return [f"{command} {shlex.join(flags)}".rstrip() for command in advice.commands]
 
 
-def lines_of(diagnosis: Diagnosis, namespace: str, flags: Sequence[str]) -> list[str]:
+def diagnosis_lines(diagnosis: Diagnosis, namespace: str, flags: Sequence[str]) -> list[str]:
     """Returns the steps as an indented tree.
 
-    Objects outside `namespace` are named with theirs. `flags` make the advised commands reach this cluster.
+    Objects outside `namespace` are printed with their namespace. `flags`, such as --context, are appended to
+    each suggested command.
     """
     lines = []
     # The namespace of the last step at each depth.
@@ -132,9 +138,11 @@ def data_of_steps(diagnosis: Diagnosis, flags: Sequence[str]) -> list[dict[str, 
             "container": step.container,
             "state": pb.State.Name(step.state),
             "text": step.text,
-            "events": [{"reason": it.reason, "text": it.text, "count": it.count} for it in step.events],
+            "events": [
+                {"reason": item.reason, "text": item.text, "count": item.count} for item in step.events
+            ],
             "log": list(log.lines),
-            "advice": [{"text": it.text, "commands": _commands(it, flags)} for it in step.advice],
+            "advice": [{"text": item.text, "commands": _commands(item, flags)} for item in step.advice],
         }
         for step, log in zip(diagnosis.steps, diagnosis.logs, strict=True)
     ]

@@ -1,6 +1,9 @@
-"""The short form of `orchestra why`, which `describe`, `rollout status` and `wait` print on standard error.
+"""Prints a short explanation of why a pod is not scheduled, for `describe`, `rollout status` and `wait`.
 
-It loads the scheduler's code only once a pod is known to have no node.
+It is the short form of `orchestra why`, which simulates the scheduler in the command line. If the cluster is
+too large for that, or the user may not list enough objects, it falls back on the scheduler's Event about the
+"nearest" node, the one that comes closest to fitting the pod. The scheduler's code is imported only once a
+pod is known to be unschedulable.
 """
 
 from collections.abc import Sequence
@@ -18,25 +21,30 @@ from orchestra.pb import core
 
 log = get_logger("cli")
 
-# A hint is not worth listing more objects of a kind than this. The scheduler's event takes its place then.
+# The simulation is skipped if it would have to list more objects of one kind than this.
 _LISTED_MAX: Final = 3000
-# While a rollout goes on, its pods are looked at this often.
-_LOOK_SECONDS: Final = 1.0
+# During a rollout, the pods are polled at this interval.
+_POLL_SECONDS: Final = 1.0
 
 
-def named_namespace(session: Session) -> str:
+def implicit_namespace(session: Session) -> str:
     """Returns the namespace that a suggested command need not name, because it is the user's default."""
-    return "" if session.settings.namespace_given else session.settings.namespace
+    return "" if session.settings.is_namespace_explicit else session.settings.namespace
 
 
-async def unplaced_pods(session: Session, obj: ApiObject) -> Sequence[core.Pod]:
-    """Returns the pod itself or some pods of a workload, if they are reported to wait for a node."""
+async def unschedulable_pods(session: Session, obj: ApiObject) -> Sequence[core.Pod]:
+    """Returns the pod itself, or the pods of a workload, if the scheduler reports them as unschedulable."""
     kind = kind_of(obj)
     if isinstance(obj, core.Pod):
         pods = [obj]
     else:
-        strategy = strategy_of(kind) if kind.is_built_in else None
-        if strategy is None or not strategy.pod_template(obj) or not (labels := strategy.pod_selector(obj)):
+        if not kind.is_built_in:
+            return []
+        strategy = strategy_of(kind)
+        if not strategy.pod_template(obj):
+            return []
+        labels = strategy.pod_selector(obj)
+        if not labels:
             return []
         try:
             page = await session.client.list(
@@ -49,8 +57,8 @@ async def unplaced_pods(session: Session, obj: ApiObject) -> Sequence[core.Pod]:
     return [pod for pod in pods if unscheduled_message(pod)]
 
 
-async def nearest_event(session: Session, pod: core.Pod) -> str:
-    """Returns the scheduler's latest word on the node that is nearest to fitting a pod, or ""."""
+async def nearest_node_message(session: Session, pod: core.Pod) -> str:
+    """Returns the message of the scheduler's latest Event about a pod's nearest node, or ""."""
     fields = f"reason={NEAREST_NODE},involvedObject.uid={pod.metadata.uid}"
     try:
         events = (await session.client.list(EVENT, pod.metadata.namespace, fields=fields)).items
@@ -61,14 +69,14 @@ async def nearest_event(session: Session, pod: core.Pod) -> str:
     return latest.message.partition(" See: ")[0]
 
 
-async def short_form(session: Session, obj: ApiObject) -> list[str]:
-    """Returns why a pod, or a pod of a workload, gets no node. It returns nothing if all have one.
+async def scheduling_hint(session: Session, obj: ApiObject) -> list[str]:
+    """Returns why a pod, or a pod of a workload, cannot be scheduled. It returns no lines if all can.
 
     It raises no ApiError, because the lines only add to another answer.
     """
     try:
         obj = await session.client.get(kind_of(obj), obj.metadata.namespace, obj.metadata.name)
-        if not (pods := await unplaced_pods(session, obj)):
+        if not (pods := await unschedulable_pods(session, obj)):
             return []
         from orchestra.cli.why.printing import short_lines
         from orchestra.control.why.cluster_reader import Reading, TooLarge
@@ -81,26 +89,28 @@ async def short_form(session: Session, obj: ApiObject) -> list[str]:
     except ApiError as error:
         log.debug("cannot explain why a pod has no node", error=error)
         return []
+    # `hidden` names the kinds that the user may not list.
     if result is not None and not result.hidden:
-        return [printable(line) for line in short_lines(result, named_namespace(session))]
-    why = await nearest_event(session, pods[0]) or unscheduled_message(pods[0])
+        return [printable(line) for line in short_lines(result, implicit_namespace(session))]
+    why = await nearest_node_message(session, pods[0]) or unscheduled_message(pods[0])
     return [printable(f"pod/{pods[0].metadata.name} gets no node: {why}")]
 
 
-async def follow(session: Session, obj: ApiObject, told: set[str]) -> None:
+async def print_scheduling_hints(session: Session, obj: ApiObject, explained: set[str]) -> None:
     """Prints the short form whenever pods of a workload keep waiting for a new reason, until cancelled.
 
-    It adds the scheduler's messages that it has explained to `told`.
+    It adds the scheduler's messages that it has explained to `explained`.
     """
     import asyncio
 
-    before: set[str] = set()
+    previous_uids: set[str] = set()
     while True:
-        await asyncio.sleep(_LOOK_SECONDS)
-        pods = await unplaced_pods(session, obj)
-        # A pod often waits for a moment until an old one has ended, and that needs no words.
-        messages = {unscheduled_message(pod) for pod in pods if pod.metadata.uid in before}
-        before = {pod.metadata.uid for pod in pods}
-        if messages - told:
-            session.warn_all(await short_form(session, obj))
-            told |= messages
+        await asyncio.sleep(_POLL_SECONDS)
+        pods = await unschedulable_pods(session, obj)
+        # Report only pods that were unschedulable at the previous poll too. A pod often waits briefly until
+        # an old one has ended.
+        messages = {unscheduled_message(pod) for pod in pods if pod.metadata.uid in previous_uids}
+        previous_uids = {pod.metadata.uid for pod in pods}
+        if messages - explained:
+            session.warn_all(await scheduling_hint(session, obj))
+            explained |= messages

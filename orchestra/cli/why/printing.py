@@ -1,4 +1,20 @@
-"""Writes the answers of `orchestra why` as text, in a short form, and as data."""
+"""Formats the answer of `orchestra why` about scheduling: as full text, in a short form, and as JSON data.
+
+The answer comes from a simulation of the scheduler. Its parts, as this module uses them:
+
+- `result.asked` is the pod or workload that the user has named, and `result.hidden` has the kinds that the
+  user may not list. With hidden kinds, the simulation is incomplete and much of it is not shown.
+- `answer.subject` has that object's pods: `placed` on nodes, `waiting`, or `outdated` (of an older template).
+  A "draft" is a pod that does not exist yet and was built from the template.
+- `answer.outcome` has the simulated placements, each with its preemption victims.
+- `answer.pod` is the one pod that is explained in detail. It "is stuck" if it gets no node. `shape` has its
+  resource requests, and `holds` are the reasons that keep it off all nodes.
+- `answer.nodes` has each node's reasons for rejecting that pod, or its scores. The "nearest" node comes
+  closest to fitting. `others` are further nodes that get no pod of a DaemonSet.
+- `answer.uses` has the measured usage of the scarce resources, and `advice` the changes that would help.
+
+A parameter `namespace` is the user's default namespace, which suggested commands need not name.
+"""
 
 import shlex
 from collections import Counter
@@ -16,23 +32,27 @@ from orchestra.objects.kinds import kind_of
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.placement import unscheduled_message
 
-# A table with more nodes has a row for each group of like nodes, and at most this many rows.
+# With more nodes than this, a table has one row for each group of similar nodes, and at most this many rows.
 ROWS_MAX: Final = 12
 
 
-def text_of(result: Result, namespace: str, only: Collection[str]) -> str:
-    """Returns the whole answer. With `only`, the tables have just these nodes."""
+def answer_text(result: Result, namespace: str, node_names: Collection[str]) -> str:
+    """Returns the whole answer. With `node_names`, the tables have just these nodes."""
     answer = result.answer
-    nodes = [node for node in answer.nodes if not only or node.name in only]
+    nodes = [node for node in answer.nodes if not node_names or node.name in node_names]
     fitting = [node for node in nodes if not node.reasons]
-    limit = len(only) or ROWS_MAX
+    limit = len(node_names) or ROWS_MAX
     parts = [
-        [verdict_of(result), *_victims(answer), *(f"{as_sentence(each.text)}." for each in answer.holds)],
-        _limits(result),
+        [
+            summary_sentence(result),
+            *_preemption_lines(answer),
+            *(f"{as_sentence(each.text)}." for each in answer.holds),
+        ],
+        _permission_lines(result),
         [_introduction(result)] if nodes else [],
-        _scores(fitting, limit) if not result.hidden else _refusals(fitting, limit),
-        _refusals([node for node in nodes if node.reasons], limit),
-        _others(result, only, limit),
+        _score_table(fitting, limit) if not result.hidden else _rejection_table(fitting, limit),
+        _rejection_table([node for node in nodes if node.reasons], limit),
+        _other_nodes_table(result, node_names, limit),
         [] if result.hidden else list(filter(None, (_shortage(answer), answer.preemption))),
         [] if result.hidden or not answer.is_stuck else list(_advice_lines(answer, namespace)),
     ]
@@ -48,15 +68,16 @@ def short_lines(result: Result, namespace: str) -> list[str]:
     for advice in answer.advice[:1]:
         sentence, commands = advice_of(answer, advice, namespace)
         lines += [f"  {sentence}", *(f"    {command}" for command in commands)]
-    its = result.asked.metadata
-    where = [*["-n", its.namespace] * (its.namespace != namespace), *answer.subject.flags]
+    metadata = result.asked.metadata
+    namespace_flags = ["-n", metadata.namespace] if metadata.namespace != namespace else []
+    where = [*namespace_flags, *answer.subject.flags]
     return [*lines, f"  See: {shlex.join(['orchestra', 'why', target_of(result.asked), *where])}"]
 
 
-def data_of(result: Result, namespace: str) -> dict[str, Any]:
+def answer_data(result: Result, namespace: str) -> dict[str, Any]:
     """Returns the answer for `-o json` and `-o yaml`."""
     answer = result.answer
-    its = result.asked.metadata
+    metadata = result.asked.metadata
     advice = []
     for each in answer.advice:
         sentence, commands = advice_of(answer, each, namespace)
@@ -67,10 +88,10 @@ def data_of(result: Result, namespace: str) -> dict[str, Any]:
     placements = [] if result.hidden else answer.outcome.placements
     return {
         "kind": kind_of(result.asked).kind,
-        "namespace": its.namespace,
-        "name": its.name,
+        "namespace": metadata.namespace,
+        "name": metadata.name,
         "fits": result.fits,
-        "summary": verdict_of(result),
+        "summary": summary_sentence(result),
         "replicas": answer.subject.replicas,
         "placements": [
             *(
@@ -111,7 +132,7 @@ def _pod_name(answer: Answer) -> str:
     return f"the new pod {pod.metadata.name}" if is_draft(pod) else f"pod/{pod.metadata.name}"
 
 
-def verdict_of(result: Result) -> str:
+def summary_sentence(result: Result) -> str:
     """Returns the sentence that says where the pods are or would go."""
     answer = result.answer
     name = target_of(result.asked)
@@ -119,94 +140,105 @@ def verdict_of(result: Result) -> str:
     pod = answer.pod
     if result.is_about_pod:
         if pod.spec.nodeName:
-            verb = (
-                "ran" if pod.status.phase in FINISHED else "runs" if pod.status.phase == "Running" else "is"
-            )
+            if pod.status.phase in FINISHED:
+                verb = "ran"
+            else:
+                verb = "runs" if pod.status.phase == "Running" else "is"
             return f"{name} {verb} on {pod.spec.nodeName}."
         if not result.fits:
             return f"{name} {'has no node yet' if result.fits is None else 'gets no node'}."
         best = [sum(node.scores.values()) for node in answer.nodes[:2] if not node.reasons]
         node = next(each.node for each in answer.outcome.placements if each.pod is pod)
-        return f"{name} would go to {node}{' or an equal node' * (len(set(best)) < len(best))}."
-    has = [each.spec.nodeName for each in subject.placed]
-    new = [] if result.hidden else [each.node for each in answer.outcome.placements]
-    left = subject.replicas - len(has) - len(new)
+        is_tie = len(set(best)) < len(best)
+        return f"{name} would go to {node}{' or an equal node' if is_tie else ''}."
+    current_nodes = [each.spec.nodeName for each in subject.placed]
+    new_nodes = [] if result.hidden else [each.node for each in answer.outcome.placements]
+    remaining = subject.replicas - len(current_nodes) - len(new_nodes)
     parts = []
-    if has:
-        parts.append(f"{len(has)} {'is' if len(has) == 1 else 'are'} on {_nodes_text(has)}")
-    if new:
-        parts.append(f"{len(new)} would go to {_nodes_text(new)}")
-    if left and result.fits is None:
-        parts.append(f"{left} {'has' if left == 1 else 'have'} no node yet")
-    elif left:
-        parts.append(f"{left} {'gets' if left == 1 else 'get'} no node")
-    old = f", which replace {len(subject.outdated)} of an older template" * bool(subject.outdated)
+    if current_nodes:
+        verb = "is" if len(current_nodes) == 1 else "are"
+        parts.append(f"{len(current_nodes)} {verb} on {_nodes_text(current_nodes)}")
+    if new_nodes:
+        parts.append(f"{len(new_nodes)} would go to {_nodes_text(new_nodes)}")
+    if remaining and result.fits is None:
+        parts.append(f"{remaining} {'has' if remaining == 1 else 'have'} no node yet")
+    elif remaining:
+        parts.append(f"{remaining} {'gets' if remaining == 1 else 'get'} no node")
+    old = f", which replace {len(subject.outdated)} of an older template" if subject.outdated else ""
     return f"{name} wants {counted(subject.replicas, 'pod')}{old}: {'; '.join(parts)}."
 
 
 def _nodes_text(nodes: Sequence[str]) -> str:
-    return some([name + f" ({count})" * (count > 1) for name, count in sorted(Counter(nodes).items())])
+    counts = sorted(Counter(nodes).items())
+    return some([f"{name} ({count})" if count > 1 else name for name, count in counts])
 
 
-def _victims(answer: Answer) -> list[str]:
+def _preemption_lines(answer: Answer) -> list[str]:
     victims = [f"{name} on {each.node}" for each in answer.outcome.placements for name in each.victims]
     return [f"That takes the preemption of {some(victims)}."] if victims else []
 
 
-def _limits(result: Result) -> list[str]:
-    """Says what can be told to a user who may not list everything."""
+def _permission_lines(result: Result) -> list[str]:
+    """Returns the lines for a user who may not list everything: the scheduler's own report, and a note."""
     if not result.hidden:
         return []
     message = next(
         filter(None, map(unscheduled_message, (result.answer.pod, *result.answer.subject.waiting))), ""
     )
     hidden = " or ".join(result.hidden).replace("pods", "the pods of all namespaces")
-    return [
-        *[f"The scheduler reports: {message}"] * bool(message),
-        *[result.event] * bool(result.event),
-        f"You may not list {hidden}. The whole answer and its advice need that.",
-    ]
+    lines = []
+    if message:
+        lines.append(f"The scheduler reports: {message}")
+    if result.event:
+        lines.append(result.event)
+    lines.append(f"You may not list {hidden}. The whole answer and its advice need that.")
+    return lines
 
 
 def _introduction(result: Result) -> str:
     answer = result.answer
     pod = result.answer.pod
-    asks = some([f"{amount_text(name, amount)} of {name}" for name, amount in answer.shape.requests])
+    requests = some([f"{amount_text(name, amount)} of {name}" for name, amount in answer.shape.requests])
     name = "It" if result.is_about_pod else as_sentence(_pod_name(answer)).replace("Pod/", "pod/")
-    text = f"{name} asks {asks or 'no resources'}."
+    text = f"{name} asks {requests or 'no resources'}."
     if result.hidden:
         return text
     fits = sum(not node.reasons for node in answer.nodes)
     verb = "would fit" if pod.spec.nodeName else "fit"
     if len(answer.nodes) == 1:
         does = "would" if pod.spec.nodeName else "does"
-        count = f"the only node in question {does}{' not' * (not fits)} fit"
+        count = f"the only node in question {does}{'' if fits else ' not'} fit"
     else:
         count = f"{fits} of {len(answer.nodes)} nodes {'fits' if (fits, verb) == (1, 'fit') else verb}"
-    when = (
-        "if it were scheduled again now, " if pod.spec.nodeName else "apart from that, " * bool(answer.holds)
-    )
+    if pod.spec.nodeName:
+        when = "if it were scheduled again now, "
+    else:
+        when = "apart from that, " if answer.holds else ""
     return f"{text} {as_sentence(when + count)}."
 
 
-def _groups(nodes: Sequence[NodeAnswer], limit: int) -> tuple[list[tuple[str, NodeAnswer]], list[str]]:
-    """Returns the name and the first node of each row, and a line for the nodes that get no row."""
+def _group_rows(nodes: Sequence[NodeAnswer], limit: int) -> tuple[list[tuple[str, NodeAnswer]], list[str]]:
+    """Returns the label and the first node of each row, and a line about any nodes that get no row."""
     groups: dict[object, list[NodeAnswer]] = {}
     for node in nodes:
         groups.setdefault(node.likeness if len(nodes) > limit else node.name, []).append(node)
     shown = list(groups.values())[:limit]
-    left = len(nodes) - sum(map(len, shown))
-    rows = [(each[0].name + f" and {len(each) - 1} like it" * (len(each) > 1), each[0]) for each in shown]
-    return rows, [f"... and {counted(left, 'other node')}: see --node NAME or -o json"] * bool(left)
+    remaining = len(nodes) - sum(map(len, shown))
+    rows = []
+    for first, *similar in shown:
+        label = f"{first.name} and {len(similar)} like it" if similar else first.name
+        rows.append((label, first))
+    footer = [f"... and {counted(remaining, 'other node')}: see --node NAME or -o json"] if remaining else []
+    return rows, footer
 
 
-def _scores(nodes: Sequence[NodeAnswer], limit: int) -> list[str]:
+def _score_table(nodes: Sequence[NodeAnswer], limit: int) -> list[str]:
     """Returns the table of the nodes that fit, with the scores in which they differ."""
     if not nodes:
         return []
     plugins = dict.fromkeys(name for node in nodes for name in node.scores)
     deciding = [name for name in plugins if len({node.scores.get(name, 0) for node in nodes}) > 1]
-    groups, rest = _groups(nodes, limit)
+    groups, rest = _group_rows(nodes, limit)
     rows = [["FITS", "SCORE", *deciding]]
     rows += [
         [name, str(sum(n.scores.values())), *(str(n.scores.get(each, 0)) for each in deciding)]
@@ -217,33 +249,31 @@ def _scores(nodes: Sequence[NodeAnswer], limit: int) -> list[str]:
     return [align("\n".join(map("\t".join, rows)), padding=3), *rest]
 
 
-def _refusals(nodes: Sequence[NodeAnswer], limit: int) -> list[str]:
+def _rejection_table(nodes: Sequence[NodeAnswer], limit: int) -> list[str]:
+    """Returns the table of nodes with the reasons for which each rejects the pod."""
     if not nodes:
         return []
-    groups, rest = _groups(nodes, limit)
+    groups, rest = _group_rows(nodes, limit)
     rows = ["NODE\tIN THE WAY"]
     for name, node in groups:
         texts = [reason.text for reason in node.reasons] or ["nothing that you may see"]
-        rows += [f"{name * (not number)}\t{text}" for number, text in enumerate(texts)]
+        rows.append(f"{name}\t{texts[0]}")
+        rows += [f"\t{text}" for text in texts[1:]]
     return [align("\n".join(rows), padding=3), *rest]
 
 
-def _others(result: Result, only: Collection[str], limit: int) -> list[str]:
-    others = [node for node in result.answer.others if not only or node.name in only]
-    return (
-        [
-            "Other nodes get no pod of it either:"
-            if result.answer.is_stuck
-            else "These nodes get no pod of it:",
-            *_refusals(others, limit),
-        ]
-        if others and not result.is_about_pod
-        else []
+def _other_nodes_table(result: Result, node_names: Collection[str], limit: int) -> list[str]:
+    others = [node for node in result.answer.others if not node_names or node.name in node_names]
+    if not others or result.is_about_pod:
+        return []
+    title = (
+        "Other nodes get no pod of it either:" if result.answer.is_stuck else "These nodes get no pod of it:"
     )
+    return [title, *_rejection_table(others, limit)]
 
 
 def _shortage(answer: Answer) -> str:
-    """Returns the sentence that sets the nearest node's shortage beside the measurements, if any."""
+    """Returns the sentence that compares the nearest node's shortage with the measured usage, if any."""
     return f"{nearest_of(answer)}." if answer.uses else ""
 
 
@@ -253,8 +283,10 @@ def _advice_lines(answer: Answer, namespace: str) -> Iterator[str]:
     elif not answer.advice:
         yield "No small change was found that helps."
     for number, advice in enumerate(answer.advice):
-        if number < 2:
-            yield ("The smallest change that helps:", "Instead of that:")[number]
+        if number == 0:
+            yield "The smallest change that helps:"
+        elif number == 1:
+            yield "Instead of that:"
         sentence, commands = advice_of(answer, advice, namespace)
         yield f"  {sentence}"
         yield from (f"    {command}" for command in commands)

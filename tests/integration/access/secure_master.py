@@ -110,7 +110,7 @@ async def secure_master(data_dir: Path, *flags: str, owner=NO_CREDENTIALS, addre
         FLAGS,
         ["--data-dir", str(data_dir), "--listen", api, "--peer-listen", peer, "--etcd-listen", etcd, *flags],
     )
-    settings, stop = settings_of(parsed.options, parsed.given), asyncio.Event()
+    settings, stop = settings_of(parsed.options, parsed.given_flags), asyncio.Event()
     backend = await open_embedded(settings)
     serving = asyncio.create_task(serve(backend, LiveSettings(settings), stop))
     try:

@@ -11,7 +11,7 @@ from tests.integration.access.secure_master import secure_master, typed
 
 def settings(*words):
     parsed = parse(FLAGS, list(words))
-    return settings_of(parsed.options, parsed.given)
+    return settings_of(parsed.options, parsed.given_flags)
 
 
 def test_a_damaged_join_variable_does_not_start_a_new_cluster(monkeypatch):

@@ -28,12 +28,12 @@ def sources(role, text, *line, **variables):
         Path("f").write_text(text)
         line = ("--config=f", *line)
     parsed = parse((*ROLES[role].FLAGS, *GLOBALS), line)
-    return FlagSources(role, ROLES[role].FLAGS, parsed.options, parsed.given, variables)
+    return FlagSources(role, ROLES[role].FLAGS, parsed.options, parsed.given_flags, variables)
 
 
 def settings(role, text, *line, **variables):
     merged = sources(role, text, *line, **variables).read()
-    with merged.explaining():
+    with merged.annotating_errors():
         return ROLES[role].settings_of(merged.options, set(merged.origins))
 
 
@@ -49,7 +49,9 @@ def test_the_documented_file_means_what_the_flags_mean():
 
 @pytest.mark.parametrize("role", ROLES)
 def test_every_flag_is_a_key(role):
-    values = {flag.name: flag.start for flag in ROLES[role].FLAGS if flag.name not in ("config", "reset")}
+    values = {
+        flag.name: flag.default_value for flag in ROLES[role].FLAGS if flag.name not in ("config", "reset")
+    }
     check_values(ROLES[role].FLAGS, values, "here")
     merged = sources(role, json.dumps(values, indent="\t")).read()
     assert {name: merged.value(name) for name in values} == values

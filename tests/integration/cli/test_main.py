@@ -40,9 +40,9 @@ def test_missing_master_is_reported_in_one_line(tmp_path: Path) -> None:
 
 def test_missing_default_server_explains_how_to_name_one(tmp_path: Path) -> None:
     code = (
-        "import io; from orchestra.base.errors import Unavailable; from orchestra.cli.main import read_line\n"
+        "import io; from orchestra.base.errors import Unavailable; from orchestra.cli.main import parse_command_line\n"
         "for words in (['get', 'pods'], ['get', 'pods', '-s', '127.0.0.1:1']):\n"
-        "    print(read_line(words).session.sentences(Unavailable('cannot reach the master')))"
+        "    print(parse_command_line(words).session.error_lines(Unavailable('cannot reach the master')))"
     )
     environment = {name: value for name, value in os.environ.items() if name != "ORCHESTRA_SERVER"}
     answer = subprocess.run(
@@ -164,7 +164,7 @@ def test_output_is_utf_8_in_every_locale(tmp_path: Path, form: str) -> None:
 
 def test_agent_does_not_import_printers() -> None:
     code = (
-        "import sys; from orchestra.cli.main import read_line; read_line(['agent', '--name', 'x']);"
+        "import sys; from orchestra.cli.main import parse_command_line; parse_command_line(['agent', '--name', 'x']);"
         "print([m for m in sys.modules if m == 'yaml' or m.startswith(('orchestra.cli.printing', "
         "'orchestra.objects.printers', 'orchestra.store', 'orchestra.objects.manifests'))])"
     )

@@ -35,7 +35,7 @@ commands = [find_command([verb])[0] for verb in VERBS]
 for command in commands:
     commands += command.commands
     assert main([*command.name.split(), "--help"]) == 0, command.name
-    if command.process:
+    if command.run_standalone:
         assert main(command.name.split()) == 1, command.name
 """
 CLIENT = """

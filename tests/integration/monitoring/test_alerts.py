@@ -224,5 +224,5 @@ def test_an_alert_has_a_severity_and_names_a_command_that_is_understood(name: st
     assert lines
     for line in lines:
         command, rest = find_command(shlex.split(line))
-        assert command.run or command.process, line
+        assert command.run or command.run_standalone, line
         parse((*command.flags, *GLOBALS), rest)

@@ -10,7 +10,7 @@ from orchestra.cli.flags import parse
 
 def settings(line: str):
     parsed = parse(FLAGS, line.split())
-    return settings_of(parsed.options, parsed.given)
+    return settings_of(parsed.options, parsed.given_flags)
 
 
 @pytest.mark.parametrize(

@@ -26,7 +26,7 @@ def test_resource_words(line: str, kinds: list[str], targets: list[tuple[str, st
     found = select(line.split())
     assert [kind.kind for kind in found.kinds] == kinds
     assert [(kind.kind, name) for kind, name in found.targets] == targets
-    assert found.several is several
+    assert found.has_several_kinds is several
 
 
 def test_all_selects_its_category_in_the_order_of_kubectl() -> None:
@@ -34,7 +34,7 @@ def test_all_selects_its_category_in_the_order_of_kubectl() -> None:
     known = (POD, REPLICATION_CONTROLLER, SERVICE, DEPLOYMENT, REPLICA_SET, NODE)
     assert tuple(kind for kind in found.kinds if kind in known) == known
     assert [kind for kind in found.kinds if "all" not in kind.categories] == [NODE]
-    assert found.several
+    assert found.has_several_kinds
 
 
 @pytest.mark.parametrize(

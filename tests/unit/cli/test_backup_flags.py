@@ -33,7 +33,7 @@ def test_mistakes(line, said, monkeypatch):
     monkeypatch.delenv("AWS_ACCESS_KEY_ID", raising=False)
     parsed = parse(FLAGS, shlex.split(line))
     with pytest.raises(OrchestraError, match=said) as raised:
-        settings_of(parsed.options, parsed.given)
+        settings_of(parsed.options, parsed.given_flags)
     assert "hunter2" not in str(raised.value)
 
 

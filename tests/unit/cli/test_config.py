@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.cli.config import Settings, settle, with_context
+from orchestra.cli.config import ConnectionSettings, resolve_settings, with_context
 from orchestra.client.context_writing import save_config
 from orchestra.client.contexts import Config, Context, load_config
 
@@ -26,28 +26,34 @@ def environment(tmp_path: Path) -> dict[str, str]:
 @pytest.mark.parametrize(
     ("flags", "more", "expected"),
     [
-        ({}, {}, Settings("10.0.0.5:7070", "web")),
-        ({"context": "far"}, {}, Settings("far.example:7070", "default")),
-        ({"namespace": "shop"}, {}, Settings("10.0.0.5:7070", "shop", True)),
-        ({}, {"ORCHESTRA_SERVER": "env:1"}, Settings("env:1", "web")),
-        ({"context": "far"}, {"ORCHESTRA_SERVER": "env:1"}, Settings("far.example:7070", "default")),
-        ({"server": "flag:1"}, {"ORCHESTRA_SERVER": "env:1"}, Settings("flag:1", "web")),
+        ({}, {}, ConnectionSettings("10.0.0.5:7070", "web")),
+        ({"context": "far"}, {}, ConnectionSettings("far.example:7070", "default")),
+        ({"namespace": "shop"}, {}, ConnectionSettings("10.0.0.5:7070", "shop", True)),
+        ({}, {"ORCHESTRA_SERVER": "env:1"}, ConnectionSettings("env:1", "web")),
+        (
+            {"context": "far"},
+            {"ORCHESTRA_SERVER": "env:1"},
+            ConnectionSettings("far.example:7070", "default"),
+        ),
+        ({"server": "flag:1"}, {"ORCHESTRA_SERVER": "env:1"}, ConnectionSettings("flag:1", "web")),
     ],
 )
 def test_precedence_of_flags_environment_and_file(
-    environment: dict[str, str], flags: dict[str, str], more: dict[str, str], expected: Settings
+    environment: dict[str, str], flags: dict[str, str], more: dict[str, str], expected: ConnectionSettings
 ) -> None:
-    assert settle(**flags, environment={**environment, **more}) == expected
+    assert resolve_settings(**flags, environment={**environment, **more}) == expected
 
 
 def test_defaults_without_a_file(tmp_path: Path) -> None:
     environment = {"ORCHESTRA_CONFIG": str(tmp_path / "none.yaml")}
-    assert settle(environment=environment) == Settings("127.0.0.1:7070", "default", server_named=False)
+    assert resolve_settings(environment=environment) == ConnectionSettings(
+        "127.0.0.1:7070", "default", is_server_configured=False
+    )
 
 
 def test_unknown_context_is_refused_with_the_known_ones(environment: dict[str, str]) -> None:
     with pytest.raises(UsageError, match=r'context "away" does not exist in .*\(it has: home, far\)'):
-        settle(context="away", environment=environment)
+        resolve_settings(context="away", environment=environment)
 
 
 @pytest.mark.parametrize("text", ["[]", "contexts: 3", "contexts: {a: 3}", "a: [", "\x00"])

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.cli.printing.descriptions import describe, text_of
+from orchestra.cli.printing.descriptions import describe, format_description
 from orchestra.objects.printers.description import Description, oldest_first
 from orchestra.objects.printers.volumes import describe_volumes
 from tests.unit.cli.written import NOW_NS, ago, golden, obj
@@ -177,7 +177,7 @@ def test_volumes_by_source() -> None:
     """)
     out = Description(NOW_NS)
     describe_volumes(out, pod.spec.volumes)
-    assert text_of(out) == golden("""
+    assert format_description(out) == golden("""
         Volumes:
           c:
             Type:      ConfigMap (a volume populated by a ConfigMap)

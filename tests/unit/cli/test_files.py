@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.base.errors import Reported, UsageError
-from orchestra.cli.resources.files import expand, load
+from orchestra.cli.resources.files import expand_paths, load
 from orchestra.cli.verbs.patch import parse_patch
 
 
@@ -14,14 +14,19 @@ def test_folder_stands_for_its_manifests(tmp_path: Path) -> None:
         (tmp_path / name).touch()
     (tmp_path / "d.yml").symlink_to("b.yaml")
     (tmp_path / "folder.yaml").mkdir()
-    assert [Path(name).name for name in expand([str(tmp_path)])] == ["A.YAML", "b.yaml", "c.Json", "d.yml"]
+    assert [Path(name).name for name in expand_paths([str(tmp_path)])] == [
+        "A.YAML",
+        "b.yaml",
+        "c.Json",
+        "d.yml",
+    ]
 
 
 def test_broken_link_in_a_folder_is_refused(tmp_path: Path) -> None:
     (tmp_path / "a.yaml").touch()
     (tmp_path / "b.yaml").symlink_to("gone.yaml")
     with pytest.raises(UsageError, match=r'/b.yaml" is a link to "gone.yaml", which does not exist'):
-        list(expand([str(tmp_path)]))
+        list(expand_paths([str(tmp_path)]))
 
 
 def test_patch_may_be_yaml_or_json() -> None:

@@ -6,14 +6,14 @@ from orchestra.cli.flags import GLOBALS, Flag, parse, parse_duration, split_verb
 FLAGS = (
     *GLOBALS,
     Flag("output", "", "o"),
-    Flag("all-namespaces", "", "A", shape="bool"),
-    Flag("watch", "", "w", shape="bool"),
-    Flag("wait", "", shape="bool", default=True),
-    Flag("replicas", "", shape="int", default=1),
-    Flag("timeout", "", shape="duration"),
-    Flag("filename", "", "f", shape="list"),
-    Flag("env", "", shape="array"),
-    Flag("dry-run", "", default="none", bare="client", choices=("none", "client", "server")),
+    Flag("all-namespaces", "", "A", type="bool"),
+    Flag("watch", "", "w", type="bool"),
+    Flag("wait", "", type="bool", default=True),
+    Flag("replicas", "", type="int", default=1),
+    Flag("timeout", "", type="duration"),
+    Flag("filename", "", "f", type="list"),
+    Flag("env", "", type="array"),
+    Flag("dry-run", "", default="none", implied_value="client", choices=("none", "client", "server")),
 )
 
 
@@ -51,15 +51,15 @@ FLAGS = (
 )
 def test_flags_may_be_anywhere(line: str, words: list[str], options: dict[str, object]) -> None:
     parsed = parse(FLAGS, line.split())
-    assert parsed.words == words
+    assert parsed.arguments == words
     assert {name: getattr(parsed.options, name) for name in options} == options
 
 
 def test_words_after_two_dashes_are_not_parsed() -> None:
     parsed = parse(FLAGS, ["name", "-o", "yaml", "--", "sh", "-c", "--x"])
-    assert (parsed.words, parsed.trailing) == (["name"], ["sh", "-c", "--x"])
-    assert parse(FLAGS, ["name"]).trailing is None
-    assert parse(FLAGS, ["name", "--"]).trailing == []
+    assert (parsed.arguments, parsed.trailing_arguments) == (["name"], ["sh", "-c", "--x"])
+    assert parse(FLAGS, ["name"]).trailing_arguments is None
+    assert parse(FLAGS, ["name", "--"]).trailing_arguments == []
 
 
 @pytest.mark.parametrize(
@@ -75,7 +75,7 @@ def test_words_after_two_dashes_are_not_parsed() -> None:
         ("--timeout=" + "9" * 400 + "h", f'invalid argument "{"9" * 400}h" for "--timeout": must be less than 292 years'),
         ("--replicas=many", 'invalid argument "many" for "--replicas": must be a whole number'),
         ("--wait=perhaps", 'invalid argument "perhaps" for "--wait": must be true or false'),
-        ("--timeout=soon", 'invalid argument "soon" for "--timeout": "soon" is no duration: write it like 30s, 5m or 1h30m'),
+        ("--timeout=soon", 'invalid argument "soon" for "--timeout": "soon" is not a duration: write it like 30s, 5m or 1h30m'),
         ("--dry-run=maybe", 'invalid argument "maybe" for "--dry-run": must be one of none, client, server'),
     ],
 )  # fmt: skip
@@ -97,7 +97,7 @@ def test_durations(text: str, seconds: float) -> None:
     "text", ["", "s", "5 s", "5x", "1m30", "--1s", pytest.param("9" * 10**6 + "x", id="long")]
 )
 def test_invalid_durations(text: str) -> None:
-    with pytest.raises(ValueError, match="is no duration"):
+    with pytest.raises(ValueError, match="is not a duration"):
         parse_duration(text)
 
 
@@ -118,6 +118,6 @@ def test_verb_is_the_first_argument(line: str, verb: str, rest: str) -> None:
 
 
 def test_given_list_replaces_the_default() -> None:
-    flag = Flag("master", "", shape="list", default=["a"])
+    flag = Flag("master", "", type="list", default=["a"])
     assert parse((flag,), ["--master=b,c"]).options.master == ["b", "c"]
     assert parse((flag,), []).options.master == ["a"]

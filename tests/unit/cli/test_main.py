@@ -21,9 +21,9 @@ from orchestra.base.errors import (
     invalid,
     not_found,
 )
-from orchestra.cli.errors import sentences
+from orchestra.cli.errors import format_error
 from orchestra.cli.main import VERBS, main, run
-from orchestra.cli.sink import Sink
+from orchestra.cli.sink import ByteWriter
 
 REQUESTS = [verb for verb in VERBS if verb not in ("up", "master", "agent")]
 
@@ -69,7 +69,7 @@ async def typed(line: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> t
         ("member add M_4 --peer-addresses=a:1", "error: a master's name takes"),
         ("logs", "error: expected 'logs [-f] [-p] (POD | TYPE/NAME) [-c CONTAINER]'"),
         ("logs a --since=1s --since-time=2026-01-01T00:00:00Z", "error: at most one of --since-time and --since"),
-        ("logs a --since=soon", 'error: invalid argument "soon" for "--since": "soon" is no duration'),
+        ("logs a --since=soon", 'error: invalid argument "soon" for "--since": "soon" is not a duration'),
         ("logs a --since=0s", "error: --since must be greater than 0"),
         ("label", "error: one or more resources must be specified"),
         ("label pod a", "error: at least one label update is required"),
@@ -230,7 +230,7 @@ async def test_config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     ],
 )
 def test_errors_have_kubectls_words(error: Exception, lines: list[str]) -> None:
-    assert sentences(error) == lines
+    assert format_error(error) == lines
 
 
 def test_full_disk_is_reported_for_bytes(tmp_path: Path) -> None:
@@ -240,7 +240,7 @@ def test_full_disk_is_reported_for_bytes(tmp_path: Path) -> None:
         resource.setrlimit(resource.RLIMIT_FSIZE, (1, before[1]))
         try:
             with pytest.raises(OrchestraError, match="cannot write to standard output: File too large"):
-                Sink(out).write(b"two")
+                ByteWriter(out).write(b"two")
         finally:
             resource.setrlimit(resource.RLIMIT_FSIZE, before)
 

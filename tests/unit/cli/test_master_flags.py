@@ -15,7 +15,7 @@ THREE = "--initial-cluster=m1=10.0.0.1:7071,m2=10.0.0.2:7071,m3=10.0.0.3:7071"
 
 def read(*words: str) -> MasterSettings:
     parsed = parse(FLAGS, words)
-    return settings_of(parsed.options, parsed.given)
+    return settings_of(parsed.options, parsed.given_flags)
 
 
 def test_a_master_without_flags_is_alone_on_this_machine() -> None:

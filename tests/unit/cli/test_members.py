@@ -3,7 +3,7 @@
 import pytest
 
 from orchestra.base.errors import NotFound
-from orchestra.cli.printing.members import data, name, ordered, row, wide_row
+from orchestra.cli.printing.members import members_data, name, row, sorted_members, wide_row
 from orchestra.cli.verbs.cluster_info import master_lines
 from orchestra.cli.verbs.member import find_member
 from orchestra.pb import api_v1_pb2 as api
@@ -29,15 +29,15 @@ ALL = api.MembersResponse(cluster="c1", members=[NEW, LEARNER, SILENT, LEADER])
 
 
 def test_a_row_for_each() -> None:
-    assert [row(member)[1:] for member in ordered(ALL.members)] == [
+    assert [row(member)[1:] for member in sorted_members(ALL.members)] == [
         ["m1", "started", "leader", "10.0.0.1:7071", "10.0.0.1:7070", "10.0.0.1:2379"],
         ["m2", "unreachable", "follower", "10.0.0.2:7071", "10.0.0.2:7070", "<none>"],
         ["m3", "started", "learner", "10.0.0.3:7071", "10.0.0.3:7070", "<none>"],
         ["m4", "unstarted", "<none>", "a:1,b:1", "<none>", "<none>"],
     ]
     assert name(LEADER) == "member/m1"
-    first = data(ALL)["members"][0]
-    assert (data(ALL)["cluster"], first["name"], first["role"], first["status"]) == (
+    first = members_data(ALL)["members"][0]
+    assert (members_data(ALL)["cluster"], first["name"], first["role"], first["status"]) == (
         "c1", "m1", "leader", "started",
     )  # fmt: skip
 
@@ -63,7 +63,7 @@ def test_found_by_name_or_id() -> None:
 
 
 def test_cluster_info_names_the_leader() -> None:
-    assert master_lines(ordered(ALL.members)) == [
+    assert master_lines(sorted_members(ALL.members)) == [
         "Orchestra master m1 is running at 10.0.0.1:7070 and leads",
         "Orchestra master m2 at 10.0.0.2:7070 does not answer",
         "Orchestra master m3 is running at 10.0.0.3:7070 as learner",

@@ -319,7 +319,7 @@ def test_watch_keeps_column_widths() -> None:
 def test_watch_shows_event_column() -> None:
     printer = TablePrinter(NAMESPACE, TableOptions())
     made = obj("apiVersion: v1\nkind: Namespace\nmetadata: {name: a}\nstatus: {phase: Active}\n")
-    assert printer.text([made], NOW_NS, first=("ADDED",)) == golden("""
+    assert printer.text([made], NOW_NS, leading_cells=("ADDED",)) == golden("""
         EVENT   NAME   STATUS   AGE
         ADDED   a      Active   <unknown>
     """)

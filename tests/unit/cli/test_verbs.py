@@ -189,7 +189,7 @@ def test_choice_of_the_editor() -> None:
     [("nginx", "nginx"), ("a.b:5000/x/My_App:1.2", "my-app"), ("x/y@sha256:00", "y")],
 )
 def test_container_name_of_an_image(image: str, name: str) -> None:
-    assert generated.image_name(image) == name
+    assert generated.container_name_for_image(image) == name
 
 
 @pytest.mark.parametrize(

@@ -136,7 +136,7 @@ def address_ranges(data):
     words = data.decode(errors="replace").split(" ")
     with suppress(UsageError):
         flags = [f"--{flag.name}={word}" for flag, word in zip(network_flags.FLAGS, words, strict=False)]
-        asked = network_flags.asked_ranges(parse(network_flags.FLAGS, flags).options)
+        asked = network_flags.requested_ranges(parse(network_flags.FLAGS, flags).options)
         assert ranges_of(asked.service_cidr()) == asked
 
 

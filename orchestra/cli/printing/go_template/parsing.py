@@ -1,11 +1,14 @@
-"""Parses a template's tokens into a tree of text and actions, which template.py runs."""
+"""Parses the tokens of a Go template (`-o go-template`) into a tree of text and actions.
+
+`template.py` runs the tree. The terms (action, pipeline, command, dot) are those of Go's text/template.
+"""
 
 from collections import deque
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
 from orchestra.cli.printing.go_template.functions import FUNCTIONS
-from orchestra.cli.printing.go_template.tokens import Mistake, Scanner, Token, constant
+from orchestra.cli.printing.go_template.tokens import Scanner, TemplateError, Token, parse_constant
 
 DEPTH_MAX: Final = 50
 _END: Final = Token("", "}}")
@@ -34,12 +37,12 @@ class Pipeline(NamedTuple):
 
 
 class Action(NamedTuple):
-    """What stands between `{{` and `}}`, together with the parts of the template that it encloses."""
+    """The content between `{{` and `}}`, together with the parts of the template that it encloses."""
 
     # A word such as "if" or "range", or "" for an action that only prints or assigns its pipeline.
     keyword: str
     # The action's offset in the template's text, for error messages.
-    at: int
+    offset: int
     pipeline: Pipeline = Pipeline()
     body: Sequence["str | Action"] = ()
     # The part after `{{else}}`.
@@ -52,20 +55,21 @@ Body = Sequence[str | Action]
 
 
 class Parser:
-    """Parses one template by recursive descent. Its methods raise Mistake for wrong syntax."""
+    """Parses one template by recursive descent. Its methods raise TemplateError for invalid syntax."""
 
     def __init__(self, scanner: Scanner) -> None:
         # The templates that `define` and `block` have declared, by name.
-        self.named: dict[str, Body] = {}
+        self.named_templates: dict[str, Body] = {}
         self._scanner = scanner
         self._parts = scanner.parts()
+        # The remaining tokens of the current action.
         self._tokens: deque[Token] = deque()
 
     def parse(self) -> Body:
         """Parses the whole template, and returns its body."""
         body, ending = self._body(0, in_loop=False)
         if ending:
-            raise Mistake(f"unexpected {{{{{ending}}}}}")
+            raise TemplateError(f"unexpected {{{{{ending}}}}}")
         return body
 
     def _peek(self, ahead: int = 0) -> Token:
@@ -75,11 +79,12 @@ class Parser:
         return self._tokens.popleft() if self._tokens else _END
 
     def _take(self, *texts: str) -> str:
+        """Consumes the next token and returns its text if that is one of `texts`. Otherwise returns ""."""
         return self._next().text if self._peek().text in texts else ""
 
     def _expect(self, text: str = _END.text) -> None:
         if not self._take(text):
-            raise Mistake(f"expected {text} in place of {self._peek().text:.40}")
+            raise TemplateError(f"expected {text} in place of {self._peek().text:.40}")
 
     def _body(self, depth: int, *, in_loop: bool) -> tuple[Body, str]:
         """Parses text and actions. Returns them, and what ended them: "else", "end", or "" at the end."""
@@ -95,47 +100,50 @@ class Parser:
             body.append(self._action(depth + 1, in_loop=in_loop))
         return body, ""
 
-    def _ended(self, body: Body, ending: str) -> Body:
+    def _expect_end(self, body: Body, ending: str) -> Body:
+        """Checks that `{{end}}` has ended a body, and returns the body."""
         if ending != "end":
-            raise Mistake("{{end}} is missing")
+            raise TemplateError("{{end}} is missing")
         self._expect()
         return body
 
     def _action(self, depth: int, *, in_loop: bool) -> str | Action:
-        at = self._scanner.at
+        offset = self._scanner.offset
         if keyword := self._take("define", "block", "template"):
-            return self._named(keyword, at, depth)
+            return self._named_template_action(keyword, offset, depth)
         if keyword := self._take("break", "continue"):
             if not in_loop:
-                raise Mistake(f"{keyword} is outside of a range")
+                raise TemplateError(f"{keyword} is outside of a range")
             self._expect()
-            return Action(keyword, at)
+            return Action(keyword, offset)
         keyword = self._take("if", "with", "range")
         pipeline = self._pipeline(depth, is_range=keyword == "range")
         if not keyword:
-            return Action("", at, pipeline)
+            return Action("", offset, pipeline)
         body, ending = self._body(depth, in_loop=in_loop or keyword == "range")
         if ending != "else":
-            return Action(keyword, at, pipeline, self._ended(body, ending))
-        if self._peek().text == keyword != "range":
-            return Action(keyword, at, pipeline, body, [self._action(depth + 1, in_loop=in_loop)])
+            return Action(keyword, offset, pipeline, self._expect_end(body, ending))
+        if keyword != "range" and self._peek().text == keyword:
+            # `{{else if ...}}` or `{{else with ...}}`: the nested action consumes the common `{{end}}`.
+            return Action(keyword, offset, pipeline, body, [self._action(depth + 1, in_loop=in_loop)])
         self._expect()
-        return Action(keyword, at, pipeline, body, self._ended(*self._body(depth, in_loop=in_loop)))
+        return Action(keyword, offset, pipeline, body, self._expect_end(*self._body(depth, in_loop=in_loop)))
 
-    def _named(self, keyword: str, at: int, depth: int) -> str | Action:
+    def _named_template_action(self, keyword: str, offset: int, depth: int) -> str | Action:
         if self._peek().kind != "string":
-            raise Mistake(f"{keyword} needs a name in quotes")
-        name = constant(self._next())
+            raise TemplateError(f"{keyword} needs a name in quotes")
+        name = parse_constant(self._next())
         pipeline = self._pipeline(depth) if self._tokens and keyword != "define" else Pipeline()
         self._expect()
         if keyword != "template":
-            self.named[name] = self._ended(*self._body(depth, in_loop=False))
-        return "" if keyword == "define" else Action("template", at, pipeline, name=name)
+            self.named_templates[name] = self._expect_end(*self._body(depth, in_loop=False))
+        return "" if keyword == "define" else Action("template", offset, pipeline, name=name)
 
     def _pipeline(self, depth: int, end: str = _END.text, *, is_range: bool = False) -> Pipeline:
         check_depth(depth)
         variables = []
         sign = ""
+        # Look ahead for `$a :=`, or in a range for `$a, $b :=`. Each variable is followed by one sign.
         count = 2 if is_range and self._peek().kind == "variable" and self._peek(1).text == "," else 1
         if self._peek(2 * count - 2).kind == "variable" and self._peek(2 * count - 1).text in (":=", "="):
             for _ in range(count):
@@ -149,10 +157,10 @@ class Parser:
 
     def _command(self, depth: int) -> list[Operand]:
         operands: list[Operand] = []
-        while not operands or (self._peek().is_apart and self._peek().text not in ("|", ")", _END.text)):
+        while not operands or (self._peek().follows_space and self._peek().text not in ("|", ")", _END.text)):
             operand = self._term(depth)
             fields = list(operand.fields)
-            while self._peek().kind == "field" and not self._peek().is_apart:
+            while self._peek().kind == "field" and not self._peek().follows_space:
                 fields.append(self._next().text[1:])
             operands.append(operand._replace(fields=fields))
         return operands
@@ -160,7 +168,7 @@ class Parser:
     def _term(self, depth: int) -> Operand:
         kind, text, _ = token = self._next()
         if kind in ("string", "character", "number"):
-            return Operand("constant", constant(token))
+            return Operand("constant", parse_constant(token))
         if text in _CONSTANTS:
             return Operand("constant", _CONSTANTS[text])
         if text.startswith("."):
@@ -169,12 +177,12 @@ class Parser:
             return Operand("pipeline", self._pipeline(depth + 1, ")"))
         if kind == "variable" or text in FUNCTIONS or text in ("and", "or"):
             return Operand("function" if kind == "word" else kind, text)
-        raise Mistake(
+        raise TemplateError(
             f'function "{text:.40}" not defined' if kind == "word" else f"missing value before {text}"
         )
 
 
 def check_depth(depth: int) -> None:
-    """Raises Mistake if a template is nested too deeply, before Python's stack overflows."""
+    """Raises TemplateError if a template is nested too deeply, before Python's stack overflows."""
     if depth > DEPTH_MAX:
-        raise Mistake(f"it is nested more than {DEPTH_MAX} levels deep")
+        raise TemplateError(f"it is nested more than {DEPTH_MAX} levels deep")

@@ -1,4 +1,8 @@
-"""Runs a parsed template on a JSON value. It counts steps, so that no template runs without end."""
+"""Runs a Go template on a JSON value, for `-o go-template`.
+
+It counts the evaluation steps, so that no template runs forever. The terms (action, pipeline, dot) are those
+of Go's text/template.
+"""
 
 from collections import ChainMap
 from collections.abc import Iterable, Mapping, Sequence
@@ -6,10 +10,10 @@ from itertools import chain
 from typing import Any, Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.cli.printing.go_template.formats import shown, type_name
+from orchestra.cli.printing.go_template.formats import format_value, type_name
 from orchestra.cli.printing.go_template.functions import FUNCTIONS
 from orchestra.cli.printing.go_template.parsing import Action, Body, Operand, Parser, Pipeline, check_depth
-from orchestra.cli.printing.go_template.tokens import Mistake, Scanner
+from orchestra.cli.printing.go_template.tokens import Scanner, TemplateError
 
 STEPS_MAX: Final = 10_000_000
 # Text counts as steps too, so that the limit on steps also bounds the memory.
@@ -17,7 +21,7 @@ _CHARACTERS_PER_STEP: Final = 16
 
 
 class GoTemplate:
-    """A parsed template, which can be filled with any number of values.
+    """A parsed template, which can be rendered any number of times.
 
     Raises: UsageError if the text is not a valid template.
     """
@@ -28,24 +32,28 @@ class GoTemplate:
         parser = Parser(scanner)
         try:
             self._body = parser.parse()
-            self._named = parser.named
-        except Mistake as mistake:
-            raise UsageError(f"cannot parse the template at {self._place(scanner.at)}: {mistake}") from None
+            self._named_templates = parser.named_templates
+        except TemplateError as error:
+            raise UsageError(
+                f"cannot parse the template at {self._line_and_column(scanner.offset)}: {error}"
+            ) from None
 
     def fill(self, data: Any, steps: int = STEPS_MAX) -> str:
         """Returns the template's output for `data`. Bytes that are not UTF-8 come as surrogates.
 
         Raises: OrchestraError if the template does not fit the data, or takes more than `steps` steps.
         """
-        run = _Run(self._named, steps)
+        run = _Run(self._named_templates, steps)
         try:
             run.body(self._body, _Scope(data, ChainMap({"$": data}), 0))
-        except Mistake as mistake:
-            raise OrchestraError(f"cannot fill the template at {self._place(run.at)}: {mistake}") from None
+        except TemplateError as error:
+            raise OrchestraError(
+                f"cannot fill the template at {self._line_and_column(run.offset)}: {error}"
+            ) from None
         return "".join(run.output)
 
-    def _place(self, at: int) -> str:
-        lines = self._text[:at].split("\n")
+    def _line_and_column(self, offset: int) -> str:
+        lines = self._text[:offset].split("\n")
         return f"line {len(lines)}, column {len(lines[-1]) + 1}"
 
 
@@ -59,11 +67,12 @@ class _Scope(NamedTuple):
     def inner(self, dot: Any) -> "_Scope":
         return _Scope(dot, self.variables.new_child(), self.depth)
 
-    def holder(self, name: str) -> Any:
+    def variables_with(self, name: str) -> Any:
+        """Returns the innermost dictionary of variables that has this variable."""
         for each in self.variables.maps:
             if name in each:
                 return each
-        raise Mistake(f"undefined variable {name:.40}")
+        raise TemplateError(f"undefined variable {name:.40}")
 
 
 class _Run:
@@ -74,21 +83,23 @@ class _Run:
 
     def __init__(self, named: Mapping[str, Body], steps: int) -> None:
         self.output: list[str] = []
-        self.at = 0
-        self._named = named
-        self._steps = steps
+        # The offset of the current action in the template's text, for error messages.
+        self.offset = 0
+        self._named_templates = named
+        self._steps_left = steps
 
-    def _count(self, value: Any = None, *, whole: bool = False) -> None:
-        self._steps -= 1 + (len(value) // _CHARACTERS_PER_STEP if isinstance(value, str) else 0)
-        if self._steps < 0:
-            raise Mistake("it takes too many steps, or makes too much text")
-        if whole and isinstance(value, list | dict):
+    def _count(self, value: Any = None, *, recursive: bool = False) -> None:
+        """Counts one step, more for a long string, and with `recursive` also those of a value's items."""
+        self._steps_left -= 1 + (len(value) // _CHARACTERS_PER_STEP if isinstance(value, str) else 0)
+        if self._steps_left < 0:
+            raise TemplateError("it takes too many steps, or makes too much text")
+        if recursive and isinstance(value, list | dict):
             for item in chain(value, value.values()) if isinstance(value, dict) else value:
-                self._count(item, whole=True)
+                self._count(item, recursive=True)
 
     def _write(self, value: Any) -> None:
-        self._count(value, whole=True)
-        self.output.append("<no value>" if value is None else shown(value))
+        self._count(value, recursive=True)
+        self.output.append("<no value>" if value is None else format_value(value))
 
     def body(self, body: Body, scope: _Scope) -> str:
         check_depth(scope.depth)
@@ -102,7 +113,7 @@ class _Run:
         return ""
 
     def _action(self, action: Action, scope: _Scope) -> str:
-        self.at = action.at
+        self.offset = action.offset
         keyword = action.keyword
         if keyword in ("break", "continue"):
             return keyword
@@ -112,9 +123,11 @@ class _Run:
         if keyword == "range":
             return self._range(action, value, scope)
         if keyword == "template":
-            if action.name not in self._named:
-                raise Mistake(f"template {action.name[:40]!r} not defined")
-            return self.body(self._named[action.name], _Scope(value, ChainMap({"$": value}), scope.depth))
+            if action.name not in self._named_templates:
+                raise TemplateError(f"template {action.name[:40]!r} not defined")
+            return self.body(
+                self._named_templates[action.name], _Scope(value, ChainMap({"$": value}), scope.depth)
+            )
         if keyword:
             dot = value if value and keyword == "with" else scope.dot
             return self.body(action.body if value else action.otherwise, scope._replace(dot=dot))
@@ -127,7 +140,7 @@ class _Run:
         for key, item in _entries(value):
             is_empty = False
             for name, each in zip(reversed(action.pipeline.variables), (item, key), strict=False):
-                scope.holder(name)[name] = each
+                scope.variables_with(name)[name] = each
             if self.body(action.body, scope.inner(item)) == "break":
                 break
         return self.body(action.otherwise, scope) if is_empty else ""
@@ -139,7 +152,7 @@ class _Run:
             value = self._value(first, scope, rest + piped)
             piped = [Operand("constant", value)]
         for name in pipeline.variables:
-            (scope.variables if pipeline.declares else scope.holder(name))[name] = value
+            (scope.variables if pipeline.declares else scope.variables_with(name))[name] = value
         return value
 
     def _value(self, operand: Operand, scope: _Scope, arguments: Sequence[Operand] = ()) -> Any:
@@ -147,35 +160,37 @@ class _Run:
         if kind == "function":
             value = self._call(value, arguments, scope)
         elif arguments:
-            raise Mistake("only a function takes arguments")
+            raise TemplateError("only a function takes arguments")
         elif kind == "pipeline":
             value = self._pipeline(value, scope)
         elif kind != "constant":
-            value = scope.dot if kind == "dot" else scope.holder(value)[value]
+            value = scope.dot if kind == "dot" else scope.variables_with(value)[value]
         for field in fields:
             if value is None:
                 break
             if not isinstance(value, dict):
-                raise Mistake(f"can't evaluate field {field:.40} in type {type_name(value)}")
+                raise TemplateError(f"can't evaluate field {field:.40} in type {type_name(value)}")
             value = value.get(field)
         self._count(value)
         return value
 
     def _call(self, name: str, arguments: Sequence[Operand], scope: _Scope) -> Any:
         if name in ("and", "or") and arguments:
+            # As in Go, the result is the first argument that decides the outcome, or else the last one.
             for argument in arguments:
-                if bool(value := self._value(argument, scope)) == (name == "or"):
+                value = self._value(argument, scope)
+                if bool(value) == (name == "or"):
                     break
             return value
         function = FUNCTIONS.get(name)
-        if function is None or not function.least <= len(arguments) <= function.most:
-            raise Mistake(f"wrong number of arguments for {name}: {len(arguments)}")
+        if function is None or not function.arguments_min <= len(arguments) <= function.arguments_max:
+            raise TemplateError(f"wrong number of arguments for {name}: {len(arguments)}")
         values = [self._value(argument, scope) for argument in arguments]
-        self._count(values, whole=function.reads_all)
+        self._count(values, recursive=function.reads_all)
         try:
             return function.call(*values)
-        except Mistake as mistake:
-            raise Mistake(f"error calling {name}: {mistake}") from None
+        except TemplateError as error:
+            raise TemplateError(f"error calling {name}: {error}") from None
 
 
 def _entries(value: Any) -> Iterable[tuple[Any, Any]]:
@@ -185,4 +200,4 @@ def _entries(value: Any) -> Iterable[tuple[Any, Any]]:
         return enumerate(value or ())
     if type(value) is int:
         return enumerate(range(value))
-    raise Mistake(f"range can't iterate over a {type_name(value)}")
+    raise TemplateError(f"range can't iterate over a {type_name(value)}")

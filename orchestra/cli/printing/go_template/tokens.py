@@ -1,4 +1,7 @@
-"""Splits a template into text and actions, and actions into tokens."""
+"""Splits a Go template (`-o go-template`) into plain text and actions, and the actions into tokens.
+
+An action is the content between `{{` and `}}`.
+"""
 
 import re
 from collections.abc import Iterator
@@ -21,7 +24,7 @@ _ESCAPE: Final = re.compile(
 ESCAPES: Final = dict(zip('abfnrtv\\"', '\a\b\f\n\r\t\v\\"', strict=True))
 
 
-class Mistake(Exception):
+class TemplateError(Exception):
     """An error in a template, or in a value that the template is filled with."""
 
 
@@ -31,8 +34,8 @@ class Token(NamedTuple):
     # The name of the group of _TOKEN that has matched, or "" for the end of an action.
     kind: str
     text: str
-    # Whether space precedes the token. That tells `.a .b`, two operands, from `.a.b`, which is one.
-    is_apart: bool = True
+    # Whether space precedes the token. That distinguishes `.a .b`, two operands, from `.a.b`, which is one.
+    follows_space: bool = True
 
 
 class Scanner:
@@ -41,72 +44,80 @@ class Scanner:
     def __init__(self, text: str) -> None:
         self._text = text
         # The offset of the action that was read last, for error messages.
-        self.at = 0
+        self.offset = 0
 
     def parts(self) -> Iterator[str | list[Token]]:
-        """Yields each piece of plain text, and the list of tokens of each action. Raises: Mistake."""
+        """Yields each piece of plain text, and the tokens of each action. Raises: TemplateError."""
         text = self._text
-        at = 0
-        trims = False
+        offset = 0
+        trims_left = False
         while True:
-            opening = _OPEN.search(text, at)
-            plain = text[at : opening.start() if opening else len(text)].lstrip(_SPACE * trims)
-            if plain := plain.rstrip(_SPACE if opening and opening[1] else ""):
+            opening = _OPEN.search(text, offset)
+            plain = text[offset : opening.start() if opening else len(text)]
+            # The previous action has ended with `-}}`.
+            if trims_left:
+                plain = plain.lstrip(_SPACE)
+            # The next action starts with `{{-`.
+            if opening and opening[1]:
+                plain = plain.rstrip(_SPACE)
+            if plain:
                 yield plain
             if opening is None:
                 return
-            self.at, at = opening.span()
-            if text.startswith("/*", at):
-                end = text.find("*/", at + 2)
-                if end < 0 or not (closing := _CLOSE.match(text, end + 2)):
-                    raise Mistake("unclosed comment: */}} is missing")
+            self.offset, offset = opening.span()
+            if text.startswith("/*", offset):
+                end = text.find("*/", offset + 2)
+                closing = _CLOSE.match(text, end + 2) if end >= 0 else None
+                if not closing:
+                    raise TemplateError("unclosed comment: */}} is missing")
             else:
-                tokens, closing = self._action(at)
+                tokens, closing = self._action(offset)
                 yield tokens
-            at = closing.end()
-            trims = bool(closing[1])
+            offset = closing.end()
+            trims_left = bool(closing[1])
 
-    def _action(self, at: int) -> tuple[list[Token], re.Match[str]]:
+    def _action(self, offset: int) -> tuple[list[Token], re.Match[str]]:
         tokens = []
-        while not (closing := _CLOSE.match(self._text, at)):
-            if not (found := _TOKEN.match(self._text, at)):
-                raise Mistake(_unexpected(self._text[at:].lstrip(_SPACE)[:1]))
+        while not (closing := _CLOSE.match(self._text, offset)):
+            if not (found := _TOKEN.match(self._text, offset)):
+                raise TemplateError(_unexpected_character_message(self._text[offset:].lstrip(_SPACE)[:1]))
             kind = str(found.lastgroup)
-            at = found.end()
+            offset = found.end()
             tokens.append(Token(kind, found[kind], bool(found["space"])))
         return tokens, closing
 
 
-def _unexpected(character: str) -> str:
-    if character in "}":
+def _unexpected_character_message(character: str) -> str:
+    if character in ("", "}"):
         return "unclosed action: }} is missing"
     if character in "\"'`":
         return "unterminated quoted string"
-    return f"unexpected {character!r}" + ': read such a key with index . "a-b"' * (character in "-/[")
+    hint = ': read such a key with index . "a-b"' if character in "-/[" else ""
+    return f"unexpected {character!r}{hint}"
 
 
-def encoded(text: str) -> bytes:
+def to_go_bytes(text: str) -> bytes:
     """Returns the bytes that Go would have for a string. Surrogates stand for bytes that are not UTF-8."""
     return text.encode(errors="surrogateescape")
 
 
-def decoded(data: bytes) -> str:
-    """Returns the string for Go's bytes. It is the inverse of `encoded`."""
+def from_go_bytes(data: bytes) -> str:
+    """Returns the string for Go's bytes. It is the inverse of `to_go_bytes`."""
     return data.decode(errors="surrogateescape")
 
 
-def constant(token: Token) -> Any:
-    """Returns the value of a token that is a string, a character or a number. Raises: Mistake."""
+def parse_constant(token: Token) -> Any:
+    """Returns the value of a token that is a string, a character or a number. Raises: TemplateError."""
     text = token.text
     try:
         if token.kind == "number":
             return _number(text)
         if text[0] == "`":
             return text[1:-1]
-        value = decoded(_ESCAPE.sub(_unescaped, encoded(text[1:-1])))
+        value = from_go_bytes(_ESCAPE.sub(_unescaped, to_go_bytes(text[1:-1])))
         return ord(value) if token.kind == "character" else value
     except (ValueError, TypeError, KeyError):
-        raise Mistake(f"bad {token.kind} {text:.40}") from None
+        raise TemplateError(f"bad {token.kind} {text:.40}") from None
 
 
 def _number(text: str) -> int | float:
@@ -118,9 +129,9 @@ def _number(text: str) -> int | float:
 
 
 def _unescaped(found: re.Match[bytes]) -> bytes:
-    hexadecimal, octal, point, letter = found.groups()
+    hexadecimal, octal, code_point, letter = found.groups()
     if letter:
         return letter if letter == b"'" else ESCAPES[letter.decode()].encode()
-    if point:
-        return chr(int(point[1:], 16)).encode()
+    if code_point:
+        return chr(int(code_point[1:], 16)).encode()
     return bytes([int(octal, 8) if octal else int(hexadecimal, 16)])

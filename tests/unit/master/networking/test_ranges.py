@@ -5,7 +5,7 @@ from ipaddress import ip_network
 import pytest
 
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.cli.daemons.network_flags import FLAGS, asked_ranges, passed_on
+from orchestra.cli.daemons.network_flags import FLAGS, master_arguments, requested_ranges
 from orchestra.cli.flags import parse
 from orchestra.master.networking.machine_networks import Route
 from orchestra.master.networking.range_choice import choose
@@ -14,7 +14,7 @@ from orchestra.objects.network.ranges import joined
 
 
 def asked(line):
-    return asked_ranges(parse(FLAGS, line.split()).options)
+    return requested_ranges(parse(FLAGS, line.split()).options)
 
 
 @pytest.mark.parametrize(
@@ -44,7 +44,7 @@ def test_up_passes_the_flags_on():
         "--cluster-domain=home",
         "--load-balancer-pool=192.0.2.1,::5",
     ]
-    assert passed_on(parse(FLAGS, words).options) == words
+    assert master_arguments(parse(FLAGS, words).options) == words
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from orchestra.cli.why.printing import short_lines, text_of
+from orchestra.cli.why.printing import answer_text, short_lines
 from orchestra.control.scheduling.advice import search
 from orchestra.control.scheduling.advice.changes import commands_of
 from orchestra.control.scheduling.advice.explanation import advise, examine
@@ -67,7 +67,7 @@ def test_a_shortage_stands_beside_the_peak():
 
 
 def test_the_present_use_is_not_called_a_peak():
-    assert "its running replica uses 40Mi now" in text_of(
+    assert "its running replica uses 40Mi now" in answer_text(
         crowded({"web-1": Usage(memory_bytes=40 * MIB)}), "", ()
     )
 
@@ -128,7 +128,7 @@ def test_waiting_is_the_advice_while_a_pod_ends():
 def test_preemption(priority, policy, said):
     low, high = on("a", "low", cpu="4"), on("", "web", cpu="1")
     low.spec.priority, high.spec.priority, high.spec.preemptionPolicy = 5, priority, policy
-    assert said in text_of(answered(deployment(high), [node("a")], [low]), "", ())
+    assert said in answer_text(answered(deployment(high), [node("a")], [low]), "", ())
 
 
 def test_a_manifest_gets_no_command_that_changes_the_workload():
@@ -141,7 +141,7 @@ def test_many_nodes_are_grouped_and_the_search_is_bounded(monkeypatch):
     monkeypatch.setattr(search, "WORK_MAX", 1000)
     nodes = [node(f"n{n}", memory=f"{1000 + n}Mi") for n in range(300)]
     nodes += [node(f"t{n}", taints=((f"team-{n}", "", "NoSchedule"),)) for n in range(100)]
-    text = text_of(answered(deployment(on("", "web", memory="2Gi")), nodes), "", ())
+    text = answer_text(answered(deployment(on("", "web", memory="2Gi")), nodes), "", ())
     assert "n299 and 299 like it" in text
     assert "and 89 other nodes" in text
     assert "limit of work" in text
