@@ -22,9 +22,17 @@ from orchestra.base.system.portability import IS_WINDOWS
 from orchestra.cli.command import Command, global_help
 from orchestra.cli.config import resolve_settings
 from orchestra.cli.flags import GLOBALS, Flag, parse, split_verb
-from orchestra.cli.line import FAILED, INTERRUPTED, OK, PIPE_CLOSED, TERMINATED, Invocation, report_error
+from orchestra.cli.invocation import (
+    FAILED,
+    INTERRUPTED,
+    OK,
+    PIPE_CLOSED,
+    TERMINATED,
+    Invocation,
+    report_error,
+)
 from orchestra.cli.session import Session
-from orchestra.cli.sink import write_text
+from orchestra.cli.standard_output import write_text
 
 # The headings in `orchestra --help`.
 _GROUPS = (

@@ -18,7 +18,7 @@ from orchestra.base.system.portability import IS_LINUX
 from orchestra.cli.config import ConnectionSettings, credentials_of
 from orchestra.cli.errors import format_error, is_connection_failure
 from orchestra.cli.flags import ParsedArguments
-from orchestra.cli.sink import write_text
+from orchestra.cli.standard_output import write_text
 from orchestra.client.credentials import Credentials
 
 if TYPE_CHECKING:

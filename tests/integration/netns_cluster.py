@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from orchestra.aio.rpc.engine import ENGINE_VARIABLE, GRPCIO
-from orchestra.cli.line import Invocation
+from orchestra.cli.invocation import Invocation
 from orchestra.cli.main import parse_command_line
 from scripts.chaos_scenarios.network import Network
 from tests.integration.clusters import PATIENT_COMMAND

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, cast
 
 from orchestra.base.errors import Forbidden, NotFound, OrchestraError, Reported
 from orchestra.cli.errors import format_error
-from orchestra.cli.printing.words import object_name
+from orchestra.cli.printing.names import object_name
 from orchestra.cli.resources.arguments import select_built_in
 from orchestra.cli.session import Session
 from orchestra.client.selecting import pods_of

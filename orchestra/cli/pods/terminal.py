@@ -16,7 +16,7 @@ from orchestra.aio.signals import on_signals
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.system.portability import IS_LINUX, IS_WINDOWS, is_terminal
 from orchestra.cli.session import Session
-from orchestra.cli.sink import ByteWriter
+from orchestra.cli.standard_output import ByteWriter
 from orchestra.client import Exchange
 
 _CHUNK_BYTES: Final = 1 << 16

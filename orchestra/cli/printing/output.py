@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple, TextIO
 
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.cli.printing.words import object_name
-from orchestra.cli.sink import ByteWriter, write_text
+from orchestra.cli.printing.names import object_name
+from orchestra.cli.standard_output import ByteWriter, write_text
 from orchestra.objects.kinds import ApiObject
 
 _ALL_FORMATS = (

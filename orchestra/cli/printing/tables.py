@@ -6,8 +6,8 @@ The columns of a kind come from its Strategy, the class with that kind's specifi
 from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple, cast
 
+from orchestra.cli.printing.names import qualified_kind
 from orchestra.cli.printing.tabs import align, printable
-from orchestra.cli.printing.words import qualified_kind
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.printers.labels import labels_text
 from orchestra.objects.strategies.strategy import Strategy, strategy_of

@@ -11,8 +11,8 @@ from dataclasses import field
 from typing import Any, Final
 
 from orchestra.base.records import dataclass
+from orchestra.cli.reach.cluster_reader import ReachabilityReader
 from orchestra.cli.reach.paths import Path
-from orchestra.cli.reach.reading import ReachabilityReader
 from orchestra.objects import intstr
 from orchestra.objects.kinds import name_of
 from orchestra.objects.pods.network import why_no_policies

@@ -16,7 +16,7 @@ from ipaddress import ip_address
 from orchestra.base.errors import NotFound, OrchestraError, UsageError
 from orchestra.base.records import dataclass
 from orchestra.cli.pods.pod_arguments import object_named, selected_pods
-from orchestra.cli.reach.reading import ReachabilityReader
+from orchestra.cli.reach.cluster_reader import ReachabilityReader
 from orchestra.objects.kinds import (
     CRON_JOB,
     ENDPOINT_SLICE,

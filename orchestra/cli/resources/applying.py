@@ -10,7 +10,7 @@ from orchestra.cli.resources.custom import load_with_custom_kinds
 from orchestra.cli.resources.dry_run import PlannedObjects
 from orchestra.cli.resources.files import LoadedManifests, namespaces_first, set_namespaces
 from orchestra.cli.resources.finding import filenames
-from orchestra.cli.resources.verdicts import is_kind_pending, validate_locally, write_manifest
+from orchestra.cli.resources.manifest_errors import is_kind_pending, validate_locally, write_manifest
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.selectors import parse_label_selector

@@ -4,8 +4,8 @@ Every verb that writes objects creates one ChangePrinter, reports each change to
 """
 
 from orchestra.base.errors import UsageError
+from orchestra.cli.printing.names import object_name
 from orchestra.cli.printing.output import OutputFormat, parse_output_format
-from orchestra.cli.printing.words import object_name
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import ApiObject, kind_of
 

@@ -20,7 +20,7 @@ from orchestra.cli.flags import (
 from orchestra.cli.resources import pruning
 from orchestra.cli.resources.applying import FORCE_CONFLICTS, SERVER_SIDE, Applier, apply_error_lines
 from orchestra.cli.resources.changes import ChangePrinter
-from orchestra.cli.resources.verdicts import validate_locally
+from orchestra.cli.resources.manifest_errors import validate_locally
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import SERVICE, ApiObject, kind_of
 

@@ -13,7 +13,7 @@ from orchestra.cli.flags import QUIET, Flag
 from orchestra.cli.pods.pod_arguments import container_named, pod_named
 from orchestra.cli.pods.terminal import run_exchange, stdin_descriptor, terminal_size
 from orchestra.cli.session import Session
-from orchestra.cli.sink import ByteWriter
+from orchestra.cli.standard_output import ByteWriter
 from orchestra.objects.kinds import POD
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.pb import core, meta

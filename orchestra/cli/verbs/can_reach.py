@@ -17,9 +17,9 @@ from orchestra.cli.flags import Flag
 from orchestra.cli.printing.structured import FORMATTERS
 from orchestra.cli.printing.tabs import printable
 from orchestra.cli.reach.answer import evaluate_paths, overall_answer, report_data, report_text
+from orchestra.cli.reach.cluster_reader import ReachabilityReader
 from orchestra.cli.reach.parties import parse_port, resolve_party, targets_of
 from orchestra.cli.reach.paths import PathFinder
-from orchestra.cli.reach.reading import ReachabilityReader
 from orchestra.cli.session import Session
 from orchestra.objects.traffic.peers import Role
 

@@ -10,7 +10,7 @@ from functools import partial
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import FILENAME, MANAGED_FIELDS, OUTPUT, RECURSIVE
-from orchestra.cli.printing.words import object_name
+from orchestra.cli.printing.names import object_name
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.resources.finding import filenames, find
 from orchestra.cli.session import Session

@@ -25,7 +25,7 @@ from orchestra.cli.command import Command
 from orchestra.cli.errors import format_error
 from orchestra.cli.flags import FIELD_MANAGER, FILENAME, MANAGED_FIELDS, OUTPUT, RECURSIVE, SELECTOR
 from orchestra.cli.printing.structured import manifest
-from orchestra.cli.resources import verdicts
+from orchestra.cli.resources import manifest_errors
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.resources.custom import custom_object
 from orchestra.cli.resources.finding import find, request_namespace
@@ -197,7 +197,7 @@ async def _edit_object(session: Session, changes: ChangePrinter, obj: ApiObject,
             has_line_numbers = isinstance(error, Invalid) and error.violations and edited.node is not None
             # The server's validation errors get the line numbers of their fields, if those are known.
             errors_found = (
-                verdicts.violation_lines(edited, error.violations)
+                manifest_errors.violation_lines(edited, error.violations)
                 if has_line_numbers
                 else format_error(error)
             )

@@ -10,7 +10,7 @@ from orchestra.cli.command import Command
 from orchestra.cli.flags import QUIET, Flag
 from orchestra.cli.pods.pod_arguments import container_named, pod_named
 from orchestra.cli.session import Session
-from orchestra.cli.sink import ByteWriter
+from orchestra.cli.standard_output import ByteWriter
 from orchestra.pb import core
 
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, cast
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, FILENAME, MANAGED_FIELDS, OUTPUT, RECURSIVE, Flag
-from orchestra.cli.printing.words import qualified_kind
+from orchestra.cli.printing.names import qualified_kind
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.resources.finding import find
 from orchestra.cli.resources.generated import parse_key_values, parse_port_number

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, cast
 from orchestra.base.errors import AlreadyExists, Conflict, Forbidden, NotFound, OrchestraError, UsageError
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.resources.generated import parse_port_number
-from orchestra.cli.resources.typed_hosts import host_and_path, parse_path_prefix
+from orchestra.cli.resources.host_arguments import host_and_path, parse_path_prefix
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.expose_advice import wait_and_advise
 from orchestra.objects import intstr

@@ -9,7 +9,7 @@ import re
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.flags import GLOBALS
 from orchestra.cli.session import Session
-from orchestra.cli.sink import ByteWriter
+from orchestra.cli.standard_output import ByteWriter
 from orchestra.client.proxy import TIMEOUT_S, proxy_request
 
 # The groups are the namespace, the resource, [SCHEME:]NAME[:PORT], and the path with its query.

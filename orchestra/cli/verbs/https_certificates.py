@@ -14,8 +14,8 @@ from orchestra.base.errors import Forbidden, NotFound, NotSupported, OrchestraEr
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.command import Command
 from orchestra.cli.flags import ALL_NAMESPACES, NO_HEADERS
+from orchestra.cli.printing.names import object_name
 from orchestra.cli.printing.tables import plain_table
-from orchestra.cli.printing.words import object_name
 from orchestra.cli.resources.finding import find
 from orchestra.cli.session import Session
 from orchestra.client import Client

@@ -25,7 +25,7 @@ async def _save(session: Session) -> int:
     """Writes images from the masters' registry or from other registries to an archive."""
     if not session.arguments or session.options.output in ("", "-"):
         raise UsageError("name images and a file, as in: orchestra image save nginx:1.29 -o images.tar")
-    from orchestra.cli.images.shipping import open_registry_access, parse_platforms
+    from orchestra.cli.images.registry_access import open_registry_access, parse_platforms
     from orchestra.images.building.archives import Named, write_archive
 
     names = list(dict.fromkeys(map(parse_reference, session.arguments)))
@@ -73,7 +73,7 @@ def _open_replacement(path: Path) -> Iterator[IO[bytes]]:
 async def _load(session: Session) -> int:
     """Pushes the named images of an archive to the masters' registry."""
     file_name = session.single_argument("file")
-    from orchestra.cli.images.shipping import name_in_masters_registry, open_registry_access
+    from orchestra.cli.images.registry_access import name_in_masters_registry, open_registry_access
     from orchestra.images.building.archives import read_archive
 
     async with open_registry_access(session, session.warn) as registries:

@@ -23,7 +23,7 @@ from orchestra.cli.flags import (
     SELECTOR,
     Flag,
 )
-from orchestra.cli.printing.words import object_name
+from orchestra.cli.printing.names import object_name
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.resources.finding import find, request_namespace
 from orchestra.cli.session import Session

@@ -11,7 +11,7 @@ from orchestra.cli.errors import format_error
 from orchestra.cli.flags import SELECTOR, Flag
 from orchestra.cli.pods.pod_arguments import DEFAULT_CONTAINER, no_pods_error, object_named, selected_pods
 from orchestra.cli.session import Session
-from orchestra.cli.sink import ByteWriter
+from orchestra.cli.standard_output import ByteWriter
 from orchestra.objects.kinds import CRON_JOB, JOB, POD
 from orchestra.objects.times import parse_time
 from orchestra.pb import core, meta

@@ -20,7 +20,7 @@ from orchestra.cli.session import Session
 from orchestra.images.oci.references import Reference, parse_reference
 
 if TYPE_CHECKING:
-    from orchestra.cli.images.shipping import RegistryAccess
+    from orchestra.cli.images.registry_access import RegistryAccess
     from orchestra.images.building.images import Image
 
 _BUILD_FLAGS = (BASE, BUILDER, INCLUDE, PLATFORM, PYTHON)
@@ -36,7 +36,7 @@ async def _push(session: Session) -> int:
         raise UsageError(f"the masters' images are named NAME:TAG, without a host or a digest; got {name}")
     if not source.exists():
         raise OrchestraError(f"there is no file or folder {source}")
-    from orchestra.cli.images.shipping import open_registry_access, parse_platforms
+    from orchestra.cli.images.registry_access import open_registry_access, parse_platforms
     from orchestra.images.building.archives import is_layout
     from orchestra.images.building.build import build_and_check
     from orchestra.images.building.nodes import warnings_of
@@ -77,7 +77,7 @@ def workload_name(path: str) -> str:
 
 async def _read_image_from_archive(registries: "RegistryAccess", source: Path, name: Reference) -> "Image":
     """Returns the archive's image that is called `name`, or else its only image."""
-    from orchestra.cli.images.shipping import name_in_masters_registry
+    from orchestra.cli.images.registry_access import name_in_masters_registry
     from orchestra.images.building.archives import read_archive
     from orchestra.images.building.images import BuildError
 

@@ -17,12 +17,12 @@ from orchestra.cli.flags import (
     VALIDATE,
     Flag,
 )
-from orchestra.cli.printing.words import qualified_kind
+from orchestra.cli.printing.names import qualified_kind
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.resources.custom import load_with_custom_kinds
 from orchestra.cli.resources.files import LoadedManifests, set_namespaces
 from orchestra.cli.resources.finding import filenames, request_namespace, target_of
-from orchestra.cli.resources.verdicts import validate_locally, write_manifest
+from orchestra.cli.resources.manifest_errors import validate_locally, write_manifest
 from orchestra.cli.session import Session
 from orchestra.client.waiting.watches import wait_until_deleted
 from orchestra.objects.kinds import ApiObject, kind_of

@@ -17,9 +17,9 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, FILENAME, OUTPUT, RECURSIVE, SELECTOR, Flag
 from orchestra.cli.printing.descriptions import format_description
+from orchestra.cli.printing.names import object_name
 from orchestra.cli.printing.output import parse_output_format
 from orchestra.cli.printing.tabs import align
-from orchestra.cli.printing.words import object_name
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.resources.finding import FoundObjects, find, target_of
 from orchestra.cli.session import Session

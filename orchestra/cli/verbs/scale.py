@@ -10,7 +10,7 @@ from typing import Any
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import ALL, DRY_RUN, FILENAME, OUTPUT, RECURSIVE, SELECTOR, Flag
-from orchestra.cli.printing.words import qualified_kind
+from orchestra.cli.printing.names import qualified_kind
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.resources.finding import find, target_of
 from orchestra.cli.session import Session

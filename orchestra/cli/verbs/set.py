@@ -7,9 +7,9 @@ calls that function on each, and sends the difference as a patch. `set env` is i
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
-from orchestra.cli.printing.words import object_name
+from orchestra.cli.printing.names import object_name
 from orchestra.cli.resources.generated import parse_key_values
-from orchestra.cli.resources.setting import (
+from orchestra.cli.resources.set_commands import (
     CONTAINERS,
     FLAGS,
     TARGETS_USAGE,

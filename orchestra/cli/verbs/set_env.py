@@ -14,7 +14,7 @@ from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
 from orchestra.cli.resources.arguments import select
 from orchestra.cli.resources.generated import environment
-from orchestra.cli.resources.setting import (
+from orchestra.cli.resources.set_commands import (
     CONTAINERS,
     FLAGS,
     TARGETS_USAGE,

@@ -251,7 +251,7 @@ async def _run_watched_folder(
 ) -> None:
     """Builds and deploys the folder of --watch, and does so again whenever one of its files changes."""
     from orchestra.cli.errors import format_error
-    from orchestra.cli.images.shipping import open_registry_access
+    from orchestra.cli.images.registry_access import open_registry_access
     from orchestra.cli.verbs.push import workload_name
     from orchestra.hosts.local.watched_folder import WatchCallbacks, WatchedApp, WatchedFolder
 

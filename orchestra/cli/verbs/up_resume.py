@@ -14,7 +14,7 @@ from orchestra.aio.lifetime import run_until_stopped
 from orchestra.aio.waiting import first_of
 from orchestra.base import log as logging
 from orchestra.base.startup.garbage_collection import skip_last_collections
-from orchestra.cli.line import PIPE_CLOSED, report_error
+from orchestra.cli.invocation import PIPE_CLOSED, report_error
 from orchestra.cli.verbs.up_progress import ProgressPrinter, run_and_report
 from orchestra.hosts.local.haproxy_provider import HAProxyProvider
 from orchestra.hosts.local.hibernation import (

@@ -13,8 +13,8 @@ from orchestra.base.errors import OrchestraError, Reported, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.errors import format_error
 from orchestra.cli.flags import ALL, ALL_NAMESPACES, FIELD_SELECTOR, FILENAME, RECURSIVE, SELECTOR, Flag
+from orchestra.cli.printing.names import object_name, typed_name
 from orchestra.cli.printing.structured import manifest
-from orchestra.cli.printing.words import object_name, typed_name
 from orchestra.cli.resources.arguments import select_with_custom_kinds
 from orchestra.cli.resources.finding import FoundObjects, find, request_namespace
 from orchestra.cli.session import Session

@@ -29,9 +29,9 @@ from orchestra.base.errors import (
 )
 from orchestra.cli.command import Command
 from orchestra.cli.flags import FILENAME, RECURSIVE, Flag
+from orchestra.cli.printing.names import object_name
 from orchestra.cli.printing.structured import FORMATTERS
 from orchestra.cli.printing.tabs import printable
-from orchestra.cli.printing.words import object_name
 from orchestra.cli.resources.arguments import select_with_custom_kinds
 from orchestra.cli.resources.files import expand_paths, load, set_namespaces
 from orchestra.cli.resources.finding import filenames, find

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.cli.resources.typed_hosts import host_and_path
+from orchestra.cli.resources.host_arguments import host_and_path
 from orchestra.cli.verbs.create_ingress import build_ingress
 from orchestra.cli.verbs.expose_advice import advice_lines, problem_line
 from orchestra.cli.verbs.expose_host import choose_http_port, parse_hosts_and_paths, with_routes

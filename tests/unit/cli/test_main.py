@@ -23,7 +23,7 @@ from orchestra.base.errors import (
 )
 from orchestra.cli.errors import format_error
 from orchestra.cli.main import VERBS, main, run
-from orchestra.cli.sink import ByteWriter
+from orchestra.cli.standard_output import ByteWriter
 
 REQUESTS = [verb for verb in VERBS if verb not in ("up", "master", "agent")]
 

@@ -7,7 +7,7 @@ import shlex
 import pytest
 
 from orchestra.cli.main import run
-from orchestra.cli.resources.setting import pod_spec_of
+from orchestra.cli.resources.set_commands import pod_spec_of
 from orchestra.objects.codec import from_manifest, to_manifest
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import DAEMON_SET, KINDS, POD

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.cli.images.shipping import nodes_of
+from orchestra.cli.images.registry_access import nodes_of
 from orchestra.images.building.build import Recipe, build, build_and_check
 from orchestra.images.building.images import BuildError, encoded, image_of, index_of
 from orchestra.images.building.nodes import Node, platforms_for, targets_for, warnings_of
