@@ -53,7 +53,7 @@ class LoadFeed:
         if (task := self._tasks.pop(node, None)) is not None:
             task.cancel()
 
-    def take(self, node: str, report: agent.LoadReport) -> None:
+    def record_report(self, node: str, report: agent.LoadReport) -> None:
         """Passes on what a node's agent reports."""
         self._recounts.take(node, report)
 
