@@ -173,6 +173,7 @@ async def _find_in_manifests(session: Session, names: Sequence[str], custom: boo
     """
     from orchestra.cli.resources.custom import load_with_custom_kinds
     from orchestra.cli.resources.files import set_namespaces
+    from orchestra.objects.selectors import parse_label_selector
 
     loaded = await load_with_custom_kinds(session, names, by_name=True)
     if not custom:
@@ -181,6 +182,9 @@ async def _find_in_manifests(session: Session, names: Sequence[str], custom: boo
     if not loaded.objects:
         raise load_errors[0] if load_errors else UsageError("no objects passed")
     set_namespaces(loaded.objects, session.settings.namespace, session.settings.is_namespace_explicit)
-    found = await get_all(session, [target_of(obj) for obj in loaded.objects])
+    # As with `apply -l`, the selector applies to the labels in the manifests.
+    selector = parse_label_selector(getattr(session.options, "selector", ""))
+    selected = [obj for obj in loaded.objects if selector.matches(obj.metadata.labels)]
+    found = await get_all(session, [target_of(obj) for obj in selected])
     found.failures += load_errors
     return found

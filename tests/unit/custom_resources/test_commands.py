@@ -273,3 +273,12 @@ async def test_a_webhooks_refusal_names_its_object_and_stops_no_other(shell, ser
         "configmap/m created\n",
         f"Error from server ({reason}): {said}\n",
     )
+
+
+async def test_a_selector_chooses_among_the_manifests_to_delete(shell):
+    manifest = "apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: {0}, labels: {{app: {0}}}}}\n"
+    shell.write("maps.yaml", manifest.format("a"), manifest.format("b"))
+    await shell.good("apply -f maps.yaml")
+    assert await shell.good("delete -f maps.yaml -l app=a") == 'configmap "a" deleted\n'
+    assert await shell.good("delete -f maps.yaml -l app=c") == "No resources found\n"
+    assert await shell.good("get -f maps.yaml -l app=b -o name") == "configmap/b\n"
