@@ -245,7 +245,7 @@ def parse(flags: Iterable[Flag], arguments: Sequence[str]) -> ParsedArguments:
     return parser.parsed
 
 
-def split_verb(flags: Iterable[Flag], arguments: Sequence[str]) -> tuple[str, list[str]]:
+def split_verb(flags: Sequence[Flag], arguments: Sequence[str]) -> tuple[str, list[str]]:
     """Returns the first positional argument (the verb, or "" if there is none), and all other arguments.
 
     `flags` are those that may precede the verb. They are needed to distinguish a flag's value from the verb.
@@ -258,6 +258,8 @@ def split_verb(flags: Iterable[Flag], arguments: Sequence[str]) -> tuple[str, li
     flags_with_values |= {
         f"-{flag.short}" for flag in flags if flag.short and flag.type not in ("bool", "level")
     }
+    levels = [flag for flag in flags if flag.type == "level"]
+    level_flags = {f"--{flag.name}" for flag in levels} | {f"-{flag.short}" for flag in levels if flag.short}
     position = 0
     while position < len(arguments):
         word = arguments[position]
@@ -265,7 +267,11 @@ def split_verb(flags: Iterable[Flag], arguments: Sequence[str]) -> tuple[str, li
             break
         if not word.startswith("-") or word == "-":
             return word, [*arguments[:position], *arguments[position + 1 :]]
-        position += 2 if word in flags_with_values else 1
+        position += 1
+        # The number after a flag of type "level" is optional: `-v 2 get`, or `-v get`.
+        has_level = word in level_flags and position < len(arguments) and arguments[position].isdecimal()
+        if word in flags_with_values or has_level:
+            position += 1
     return "", list(arguments)
 
 

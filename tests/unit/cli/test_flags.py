@@ -108,6 +108,8 @@ def test_invalid_durations(text: str) -> None:
         ("-n shop get pods", "get", "-n shop pods"),
         ("--namespace=shop get pods", "get", "--namespace=shop pods"),
         ("--server h:1 -v get pods", "get", "--server h:1 -v pods"),
+        ("-v 2 get pods", "get", "-v 2 pods"),
+        ("--v 2 get pods", "get", "--v 2 pods"),
         ("--help", "", "--help"),
         ("-- x", "", "-- x"),
         ("", "", ""),
