@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.printing.tables import TableOptions, TablePrinter, plain_table
 from orchestra.objects.kinds import (
     DEPLOYMENT,
@@ -335,3 +336,11 @@ def test_control_characters_are_escaped() -> None:
 def test_wide_characters_keep_columns_aligned() -> None:
     text = plain_table(["A", "B"], [["日本", "x"], ["ab", "y"], ["é", "z"]])
     assert text == "A      B\n日本   x\nab     y\né      z\n"
+
+
+@pytest.mark.parametrize(
+    ("count", "text"),
+    [(999, "999 B"), (1_200_000, "1.2 MB"), (999_600_000_000, "1 TB"), (2_500_000_000_000, "2.5 TB")],
+)
+def test_a_size_has_no_exponent(count: int, text: str) -> None:
+    assert size_text(count) == text
