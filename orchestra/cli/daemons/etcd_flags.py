@@ -93,10 +93,11 @@ def _read_authorities(path: str) -> bytes:
     data = _read("--etcd-cafile", path)
     if data:
         try:
+            # `cadata` must be ASCII, but the comments in a bundle often are not.
             ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(
-                cadata=data.decode(errors="replace")
+                cadata=data.decode("ascii", "ignore")
             )
-        except ssl.SSLError as error:
+        except (ssl.SSLError, ValueError) as error:
             raise UsageError(f"--etcd-cafile: {path} holds no certificate in PEM") from error
     return data
 

@@ -8,6 +8,8 @@ from orchestra.base.errors import UsageError
 from orchestra.cli.daemons.master_flags import FLAGS, settings_of
 from orchestra.cli.flags import parse
 from orchestra.master.settings import MasterSettings
+from orchestra.security.pki.certificates import authority_certificate
+from orchestra.security.pki.keys import new_key, public_key_of
 from orchestra.store.kv.etcd_access import OPEN_ACCESS
 
 THREE = "--initial-cluster=m1=10.0.0.1:7071,m2=10.0.0.2:7071,m3=10.0.0.3:7071"
@@ -132,3 +134,14 @@ def test_what_makes_no_sense_is_said(words: list[str], said: str) -> None:
     with pytest.raises(UsageError) as error:
         read(*words)
     assert said in str(error.value)
+
+
+def test_the_ca_file_of_etcd_may_have_comments_that_are_not_ascii(tmp_path: Path) -> None:
+    key = new_key()
+    bundle = "# Főtanúsítvány\n".encode() + authority_certificate(public_key_of(key), key)
+    path = tmp_path / "ca.pem"
+    path.write_bytes(bundle)
+    assert read("--store=https://a:1", f"--etcd-cafile={path}").etcd_access.authorities == bundle
+    path.write_bytes(b"\xff\xfe")
+    with pytest.raises(UsageError, match="holds no certificate in PEM"):
+        read("--store=https://a:1", f"--etcd-cafile={path}")
