@@ -195,7 +195,7 @@ def settings_of(options: Any, given_flags: set[str]) -> MasterSettings:
         split_nodes=SPLIT_NODES if options.processes == "auto" else 0,
         history_seconds=options.history_interval,
     )
-    if 0 < settings.history_seconds < 1 or settings.history_seconds > 300:
+    if settings.history_seconds and not 1 <= settings.history_seconds <= 300:
         raise UsageError("--history-interval must be 0, or between 1s and 5m")
     if etcd and settings.processes > 1:
         raise UsageError(

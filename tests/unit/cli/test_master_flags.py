@@ -95,6 +95,7 @@ def test_how_an_etcd_is_reached(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     [
         (["--name=M 1"], "--name takes lower case letters"),
         (["--node-eviction-grace=-1s"], "must not be negative"),
+        (["--history-interval=-1s"], "--history-interval must be 0, or between 1s and 5m"),
         (["--listen=nowhere"], '--listen: "nowhere" is not an address'),
         (["--store=sqlite"], '--store is "embedded" or "etcd://HOST:PORT'),
         (["--store=etcd://"], "names no address"),
