@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from orchestra.control.controllers.plans.pods import is_deleting
-from orchestra.control.controllers.workloads.plans.daemon_sets import Daemon
+from orchestra.control.controllers.workloads.plans.daemon_sets import DaemonSetGeneration
 from orchestra.control.node_autoscaler.model import Cluster, Model, Plan
 from orchestra.control.node_autoscaler.shapes import Shape
 from orchestra.control.node_autoscaler.state import DRAINING, is_usable, stage_of
@@ -27,7 +27,7 @@ class Growth:
         self._model = model
         self._plan = plan
         self._daemons = [
-            Daemon(each, "")
+            DaemonSetGeneration(each, "")
             for each in cluster.daemon_sets
             if not each.metadata.HasField("deletionTimestamp")
         ]

@@ -15,7 +15,7 @@ from orchestra.control.controllers.workloads.plans import (
     stateful_set_claims,
     stateful_sets,
 )
-from orchestra.control.controllers.workloads.plans.daemon_sets import Daemon, node_of
+from orchestra.control.controllers.workloads.plans.daemon_sets import DaemonSetGeneration, node_of
 from orchestra.control.scheduling.advice.commands import spec_of, target_of
 from orchestra.control.scheduling.advice.subject import Order, Subject, draft_uid
 from orchestra.control.why.admission import admitted
@@ -195,7 +195,7 @@ class Subjects:
         subject, revision = await self._by_revision(
             obj, Subject(obj, order=Order.BY_NAME, unavailable=1, rolls=rolls)
         )
-        observed = stateful_sets.SetObserved(
+        observed = stateful_sets.StatefulSetObserved(
             obj, (), [apps.ControllerRevision(metadata=meta.ObjectMeta(name=revision))]
         )
         names = {pod.metadata.name for pod in (*subject.placed, *subject.waiting)}
@@ -207,10 +207,12 @@ class Subjects:
         return await self._completed(subject, [stateful_sets.new_pod(observed, n) for n in missing])
 
     async def _of_daemon_set(self, obj: apps.DaemonSet) -> Subject:
-        daemon = Daemon(obj, "")
-        subject = Subject(obj, order=Order.BY_NODE, unavailable=int(not daemon.surges), rolls=daemon.rolls)
+        daemon = DaemonSetGeneration(obj, "")
+        subject = Subject(
+            obj, order=Order.BY_NODE, unavailable=int(not daemon.uses_surge), rolls=daemon.is_rolling_update
+        )
         subject, revision = await self._by_revision(obj, subject)
-        daemon = Daemon(obj, revision)
+        daemon = DaemonSetGeneration(obj, revision)
         served = {node_of(pod) for pod in (*subject.placed, *subject.waiting)}
         nodes = [
             node.metadata.name for node in await self._reading.stored(kinds.NODE) if daemon.may_start_on(node)

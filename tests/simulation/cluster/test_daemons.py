@@ -18,14 +18,16 @@ def test_updates_under_faults(seed: int) -> None:
 
 
 def test_an_update_that_ignores_its_limit_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(DaemonRollout, "free_turns", lambda self: 1)
+    monkeypatch.setattr(DaemonRollout, "update_budget", lambda self: 1)
     with pytest.raises(Failed, match="beyond the update's limit"):
         simulate(1, updates_under_faults)
 
 
 def test_a_pod_beside_one_that_stops_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    real = daemon_sets._in_place
-    monkeypatch.setattr(daemon_sets, "_in_place", lambda *given: real(*given[:-1], stopping=False))
+    real = daemon_sets._plan_without_surge
+    monkeypatch.setattr(
+        daemon_sets, "_plan_without_surge", lambda *given: real(*given[:-1], has_terminating_pod=False)
+    )
     with pytest.raises(Failed, match="one too many"):
         simulate(1, updates_under_faults)
 

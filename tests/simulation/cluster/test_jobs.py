@@ -147,21 +147,23 @@ def test_every_time_runs_once_across_failovers(masters: int) -> None:
 
 
 def test_planted_a_pod_is_let_go_before_it_is_counted(monkeypatch: pytest.MonkeyPatch) -> None:
-    real = JobsReconciler._carry_out
+    real = JobsReconciler._apply_step
 
     async def carry_out(self: JobsReconciler, job: batch.Job, step: Any) -> None:
         for pod in step.untrack:
             await self._untrack(job, pod)
         await real(self, job, step)
 
-    monkeypatch.setattr(JobsReconciler, "_carry_out", carry_out)
+    monkeypatch.setattr(JobsReconciler, "_apply_step", carry_out)
     with pytest.raises(AssertionError, match="its work is run twice"):
         simulate(1, failovers, nodes=2)
 
 
 def test_planted_a_cronjob_relies_on_its_status_alone(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cron_jobs, "_last_time", lambda cron, owned: cron.status.lastScheduleTime.seconds)
-    monkeypatch.setattr(ExpiredJobsReconciler, "_is_needed", lambda self, job: False)
+    monkeypatch.setattr(
+        cron_jobs, "_last_scheduled_time", lambda cron, owned: cron.status.lastScheduleTime.seconds
+    )
+    monkeypatch.setattr(ExpiredJobsReconciler, "_is_needed_by_cron_job", lambda self, job: False)
     with pytest.raises(AssertionError, match="its time is run twice"):
         simulate(1, failovers, nodes=2)
 

@@ -6,7 +6,7 @@ import pytest
 import yaml
 
 from orchestra.base.errors import Violation
-from orchestra.control.controllers.workloads.plans.controller_revisions import present
+from orchestra.control.controllers.workloads.plans.controller_revisions import revision_for_template
 from orchestra.objects import kinds
 from orchestra.objects.codec import from_manifest, served_json, to_json
 from orchestra.objects.copying import copy_of
@@ -291,8 +291,8 @@ def test_a_template_of_0_4_stays_the_same(kind: str) -> None:
     replaced = updated(written(kind, change), old)
     assert validate_update(replaced, old) == []
     assert same_template(replaced.spec.template, old.spec.template)
-    revision = present(old, [], lambda name: False)
-    assert present(replaced, [revision], lambda name: False) == revision
+    revision = revision_for_template(old, [], lambda name: False)
+    assert revision_for_template(replaced, [revision], lambda name: False) == revision
 
 
 def test_a_pod_of_0_4_takes_a_new_image() -> None:

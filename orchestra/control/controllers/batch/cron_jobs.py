@@ -1,4 +1,8 @@
-"""The CronJob controller: starts Jobs on a schedule. `plans/cron_jobs.py` decides what is due."""
+"""The CronJob controller, which starts Jobs on a schedule and deletes old ones.
+
+`plans/cron_jobs.py` decides which Job is due. This module performs the writes, records the events, and sets a
+timer for the next scheduled time. A *notice* is an event that the plan asks for, such as a missed schedule.
+"""
 
 from collections.abc import Sequence
 
@@ -41,7 +45,7 @@ class CronJobsReconciler:
         self._jobs.subscribe(self._job_changed)
 
     def all_keys(self) -> list[Key]:
-        """Every CronJob."""
+        """Returns the keys of all CronJobs."""
         return [key_of(cron) for cron in self._crons.list()]
 
     def _job_changed(self, old: batch.Job | None, new: batch.Job | None) -> None:
@@ -51,7 +55,7 @@ class CronJobsReconciler:
                 self.queue.add((job.metadata.namespace, owner.name))
 
     async def reconcile(self, key: Key) -> ReconcileResult:
-        """Brings status and history up to date, and then starts the Job that is due."""
+        """Updates the status, deletes old Jobs, and then starts the Job that is due."""
         await self._writes.wait_until_cached(key, *self.informers)
         cron = self._crons.get(*key)
         if cron is None or cron.metadata.HasField("deletionTimestamp"):
@@ -66,12 +70,11 @@ class CronJobsReconciler:
         await self._write_status(cron, owned)
         self._report_unexpected(cron, owned)
         plan = cron_jobs.plan(cron, owned, self._clock.wall_ns() // NS_PER_SECOND)
-        # The timer is set before the writes, so that the next run is on time even if this Job is refused.
-        if (
-            wait_ns := requeue_at_unix_time(plan.next_time, self._clock.wall_ns()).requeue_after_ns
-        ) is not None:
+        # The timer is set before the writes, so that the next run is on time even if creating this Job fails.
+        wait_ns = requeue_at_unix_time(plan.next_time, self._clock.wall_ns()).requeue_after_ns
+        if wait_ns is not None:
             self.queue.add_after(key, wait_ns / NS_PER_SECOND)
-        for job in (*cron_jobs.beyond_history(cron, owned), *plan.replace):
+        for job in (*cron_jobs.jobs_beyond_history_limits(cron, owned), *plan.replace):
             await self._delete(cron, job)
         if plan.notice is not None and plan.notice != self._notices.get(key):
             self._notices[key] = plan.notice
@@ -82,18 +85,18 @@ class CronJobsReconciler:
 
     def _report_unexpected(self, cron: batch.CronJob, owned: Sequence[batch.Job]) -> None:
         """Records one event for each running Job that was not started by the schedule."""
-        found = [
+        unexpected = [
             job
             for job in owned
             if jobs.finished_condition(job) is None and not cron_jobs.is_active(cron, job)
         ]
-        known = self._unexpected.pop(key_of(cron), set())
-        for job in found:
-            if job.metadata.uid not in known:
+        reported_uids = self._unexpected.pop(key_of(cron), set())
+        for job in unexpected:
+            if job.metadata.uid not in reported_uids:
                 message = f"Saw a job that the controller did not create or forgot: {job.metadata.name}"
                 self._recorder.record(cron, "Warning", "UnexpectedJob", message)
-        if found:
-            self._unexpected[key_of(cron)] = {job.metadata.uid for job in found}
+        if unexpected:
+            self._unexpected[key_of(cron)] = {job.metadata.uid for job in unexpected}
 
     async def _delete(self, cron: batch.CronJob, job: batch.Job) -> None:
         key = key_of(cron)
@@ -107,18 +110,18 @@ class CronJobsReconciler:
             return
         self._recorder.record(cron, "Normal", "SuccessfulDelete", f"Deleted job {name}")
 
-        def forget(live: batch.CronJob) -> None:
+        def remove_from_active(live: batch.CronJob) -> None:
             kept = [each for each in live.status.active if each.uid != job.metadata.uid]
             del live.status.active[:]
             live.status.active.extend(kept)
 
         if jobs.finished_condition(job) is None:
             # The next reconcile would otherwise report a replaced Job as missing.
-            await unless_gone(self._writes.mutate(key, cron, forget, subresource="status"))
+            await unless_gone(self._writes.mutate(key, cron, remove_from_active, subresource="status"))
 
     async def _create(self, cron: batch.CronJob, job: batch.Job) -> None:
         key = key_of(cron)
-        time = cron_jobs.scheduled_at(job)
+        scheduled_time = cron_jobs.scheduled_at(job)
         try:
             job = await self._writes.create(key, job)
         except ApiError as error:
@@ -127,12 +130,12 @@ class CronJobsReconciler:
             raise
         self._recorder.record(cron, "Normal", "SuccessfulCreate", f"Created job {job.metadata.name}")
 
-        def note(live: batch.CronJob) -> None:
-            live.status.lastScheduleTime.seconds = time
+        def record_job(live: batch.CronJob) -> None:
+            live.status.lastScheduleTime.seconds = scheduled_time
             live.status.active.extend(cron_jobs.status_of(live, [job]).active)
 
         # The status records the Job at once, because a user may delete it before the next reconcile.
-        await unless_gone(self._writes.mutate(key, cron, note, subresource="status"))
+        await unless_gone(self._writes.mutate(key, cron, record_job, subresource="status"))
 
     async def _write_status(self, cron: batch.CronJob, owned: Sequence[batch.Job]) -> None:
         status = cron_jobs.status_of(cron, owned)
@@ -141,8 +144,11 @@ class CronJobsReconciler:
         await self._writes.write_status(key_of(cron), cron, status)
         were_active = {reference.uid for reference in cron.status.active}
         for job in owned:
-            if job.metadata.uid in were_active and (end := jobs.finished_condition(job)):
-                message = f"Saw completed job: {job.metadata.name}, condition: {end.type}"
+            if job.metadata.uid not in were_active:
+                continue
+            finished = jobs.finished_condition(job)
+            if finished is not None:
+                message = f"Saw completed job: {job.metadata.name}, condition: {finished.type}"
                 self._recorder.record(cron, "Normal", "SawCompletedJob", message)
         for reference in cron.status.active:
             cached = self._jobs.get(cron.metadata.namespace, reference.name)

@@ -1,7 +1,9 @@
 """The two controllers that clean up after Jobs.
 
-One removes the finalizer from pods that no Job will count. The other deletes finished Jobs whose time to live
-is over.
+A Job's pods have a *tracking finalizer*, which keeps each pod in the store until the Job has counted its
+success or failure. `StrayPodsReconciler` removes that finalizer from *stray* pods, which no Job will ever
+count. `ExpiredJobsReconciler` is Kubernetes' TTL-after-finished controller: it deletes finished Jobs after
+ttlSecondsAfterFinished.
 """
 
 from orchestra.aio.workqueue import WorkQueue
@@ -24,18 +26,19 @@ from orchestra.pb import batch, core
 from orchestra.store.change_detection import METADATA
 from orchestra.store.informer import BY_CONTROLLER
 
+# How soon to check again whether a CronJob's status has recorded an expired Job.
 _RECORD_WAIT_NS = 100_000_000
 
 
-def _counts(job: batch.Job | None, uid: str) -> bool:
-    """Whether this is the Job with the uid, and its controller still counts pods."""
+def _still_counts_pods(job: batch.Job | None, uid: str) -> bool:
+    """Whether `job` has this uid and still counts pods: it is unfinished, or is managed externally."""
     if job is None or job.metadata.uid != uid:
         return False
     return jobs.may_run_pods(job) or not jobs.has_built_in_controller(job)
 
 
 class StrayPodsReconciler:
-    """Takes the tracking finalizer from pods whose Job is gone, has finished, or has released them."""
+    """Removes the tracking finalizer from pods whose Job is gone, has finished, or has released them."""
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
@@ -47,21 +50,23 @@ class StrayPodsReconciler:
         self._jobs.subscribe(self._job_changed)
 
     def all_keys(self) -> list[Key]:
-        """Every stray pod."""
+        """Returns the keys of all stray pods."""
         return [key_of(pod) for pod in self._pods.list() if self._is_stray(pod)]
 
     def _is_stray(self, pod: core.Pod) -> bool:
         if not has_tracking_finalizer(pod):
             return False
         owner = controller_of(pod.metadata)
-        return owner is None or not _counts(self._jobs.get(pod.metadata.namespace, owner.name), owner.uid)
+        return owner is None or not _still_counts_pods(
+            self._jobs.get(pod.metadata.namespace, owner.name), owner.uid
+        )
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
         if new is not None and self._is_stray(new):
             self.queue.add(key_of(new))
 
     def _job_changed(self, old: batch.Job | None, new: batch.Job | None) -> None:
-        if old is not None and not _counts(new, old.metadata.uid):
+        if old is not None and not _still_counts_pods(new, old.metadata.uid):
             for pod in self._pods.by_index(BY_CONTROLLER, old.metadata.uid):
                 self._pod_changed(None, pod)
 
@@ -70,7 +75,7 @@ class StrayPodsReconciler:
         pod = self._pods.get(*key)
         if pod is None:
             return DONE
-        # The pod's Job may be newer than the cache of Jobs.
+        # The pod's Job may be missing from the cache of Jobs only because that cache is behind.
         await self._jobs.wait_revision(int(pod.metadata.resourceVersion))
 
         def change(live: core.Pod) -> bool:
@@ -84,7 +89,8 @@ class StrayPodsReconciler:
         return DONE
 
 
-def _expiry(job: batch.Job | None) -> int | None:
+def _expiry_time(job: batch.Job | None) -> int | None:
+    """Returns the Unix time at which a finished Job is to be deleted, or None if there is no such time."""
     if (
         job is None
         or not job.spec.HasField("ttlSecondsAfterFinished")
@@ -108,27 +114,27 @@ class ExpiredJobsReconciler:
         self._jobs.subscribe(self._job_changed)
 
     def all_keys(self) -> list[Key]:
-        """Every finished Job with a time to live."""
-        return [key_of(job) for job in self._jobs.list() if _expiry(job) is not None]
+        """Returns the keys of all finished Jobs that have a time to live."""
+        return [key_of(job) for job in self._jobs.list() if _expiry_time(job) is not None]
 
     def _job_changed(self, old: batch.Job | None, new: batch.Job | None) -> None:
-        if new is not None and _expiry(new) is not None:
+        if new is not None and _expiry_time(new) is not None:
             self.queue.add(key_of(new))
 
     async def reconcile(self, key: Key) -> ReconcileResult:
-        """Deletes one Job if its time has come."""
+        """Deletes a Job if its time to live has expired, and otherwise requeues it for that time."""
         job = self._jobs.get(*key)
         now_ns = self._clock.wall_ns()
-        expiry = _expiry(job)
+        expiry = _expiry_time(job)
         if job is None or expiry is None or expiry * NS_PER_SECOND > now_ns:
             return requeue_at_unix_time(expiry, now_ns)
-        if self._is_needed(job):
+        if self._is_needed_by_cron_job(job):
             return ReconcileResult(_RECORD_WAIT_NS)
         # The deletion fails if the Job has changed, because its time to live may have been extended.
         await unless_gone(self._objects.delete(JOB, *key, delete_options(job, unchanged=True)))
         return DONE
 
-    def _is_needed(self, job: batch.Job) -> bool:
+    def _is_needed_by_cron_job(self, job: batch.Job) -> bool:
         """Whether the Job must stay until its CronJob's status has recorded it.
 
         If the Job were deleted earlier, the CronJob would start another one for the same scheduled time.

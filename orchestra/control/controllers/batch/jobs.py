@@ -1,4 +1,9 @@
-"""The Job controller: runs pods until a Job's work is done. `plans/jobs.py` decides each step."""
+"""The Job controller, which runs pods until a Job has succeeded or failed.
+
+`plans/jobs.py` decides each *step*: the new status, and the pods to create and delete. This module performs
+the step. Every pod has the *tracking finalizer*, which keeps it in the store until the Job's status has
+counted its success or failure (see `plans/job_counts.py`).
+"""
 
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
@@ -10,7 +15,7 @@ from orchestra.base.errors import ApiError, Conflict, NotFound, PreconditionFail
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.batch.plans import job_pods
-from orchestra.control.controllers.batch.plans.job_pods import Streak
+from orchestra.control.controllers.batch.plans.job_pods import FailureStreak
 from orchestra.control.controllers.batch.plans.jobs import JobPlan, plan
 from orchestra.control.controllers.framework.contract import (
     DONE,
@@ -38,34 +43,35 @@ from orchestra.objects.workloads import jobs
 from orchestra.pb import batch, core
 from orchestra.store.informer import BY_CONTROLLER
 
-# This index lists, by their Job's uid, the pods that still run or are not counted yet. A step reads only
-# these, so pods that were counted cost it nothing.
-_UNSETTLED = "unsettled"
+# The name of the index that lists, by their Job's uid, the pods that still run or are not counted yet. A step
+# reads only these, so pods that were already counted cost nothing.
+_UNCOUNTED = "unsettled"
 
 
-def _unsettled(pod: core.Pod) -> Iterable[str]:
+def _uncounted_pod_keys(pod: core.Pod) -> Iterable[str]:
     owner = controller_of(pod.metadata)
     if owner is None or owner.kind != JOB.kind or (has_ended(pod) and not has_tracking_finalizer(pod)):
         return ()
     return (owner.uid,)
 
 
-def _matters(old: core.Pod | None, new: core.Pod | None) -> bool:
+def _is_relevant_change(old: core.Pod | None, new: core.Pod | None) -> bool:
     if old is None or new is None or is_relevant_pod_change(old, new):
         return True
-    return any(
-        fact(old) != fact(new) for fact in (has_tracking_finalizer, has_ended, job_pods.failures_in_place)
-    )
+    properties = (has_tracking_finalizer, has_ended, job_pods.container_failure_count)
+    return any(property_of(old) != property_of(new) for property_of in properties)
 
 
 @dataclass(slots=True)
-class _Memory:
-    """What this leader remembers of a running Job, beyond what the store has."""
+class _JobState:
+    """The state of a running Job that is only in the leader's memory."""
 
+    # The Job's uid.
     uid: str
-    streak: Streak
-    # The generateName of each pod, by name, whose create was tried but that the cache has not shown yet.
-    names: dict[str, str] = field(default_factory=dict)
+    # The consecutive failures, which determine the back-off before the next pod.
+    streak: FailureStreak
+    # The pods whose creation was attempted but that the cache has not shown yet: name -> generateName.
+    unconfirmed_names: dict[str, str] = field(default_factory=dict)
 
 
 class JobsReconciler:
@@ -77,18 +83,18 @@ class JobsReconciler:
         self._rng = context.objects.rng
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._dependents = Dependents(
-            context, JOB, POD, self.queue, self._writes, _matters, adopts=jobs.may_run_pods
+            context, JOB, POD, self.queue, self._writes, _is_relevant_change, may_adopt=jobs.may_run_pods
         )
         self._jobs = self._dependents.owners
         self._pods = self._dependents.cache
-        self._pods.add_index(_UNSETTLED, _unsettled)
+        self._pods.add_index(_UNCOUNTED, _uncounted_pod_keys)
         self._recorder = context.recorder("job-controller")
         self._control = PodControl(context, self._dependents, self._writes, None, self._recorder)
-        self._memories: dict[Key, _Memory] = {}
+        self._states: dict[Key, _JobState] = {}
         self.informers = (self._jobs, self._pods)
 
     def all_keys(self) -> list[Key]:
-        """Every Job that has not finished."""
+        """Returns the keys of all Jobs that have not finished."""
         return [key_of(job) for job in self._jobs.list() if jobs.may_run_pods(job)]
 
     async def reconcile(self, key: Key) -> ReconcileResult:
@@ -96,85 +102,99 @@ class JobsReconciler:
         await self._writes.wait_until_cached(key, *self.informers)
         job = self._jobs.get(*key)
         if job is None or not jobs.may_run_pods(job) or not jobs.has_built_in_controller(job):
-            self._memories.pop(key, None)
+            self._states.pop(key, None)
             return DONE
         own = [
             pod
-            for pod in self._pods.by_index(_UNSETTLED, job.metadata.uid)
+            for pod in self._pods.by_index(_UNCOUNTED, job.metadata.uid)
             if pod.metadata.namespace == key[0]
         ]
-        # A pod that has ended may have been counted by an earlier owner.
+        # Only active pods are adopted, because a pod that has ended may have been counted by an earlier
+        # owner.
         pods = plan_ownership(job, own + self._dependents.orphans_for(job), may_adopt=is_active)
-        if await self._claim(job, pods):
+        if await self._adopt_and_track(job, pods):
             return ReconcileResult(0)
-        memory = self._memory(job)
+        state = self._state_of(job)
         now_ns = self._clock.wall_ns()
-        step = plan(job, pods.owned, memory.streak, now_ns // NS_PER_SECOND)
-        memory.streak = step.streak
-        self._name(key[0], step.create, memory)
-        # The timer is set before the writes, so that a deadline holds even if creates are refused.
-        if (
-            wait_ns := requeue_at_unix_time(min(step.times, default=None), now_ns).requeue_after_ns
-        ) is not None:
+        step = plan(job, pods.owned, state.streak, now_ns // NS_PER_SECOND)
+        state.streak = step.streak
+        self._assign_names(key[0], step.create, state)
+        # The timer is set before the writes, so that the Job's deadline is enforced even if they fail.
+        wait_ns = requeue_at_unix_time(min(step.requeue_times, default=None), now_ns).requeue_after_ns
+        if wait_ns is not None:
             self.queue.add_after(key, wait_ns / NS_PER_SECOND)
-        await self._carry_out(job, step)
+        await self._apply_step(job, step)
         return ReconcileResult(cooldown_ns=cooldown_ns_for(len(own)))
 
-    async def _claim(self, job: batch.Job, pods: OwnershipPlan[core.Pod]) -> bool:
-        """Adopts and releases pods, and gives active ones the finalizer. Returns whether it did any."""
-        bare = [*pods.adopt] or [
-            pod for pod in pods.owned if is_active(pod) and not has_tracking_finalizer(pod)
-        ]
-        await self._dependents.claim(job, pods)
+    async def _adopt_and_track(self, job: batch.Job, pods: OwnershipPlan[core.Pod]) -> bool:
+        """Adopts and releases pods, and adds the finalizer to active pods. Returns whether it wrote."""
+        needing_finalizer = list(pods.adopt)
+        if not needing_finalizer:
+            needing_finalizer = [
+                pod for pod in pods.owned if is_active(pod) and not has_tracking_finalizer(pod)
+            ]
+        await self._dependents.adopt_and_release(job, pods)
         await run_in_batches(
-            [partial(self._writes.mutate, key_of(job), pod, add_tracking_finalizer) for pod in bare]
+            [
+                partial(self._writes.mutate, key_of(job), pod, add_tracking_finalizer)
+                for pod in needing_finalizer
+            ]
         )
-        return bool(bare or pods.release)
+        return bool(needing_finalizer or pods.release)
 
-    def _memory(self, job: batch.Job) -> _Memory:
-        """Returns the memory of a Job. A new leader rebuilds the back-off from the pods that still exist."""
+    def _state_of(self, job: batch.Job) -> _JobState:
+        """Returns a Job's in-memory state. A new leader rebuilds the back-off from the remaining pods."""
         key = key_of(job)
         uid = job.metadata.uid
-        if key not in self._memories or self._memories[key].uid != uid:
+        if key not in self._states or self._states[key].uid != uid:
             endings = (job_pods.ending_of(job, pod) for pod in self._pods.by_index(BY_CONTROLLER, uid))
             now = self._clock.wall_ns() // NS_PER_SECOND
-            self._memories[key] = _Memory(uid, Streak().after(filter(None, endings), now))
-        return self._memories[key]
+            self._states[key] = _JobState(uid, FailureStreak().after(filter(None, endings), now))
+        return self._states[key]
 
-    def _name(self, namespace: str, pods: Sequence[core.Pod], memory: _Memory) -> None:
-        """Names new pods. A create without an answer may yet succeed, so its retry has the same name."""
-        spare: defaultdict[str, list[str]] = defaultdict(list)
-        for name, base in list(memory.names.items()):
+    def _assign_names(self, namespace: str, pods: Sequence[core.Pod], state: _JobState) -> None:
+        """Gives new pods their names, instead of leaving that to the store.
+
+        A create that timed out may still succeed. Its retry gets the same name, so that no extra pod results.
+        """
+        # The names of such unconfirmed creates, by generateName.
+        reusable_names: defaultdict[str, list[str]] = defaultdict(list)
+        for name, generate_name in list(state.unconfirmed_names.items()):
             if self._pods.get(namespace, name) is None:
-                spare[base].append(name)
+                reusable_names[generate_name].append(name)
             else:
-                del memory.names[name]
+                del state.unconfirmed_names[name]
         for pod in pods:
-            base = pod.metadata.generateName
+            generate_name = pod.metadata.generateName
             suffix = "".join(
                 self._rng.choices(lifecycle.SUFFIX_ALPHABET, k=lifecycle.GENERATED_SUFFIX_LENGTH)
             )
-            pod.metadata.name = spare[base].pop(0) if spare[base] else lifecycle.generate_name(base, suffix)
-            memory.names[pod.metadata.name] = base
+            pod.metadata.name = (
+                reusable_names[generate_name].pop(0)
+                if reusable_names[generate_name]
+                else lifecycle.generate_name(generate_name, suffix)
+            )
+            state.unconfirmed_names[pod.metadata.name] = generate_name
 
-    async def _carry_out(self, job: batch.Job, step: JobPlan) -> None:
-        made = await self._control.apply(job, PodActions(create=tuple(step.create)))
-        if made.created:
-            step.status.active += len(made.created)
+    async def _apply_step(self, job: batch.Job, step: JobPlan) -> None:
+        """Performs a step. Finalizers are removed and pods are deleted only after the status is stored."""
+        creations = await self._control.apply(job, PodActions(create=tuple(step.create)))
+        if creations.created:
+            step.status.active += len(creations.created)
         if step.status != job.status:
             await self._writes.write_status(key_of(job), job, step.status)
-            self._announce(job, step.status)
+            self._record_condition_events(job, step.status)
         await run_in_batches([partial(self._untrack, job, pod) for pod in step.untrack])
         await run_in_batches([partial(self._stop, job, pod) for pod in step.stop])
         aborted = await self._control.apply(job, PodActions(delete=tuple(step.abort)))
-        if error := made.error or aborted.error:
+        if error := creations.error or aborted.error:
             raise error
 
     async def _untrack(self, job: batch.Job, pod: core.Pod) -> None:
         await unless_gone(self._writes.mutate(key_of(job), pod, remove_tracking_finalizer))
 
     async def _stop(self, job: batch.Job, pod: core.Pod) -> None:
-        """Deletes a pod without counting it, unless it has just ended by itself.
+        """Deletes a pod so that it counts as neither success nor failure, unless it has just ended by itself.
 
         Raises: PreconditionFailed when the pod changes meanwhile.
         """
@@ -192,7 +212,8 @@ class JobsReconciler:
             raise
         self._recorder.record(job, "Normal", "SuccessfulDelete", f"Deleted pod: {pod.metadata.name}")
 
-    def _announce(self, job: batch.Job, status: batch.JobStatus) -> None:
+    def _record_condition_events(self, job: batch.Job, status: batch.JobStatus) -> None:
+        """Records an event for each condition that is new in `status`."""
         for each in status.conditions:
             if each in job.status.conditions:
                 continue

@@ -27,7 +27,7 @@ class PodActions:
     """The changes to make to the pods of one workload. `workloads.pod_control.PodControl` performs them."""
 
     # The pods to adopt and to release.
-    claim: OwnershipPlan[core.Pod] = field(default_factory=lambda: OwnershipPlan((), (), ()))
+    ownership: OwnershipPlan[core.Pod] = field(default_factory=lambda: OwnershipPlan((), (), ()))
     # The pods to create. Identical pods are the same message object, repeated.
     create: tuple[core.Pod, ...] = ()
     # The active pods to delete gracefully.

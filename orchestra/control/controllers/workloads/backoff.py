@@ -1,4 +1,9 @@
-"""Delays the replacement of pods that end soon after their creation. The state is in memory only."""
+"""Delays the replacement of pods that end soon after their creation, so that a workload does not loop.
+
+The ReplicaSet, ReplicationController and StatefulSet controllers each have a `PodBackoff`. It watches their
+pods and keeps a `BackoffState` for each workload (the *owner*), in memory only. The rules are in
+`plans/backoff.py`. A pod *ends* when it finishes or is deleted. A replacement that has to wait is *held*.
+"""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -10,7 +15,7 @@ from orchestra.control.controllers.framework.contract import ControllerContext
 from orchestra.control.controllers.plans.pods import is_active
 from orchestra.control.controllers.workloads.dependents import Dependents
 from orchestra.control.controllers.workloads.plans import backoff
-from orchestra.control.controllers.workloads.plans.backoff import NONE, BackoffState
+from orchestra.control.controllers.workloads.plans.backoff import NO_BACKOFF, BackoffState
 from orchestra.objects.kinds import NODE
 from orchestra.objects.kinds.families import WorkloadObject
 from orchestra.objects.times import ns_of
@@ -19,80 +24,86 @@ from orchestra.store.events import Recorder
 
 
 class PodBackoff:
-    """The back-off of each workload of one kind.
+    """The back-off states of all workloads of one kind.
 
-    A new leader restores it from the owners' conditions with the reason BackOff.
+    A new leader restores a state from the owner's status condition with the reason BackOff. A change of the
+    owner's pod template resets its state. `desired_replicas` returns how many pods an owner should have.
 
-    wanted: how many pods an owner is to have. A change of its template resets the back-off.
-    Bound: one state for each owner that backs off or did so lately, and one uid for each active pod.
+    It stores one state for each owner that backs off or did so recently, and at most one uid for each active
+    pod.
     """
 
     def __init__(
         self,
         context: ControllerContext,
         dependents: Dependents[WorkloadObject, core.Pod],
-        wanted: Callable[[Any], int],
+        desired_replicas: Callable[[Any], int],
         recorder: Recorder,
     ) -> None:
         self._nodes = context.informers.of(NODE)
         self._context = context
         self._clock = context.clock
         self._dependents = dependents
-        self._wanted = wanted
+        self._desired_replicas = desired_replicas
         self._recorder = recorder
+        # By the owner's uid.
         self._states: dict[str, BackoffState] = {}
-        # The uids of active pods that the controller deletes. Their end is no failure.
+        # The uids of active pods that the controller itself is deleting. Their end does not count as a
+        # failure.
         self._deleting: set[str] = set()
         dependents.owners.subscribe(self._owner_changed)
         dependents.cache.subscribe(self._pod_changed)
 
-    def of(self, owner: WorkloadObject) -> BackoffState:
-        """The present state of an owner. One that wants no pods starts afresh."""
+    def state_of(self, owner: WorkloadObject) -> BackoffState:
+        """Returns the current state of an owner. The back-off of an owner with zero replicas is reset."""
         uid = owner.metadata.uid
         now_ns = self._clock.monotonic_ns()
         condition = next((c for c in owner.status.conditions if c.reason == backoff.REASON), None)
         state = self._states.get(uid)
         if state is None:
             if condition is None:
-                return NONE
+                return NO_BACKOFF
             age_ns = self._clock.wall_ns() - ns_of(condition.lastTransitionTime)
-            state = backoff.restored(age_ns, backoff.cause_in(condition.message), now_ns)
-        state = backoff.at(state, now_ns) if self._wanted(owner) else NONE
-        if state is NONE and condition is None:
+            state = backoff.restored_state(age_ns, backoff.cause_from_message(condition.message), now_ns)
+        state = backoff.state_at(state, now_ns) if self._desired_replicas(owner) else NO_BACKOFF
+        if state is NO_BACKOFF and condition is None:
             self._states.pop(uid, None)
         else:
-            # Stores NONE too while the condition exists, or the next call would restore the back-off from it.
+            # While the condition exists, even NO_BACKOFF is stored. Otherwise the next call would restore the
+            # back-off from the condition.
             self._states[uid] = state
         return state
 
-    def hold(self, owner: WorkloadObject, count: int) -> None:
-        """Stores how many pods the plan holds back: fewer than before if the owner was scaled down."""
+    def set_held(self, owner: WorkloadObject, count: int) -> None:
+        """Sets how many replacements are held. The count shrinks if the owner was scaled down meanwhile."""
         state = self._states.get(owner.metadata.uid)
         if state is not None and state.held != count:
             self._states[owner.metadata.uid] = replace(state, held=count)
 
-    def next_ns(self, owner: WorkloadObject) -> int | None:
-        """When to reconcile the owner again because of its back-off; monotonic."""
-        return backoff.next_ns(self._states.get(owner.metadata.uid, NONE))
+    def next_change_ns(self, owner: WorkloadObject) -> int | None:
+        """Returns the monotonic time at which the back-off needs the owner to be reconciled, or None."""
+        return backoff.next_change_ns(self._states.get(owner.metadata.uid, NO_BACKOFF))
 
     @contextmanager
-    def deletion(self, pod: core.Pod) -> Iterator[None]:
-        """Wraps the controller's deletion of a pod: its end, which the cache shows later, is no failure.
+    def intentional_deletion(self, pod: core.Pod) -> Iterator[None]:
+        """Wraps the controller's own deletion of a pod, so that the pod's end does not count as a failure.
 
-        If the deletion certainly failed, a later end counts again. After a timeout it may have succeeded.
+        If the deletion certainly failed, a later end of the pod counts again. After a timeout the deletion
+        may have succeeded, so the pod stays exempt.
         """
         metadata = pod.metadata
         self._deleting.add(metadata.uid)
         try:
             yield
         except ApiError as error:
+            # `not_done` means that the request certainly had no effect.
             if error.not_done or not isinstance(error, DeadlineExceeded | Unavailable):
                 self._deleting.discard(metadata.uid)
             raise
         finally:
             cached = self._dependents.cache.get(metadata.namespace, metadata.name)
             if cached is None or cached.metadata.uid != metadata.uid or not is_active(cached):
-                # No event will discard it: the cache has shown the end already.
+                # The cache already shows the pod's end, so no later event would remove the uid.
                 self._deleting.discard(metadata.uid)
 
     def _owner_changed(self, old: WorkloadObject | None, new: WorkloadObject | None) -> None:
@@ -101,7 +112,7 @@ class PodBackoff:
         if new is None:
             self._states.pop(old.metadata.uid, None)
         elif new.spec.template != old.spec.template:
-            self._states[new.metadata.uid] = NONE
+            self._states[new.metadata.uid] = NO_BACKOFF
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
         if not (self._dependents.owners or self._deleting):
@@ -111,19 +122,21 @@ class PodBackoff:
         if old.metadata.uid in self._deleting:
             self._deleting.discard(old.metadata.uid)
             return
-        # A master that follows cannot tell the leader's deletions from failures.
+        # A standby master cannot distinguish the leader's deletions from failures.
         owner = None if self._context.is_standby else self._dependents.owner_of(old)
         if owner is not None:
-            self._ended(owner, new if new is not None else old)
+            self._count_ended_pod(owner, new if new is not None else old)
 
-    def _ended(self, owner: WorkloadObject, pod: core.Pod) -> None:
+    def _count_ended_pod(self, owner: WorkloadObject, pod: core.Pod) -> None:
         """Counts the pod if it has ended early, and records an event when the owner begins to wait."""
         node = self._nodes.get("", pod.spec.nodeName) if pod.spec.nodeName else None
-        if not backoff.ended_early(pod, node, self._clock.wall_ns()):
+        if not backoff.has_ended_early(pod, node, self._clock.wall_ns()):
             return
-        before = self.of(owner)
+        before = self.state_of(owner)
         cause = backoff.cause_of(pod, node)
-        after = backoff.after_early_end(before, self._wanted(owner), cause, self._clock.monotonic_ns())
+        after = backoff.after_early_end(
+            before, self._desired_replicas(owner), cause, self._clock.monotonic_ns()
+        )
         self._states[owner.metadata.uid] = after
         if after.round > before.round:
             self._recorder.record(owner, "Warning", backoff.REASON, backoff.message_of(after.cause))

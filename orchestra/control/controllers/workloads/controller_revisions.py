@@ -1,4 +1,9 @@
-"""Keeps the ControllerRevisions of StatefulSets and DaemonSets."""
+"""Maintains the ControllerRevisions of StatefulSets and DaemonSets.
+
+A ControllerRevision stores one version of a workload's pod template, for rolling updates and `rollout undo`.
+Both controllers call `ensure` at the start of a reconcile, and `truncate` at its end. The decisions are made
+in `plans/controller_revisions.py`.
+"""
 
 from collections.abc import Container, Sequence
 
@@ -7,14 +12,17 @@ from orchestra.control.controllers.framework.contract import ControllerContext, 
 from orchestra.control.controllers.framework.writes import OwnWrites, unless_gone
 from orchestra.control.controllers.plans.ownership import plan_ownership
 from orchestra.control.controllers.workloads.dependents import Dependents
-from orchestra.control.controllers.workloads.plans.controller_revisions import present, surplus
+from orchestra.control.controllers.workloads.plans.controller_revisions import (
+    revision_for_template,
+    revisions_to_delete,
+)
 from orchestra.objects.kinds import CONTROLLER_REVISION, Kind
 from orchestra.objects.workloads.controller_revisions import oldest_first
 from orchestra.pb import apps
 
 
-class History:
-    """The revisions of the workloads of one kind."""
+class RevisionHistory:
+    """Creates, adopts and deletes the revisions of all workloads of one kind."""
 
     def __init__(
         self,
@@ -25,21 +33,23 @@ class History:
     ) -> None:
         self._writes = writes
         self._dependents = Dependents(context, kind, CONTROLLER_REVISION, queue, writes)
-        # The informer of revisions. The controller lists it among its informers, and passes it to `seen()`.
+        # The informer of revisions. The controller must list it among its informers, and wait for its own
+        # writes to appear in it.
         self.cache = self._dependents.cache
 
     async def ensure(self, owner: apps.StatefulSet | apps.DaemonSet) -> list[apps.ControllerRevision]:
-        """Makes sure that the owner's template has the newest revision, and returns all, oldest first.
+        """Ensures that the newest revision has the owner's template. Returns all revisions, oldest first.
 
-        That revision is found, renumbered or created. Nothing is written for an owner that is being deleted.
+        An older revision with that template is renumbered; otherwise a new one is created. Neither happens
+        for an owner that is being deleted.
 
-        Raises: Conflict or AlreadyExists when the cache is behind.
+        Raises: Conflict or AlreadyExists when the cache is out of date.
         """
         key = key_of(owner)
-        claimed = plan_ownership(owner, self._dependents.of(owner))
-        await self._dependents.claim(owner, claimed)
-        history = oldest_first(claimed.owned)
-        newest = present(owner, history, lambda name: self.cache.get(key[0], name) is not None)
+        ownership = plan_ownership(owner, self._dependents.owned_or_adoptable(owner))
+        await self._dependents.adopt_and_release(owner, ownership)
+        history = oldest_first(ownership.owned)
+        newest = revision_for_template(owner, history, lambda name: self.cache.get(key[0], name) is not None)
         if newest not in history[-1:] and not owner.metadata.HasField("deletionTimestamp"):
             write = self._writes.update if newest.metadata.uid else self._writes.create
             newest = await write(key, newest)
@@ -53,8 +63,8 @@ class History:
     ) -> None:
         """Deletes old revisions beyond spec.revisionHistoryLimit.
 
-        `history` is the result of `ensure`. `in_use` has the names or hashes of the revisions that pods have
-        or may get.
+        `history` is the result of `ensure`. `in_use` has the names or hashes of the revisions that must stay,
+        because existing or future pods use them.
         """
-        for revision in surplus(history, in_use, owner.spec.revisionHistoryLimit):
+        for revision in revisions_to_delete(history, in_use, owner.spec.revisionHistoryLimit):
             await unless_gone(self._writes.delete(key_of(owner), revision, unchanged=True))

@@ -1,4 +1,9 @@
-"""The DaemonSet controller. It plans again only for the nodes on which something has changed."""
+"""The DaemonSet controller, which runs one pod of each DaemonSet on every eligible node.
+
+For each DaemonSet it keeps a `DaemonRollout`, which caches a plan (what to create or delete) for each node.
+The informer handlers mark the nodes on which something has changed, and a reconcile recomputes only their
+plans. So its cost does not grow with the size of the cluster.
+"""
 
 from orchestra.aio.time_slicing import iterate_time_sliced
 from orchestra.aio.workqueue import WorkQueue
@@ -14,11 +19,15 @@ from orchestra.control.controllers.framework.contract import (
 from orchestra.control.controllers.framework.writes import OwnWrites, is_namespace_terminating
 from orchestra.control.controllers.plans.ownership import controller_of, plan_ownership
 from orchestra.control.controllers.plans.pods import is_active, is_relevant_pod_change
-from orchestra.control.controllers.workloads.controller_revisions import History
+from orchestra.control.controllers.workloads.controller_revisions import RevisionHistory
 from orchestra.control.controllers.workloads.dependents import Dependents
 from orchestra.control.controllers.workloads.plans import backoff
 from orchestra.control.controllers.workloads.plans.daemon_set_rollouts import DaemonRollout
-from orchestra.control.controllers.workloads.plans.daemon_sets import Daemon, node_matters, node_of
+from orchestra.control.controllers.workloads.plans.daemon_sets import (
+    DaemonSetGeneration,
+    is_relevant_node_change,
+    node_of,
+)
 from orchestra.control.controllers.workloads.plans.replica_sets import ReplicaFailure
 from orchestra.control.controllers.workloads.pod_control import PodControl
 from orchestra.objects.kinds import DAEMON_SET, NODE, POD
@@ -28,9 +37,12 @@ from orchestra.pb import apps, core
 from orchestra.store.change_detection import METADATA
 
 
-def _place(pod: core.Pod | None) -> tuple[str, str] | None:
-    """Returns the uid of a pod's DaemonSet and its node, or None if it belongs to no DaemonSet."""
-    if pod is None or (owner := controller_of(pod.metadata)) is None or owner.kind != DAEMON_SET.kind:
+def _owner_and_node(pod: core.Pod | None) -> tuple[str, str] | None:
+    """Returns the uid of a pod's DaemonSet and the name of its node, or None if it has no DaemonSet."""
+    if pod is None:
+        return None
+    owner = controller_of(pod.metadata)
+    if owner is None or owner.kind != DAEMON_SET.kind:
         return None
     return owner.uid, node_of(pod)
 
@@ -46,55 +58,69 @@ class DaemonSetReconciler:
         self._dependents = Dependents(
             context, DAEMON_SET, POD, self.queue, self._writes, is_relevant_pod_change
         )
-        self._history = History(context, DAEMON_SET, self.queue, self._writes)
+        self._history = RevisionHistory(context, DAEMON_SET, self.queue, self._writes)
         self._control = PodControl(context, self._dependents, self._writes, None, self._recorder)
         self._owners = self._dependents.owners
         self._pods = self._dependents.cache
         self._nodes = context.informers.of(NODE)
+        # By the key of the DaemonSet.
         self._rollouts: dict[Key, DaemonRollout] = {}
-        # The keys of DaemonSets' pods, by the uid of the DaemonSet and by node.
-        self._placed: dict[str, dict[str, list[Key]]] = {}
+        # The keys of DaemonSets' pods, by the uid of the DaemonSet and then by the name of the node.
+        self._pod_keys_by_node: dict[str, dict[str, list[Key]]] = {}
         self._pods.subscribe(self._pod_changed)
         self._nodes.subscribe(self._node_changed)
         self.informers = (self._owners, self._pods, self._nodes, self._history.cache)
 
     def all_keys(self) -> list[Key]:
-        """Every DaemonSet."""
+        """Returns the keys of all DaemonSets."""
         return [key_of(owner) for owner in self._owners.list()]
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         node = new if new is not None else old
-        if node is not None and self._rollouts and node_matters(old, new):
+        if node is not None and self._rollouts and is_relevant_node_change(old, new):
             for key, rollout in self._rollouts.items():
-                rollout.changed(node.metadata.name)
+                rollout.mark_stale(node.metadata.name)
                 self.queue.add(key)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        if old is not None and not self._placed and not self._pods.changed_parts & METADATA:
+        """Updates the index of pods by node, and marks the plan of the pod's node as stale."""
+        # Fast path while no DaemonSet has pods: an existing pod can join one only by a change of its
+        # metadata.
+        if old is not None and not self._pod_keys_by_node and not self._pods.changed_parts & METADATA:
             return
-        after = _place(new)
-        before = _place(old) if self._placed else None
+        after = _owner_and_node(new)
+        before = _owner_and_node(old) if self._pod_keys_by_node else None
         if before is None and after is None:
             return
         if old is not None and before is not None:
-            by_node = self._placed[before[0]]
-            by_node[before[1]].remove(key_of(old))
-            if not by_node[before[1]]:
-                del by_node[before[1]]
+            owner_uid, node_name = before
+            by_node = self._pod_keys_by_node[owner_uid]
+            by_node[node_name].remove(key_of(old))
+            if not by_node[node_name]:
+                del by_node[node_name]
             if not by_node:
-                del self._placed[before[0]]
+                del self._pod_keys_by_node[owner_uid]
         if new is not None and after is not None:
-            self._placed.setdefault(after[0], {}).setdefault(after[1], []).append(key_of(new))
-        for pod in (old, new) if self._rollouts else ():
-            if pod is None or (owner := self._dependents.owner_of(pod)) is None:
+            owner_uid, node_name = after
+            self._pod_keys_by_node.setdefault(owner_uid, {}).setdefault(node_name, []).append(key_of(new))
+        if not self._rollouts:
+            return
+        for pod in (old, new):
+            if pod is None:
                 continue
-            if (rollout := self._rollouts.get(key_of(owner))) is not None:
-                rollout.changed(node_of(pod))
+            owner = self._dependents.owner_of(pod)
+            rollout = None if owner is None else self._rollouts.get(key_of(owner))
+            if rollout is not None:
+                rollout.mark_stale(node_of(pod))
                 if is_active(pod) and (new is None or not is_active(new)):
-                    self._ended(rollout, new if new is not None else pod)
+                    self._count_ended_pod(rollout, new if new is not None else pod)
 
-    def _ended(self, rollout: DaemonRollout, pod: core.Pod) -> None:
-        """Counts an early end or a failure for the node's back-off, unless the pod was to leave anyway."""
+    def _count_ended_pod(self, rollout: DaemonRollout, pod: core.Pod) -> None:
+        """Counts a pod that failed or ended early towards its node's back-off, which delays the replacement.
+
+        A pod does not count if it was due for deletion anyway: its template is old, or its node is not
+        eligible.
+        """
         daemon = rollout.daemon
         node = self._nodes.get("", node_of(pod))
         if node is None or not daemon.is_current(pod) or not daemon.may_start_on(node):
@@ -103,14 +129,15 @@ class DaemonSetReconciler:
         cause = backoff.cause_of(pod, node)
         wall_ns = self._clock.wall_ns()
         now_ns = self._clock.monotonic_ns()
-        is_early = backoff.ended_early(pod, node, wall_ns)
+        is_early = backoff.has_ended_early(pod, node, wall_ns)
         if pod.status.phase == "Failed":
-            # The creation time has only whole seconds, which is too coarse for the first waits.
+            # The pod's age is subtracted from the wait. A young pod counts as age 0, because its creation
+            # time has only whole seconds, which is too coarse for the first short waits.
             age_ns = 0 if is_early else wall_ns - ns_of(pod.metadata.creationTimestamp)
-            waits = rollout.failed(name, age_ns, cause, now_ns)
+            must_wait = rollout.count_failure(name, age_ns, cause, now_ns)
         else:
-            waits = is_early and rollout.ended_early(name, cause, now_ns)
-        if waits:
+            must_wait = is_early and rollout.count_early_end(name, cause, now_ns)
+        if must_wait:
             self._recorder.record(daemon.owner, "Warning", backoff.REASON, backoff.message_of(cause))
 
     async def reconcile(self, key: Key) -> ReconcileResult:
@@ -122,36 +149,37 @@ class DaemonSetReconciler:
             return DONE
         orphans = plan_ownership(owner, self._dependents.orphans_for(owner), is_active)
         if orphans.adopt:
-            await self._dependents.claim(owner, orphans)
+            await self._dependents.adopt_and_release(owner, orphans)
             return ReconcileResult(0)
         history = await self._history.ensure(owner)
-        rollout = self._rollout(owner, hash_of(history[-1]))
-        async for name in iterate_time_sliced(rollout.stale(self._clock.monotonic_ns())):
-            keys = self._placed.get(owner.metadata.uid, {}).get(name, ())
+        rollout = self._rollout_for(owner, hash_of(history[-1]))
+        async for name in iterate_time_sliced(rollout.stale_nodes(self._clock.monotonic_ns())):
+            keys = self._pod_keys_by_node.get(owner.metadata.uid, {}).get(name, ())
             pods = [pod for each in keys if (pod := self._pods.get(*each)) is not None]
             rollout.plan(
                 name, self._nodes.get("", name), pods, self._clock.monotonic_ns(), self._clock.wall_ns()
             )
-        await self._carry_out(owner, rollout)
+        await self._apply_and_report(owner, rollout)
         await self._history.truncate(owner, history, rollout.revisions)
         return requeue_at(
-            rollout.next_ns(), self._clock.monotonic_ns(), cooldown_ns=cooldown_ns_for(len(rollout))
+            rollout.next_change_ns(), self._clock.monotonic_ns(), cooldown_ns=cooldown_ns_for(len(rollout))
         )
 
-    def _rollout(self, owner: apps.DaemonSet, revision: str) -> DaemonRollout:
-        """Returns the rollout of the DaemonSet's present spec. A new rollout plans every node again."""
+    def _rollout_for(self, owner: apps.DaemonSet, revision: str) -> DaemonRollout:
+        """Returns the rollout for the DaemonSet's current spec. In a new rollout, all nodes are stale."""
         key = key_of(owner)
         metadata = owner.metadata
-        known = self._rollouts.get(key)
-        if known is not None and known.daemon.revision == revision:
-            before = known.daemon.owner.metadata
+        existing = self._rollouts.get(key)
+        if existing is not None and existing.daemon.revision == revision:
+            before = existing.daemon.owner.metadata
             if (before.uid, before.generation) == (metadata.uid, metadata.generation):
-                return known
-        names = [*self._nodes.names(), *self._placed.get(metadata.uid, ())]
-        self._rollouts[key] = DaemonRollout(Daemon(owner, revision), names)
+                return existing
+        names = [*self._nodes.names(), *self._pod_keys_by_node.get(metadata.uid, ())]
+        self._rollouts[key] = DaemonRollout(DaemonSetGeneration(owner, revision), names)
         return self._rollouts[key]
 
-    async def _carry_out(self, owner: apps.DaemonSet, rollout: DaemonRollout) -> None:
+    async def _apply_and_report(self, owner: apps.DaemonSet, rollout: DaemonRollout) -> None:
+        """Performs the rollout's next actions and writes the status. Raises the first error after that."""
         actions = rollout.actions()
         for pod in actions.remove:
             where = f"{pod.metadata.namespace}/{pod.metadata.name} on node {node_of(pod)}"

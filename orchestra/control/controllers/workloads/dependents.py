@@ -1,4 +1,9 @@
-"""The objects that workloads of one kind control: the pods of ReplicaSets, the ReplicaSets of Deployments."""
+"""Connects workloads with their dependents, such as ReplicaSets with pods, or Deployments with ReplicaSets.
+
+A *dependent* is an object whose controller reference names a workload, its *owner*. An *orphan* has no
+controller reference, and is adopted by a workload whose selector matches it. Every workload controller and
+the Job controller have a `Dependents` for each kind of object that they own.
+"""
 
 from collections.abc import Callable, Iterable
 from typing import Generic, TypeVar
@@ -20,9 +25,9 @@ from orchestra.store.informer import BY_CONTROLLER
 
 OwnerT_co = TypeVar("OwnerT_co", bound=WorkloadObject, covariant=True)
 
-# The index of objects without a controller, by namespace.
+# The name of the informer index of orphans, by namespace.
 _ORPHANS = "orphans"
-# The index of workloads that may adopt, by namespace.
+# The name of the informer index of workloads that may adopt orphans, by namespace.
 _ADOPTING = "adopting"
 
 
@@ -31,11 +36,19 @@ def _orphan_namespace(obj: ApiObject) -> Iterable[str]:
 
 
 class Dependents(Generic[OwnerT_co, ObjectT_co]):
-    """Finds, adopts and releases dependents, and queues the workloads whose dependents change.
+    """Finds, adopts and releases dependents, and queues a workload when it or one of its dependents changes.
 
-    kind: of the workloads. dependent_kind: of the objects that they control. matters(old, new): whether a
-    change of a dependent concerns its workload. adopts(owner): whether orphans still concern a workload.
-    Attributes: owners is the informer of the workloads, cache that of the dependents.
+    Args:
+        kind: the kind of the workloads.
+        dependent_kind: the kind of the objects that they control.
+        queue: the controller's work queue.
+        writes: records the controller's writes.
+        is_relevant_change: whether a change of a dependent, from old to new, needs a reconcile of its owner.
+        may_adopt: whether a workload still needs a reconcile when a matching orphan appears.
+
+    Attributes:
+        owners: the informer of the workloads.
+        cache: the informer of the dependents.
     """
 
     def __init__(
@@ -45,26 +58,28 @@ class Dependents(Generic[OwnerT_co, ObjectT_co]):
         dependent_kind: Kind[ObjectT_co],
         queue: WorkQueue[Key],
         writes: OwnWrites[Key],
-        matters: Callable[[ObjectT_co | None, ObjectT_co | None], bool] = lambda old, new: True,
-        adopts: Callable[[OwnerT_co], bool] = lambda owner: True,
+        is_relevant_change: Callable[[ObjectT_co | None, ObjectT_co | None], bool] = lambda old, new: True,
+        may_adopt: Callable[[OwnerT_co], bool] = lambda owner: True,
     ) -> None:
         self.owners = context.informers.of(kind)
         self.cache = context.informers.of(dependent_kind)
         self._objects = context.objects
         self._queue = queue
         self._writes = writes
-        self._matters = matters
+        self._is_relevant_change = is_relevant_change
         self.cache.add_index(_ORPHANS, _orphan_namespace, of_metadata=True)
-        self.owners.add_index(_ADOPTING, lambda owner: (owner.metadata.namespace,) if adopts(owner) else ())
+        self.owners.add_index(
+            _ADOPTING, lambda owner: (owner.metadata.namespace,) if may_adopt(owner) else ()
+        )
         self.owners.subscribe(self._owner_changed)
         self.cache.subscribe(self._dependent_changed)
 
-    def of(self, owner: WorkloadObject) -> list[ObjectT_co]:
-        """The objects that an owner controls, and the orphans that its selector matches."""
+    def owned_or_adoptable(self, owner: WorkloadObject) -> list[ObjectT_co]:
+        """Returns the objects that an owner controls, and the orphans that its selector matches."""
         return self.cache.by_index(BY_CONTROLLER, owner.metadata.uid) + self.orphans_for(owner)
 
     def orphans_for(self, owner: WorkloadObject) -> list[ObjectT_co]:
-        """The objects without a controller that an owner's selector matches."""
+        """Returns the orphans that an owner's selector matches."""
         orphans = self.cache.by_index(_ORPHANS, owner.metadata.namespace)
         if not orphans:
             return []
@@ -72,7 +87,7 @@ class Dependents(Generic[OwnerT_co, ObjectT_co]):
         return [obj for obj in orphans if selector.matches(obj.metadata.labels)]
 
     def owner_of(self, dependent: ApiObject) -> OwnerT_co | None:
-        """The owner that controls an object, None if it has none of this kind."""
+        """Returns the workload that controls an object, or None if no workload of this kind does."""
         key = self._owner_key(dependent)
         owner = self.owners.get(*key) if key is not None else None
         controller = controller_of(dependent.metadata)
@@ -92,7 +107,7 @@ class Dependents(Generic[OwnerT_co, ObjectT_co]):
             self._queue.add(key_of(changed))
 
     def _dependent_changed(self, old: ObjectT_co | None, new: ObjectT_co | None) -> None:
-        """Queues the old and the new owner; for an orphan every workload that could adopt it."""
+        """Queues the old and the new owner. For an orphan, it queues every workload that could adopt it."""
         if not self.owners:
             return
         keys = []
@@ -105,7 +120,7 @@ class Dependents(Generic[OwnerT_co, ObjectT_co]):
                 orphan = new if obj is new else None
             elif controller.kind == self.owners.kind.kind:
                 keys.append((metadata.namespace, controller.name))
-        if not (keys or orphan is not None) or not self._matters(old, new):
+        if not (keys or orphan is not None) or not self._is_relevant_change(old, new):
             return
         for key in keys:
             self._queue.add(key)
@@ -114,24 +129,24 @@ class Dependents(Generic[OwnerT_co, ObjectT_co]):
                 if selector_of(owner).matches(orphan.metadata.labels):
                     self._queue.add(key_of(owner))
 
-    async def claim(self, owner: WorkloadObject, claim: OwnershipPlan[ObjectT]) -> None:
-        """Adopts and releases.
+    async def adopt_and_release(self, owner: WorkloadObject, ownership: OwnershipPlan[ObjectT]) -> None:
+        """Writes the owner references that adopt and release objects, as planned.
 
-        Raises: Conflict when the owner is being deleted, or another controller was first.
+        Raises: Conflict if the owner is being deleted, or if another controller has adopted an object first.
         """
         key = key_of(owner)
-        if claim.adopt:
+        if ownership.adopt:
             # The cache may not show yet that the owner is being deleted.
             live = await self._objects.get(self.owners.kind, *key)
             if live.metadata.uid != owner.metadata.uid or live.metadata.HasField("deletionTimestamp"):
                 raise Conflict(f'{self.owners.kind.resource} "{key[1]}" has changed since it was read')
-        for obj in claim.adopt:
+        for obj in ownership.adopt:
             written = await self._writes.mutate(key, obj, lambda live: add_controller(live.metadata, owner))
             controller = controller_of(written.metadata)
             if controller is None or controller.uid != owner.metadata.uid:
                 resource = self.cache.kind.resource
                 raise Conflict(f'{resource} "{obj.metadata.name}" cannot be adopted any more')
-        for obj in claim.release:
+        for obj in ownership.release:
             await unless_gone(
                 self._writes.mutate(key, obj, lambda live: remove_owner(live.metadata, owner.metadata.uid))
             )

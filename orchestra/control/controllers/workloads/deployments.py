@@ -1,4 +1,9 @@
-"""The Deployment controller: carries out a rollout step by step."""
+"""The Deployment controller, which rolls out a pod template by creating and scaling ReplicaSets.
+
+Each reconcile asks `plans/deployments.py` for the next safe step and performs it. The resulting changes of
+the ReplicaSets trigger the next reconcile. The *new* ReplicaSet is the one with the Deployment's current
+template.
+"""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -23,7 +28,7 @@ from orchestra.control.controllers.workloads.plans import (
     deployment_status,
     deployments,
 )
-from orchestra.control.controllers.workloads.plans.deployments import Change, DeploymentObserved
+from orchestra.control.controllers.workloads.plans.deployments import DeploymentObserved, ReplicaSetChange
 from orchestra.objects.kinds import DEPLOYMENT, POD, REPLICA_SET
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.workloads.templates import same_template
@@ -35,7 +40,7 @@ log = get_logger("controllers.deployment")
 
 
 class DeploymentReconciler:
-    """Rolls every Deployment to its template."""
+    """Reconciles Deployments."""
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
@@ -51,18 +56,21 @@ class DeploymentReconciler:
         self.informers = (self._deployments, self._sets, self._pods)
 
     def all_keys(self) -> list[Key]:
-        """Every Deployment."""
+        """Returns the keys of all Deployments."""
         return [key_of(deployment) for deployment in self._deployments.list()]
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        """A Deployment with the strategy Recreate waits until the last old pod has ended."""
+        """Queues a Deployment with the strategy Recreate when one of its pods finishes or disappears.
+
+        Such a Deployment creates new pods only after the last old pod has ended.
+        """
         if old is None or (new is not None and new.status.phase not in FINISHED):
             return
         controller = controller_of(old.metadata)
         if controller is None or controller.kind != REPLICA_SET.kind:
             return
-        found = self._sets.get(old.metadata.namespace, controller.name)
-        deployment = self._dependents.owner_of(found) if found is not None else None
+        replica_set = self._sets.get(old.metadata.namespace, controller.name)
+        deployment = self._dependents.owner_of(replica_set) if replica_set is not None else None
         if deployment is not None and not deployment_scaling.is_rolling(deployment):
             self.queue.add(key_of(deployment))
 
@@ -73,7 +81,7 @@ class DeploymentReconciler:
         if deployment is None:
             return DONE
         plan = deployments.plan(self._observe(deployment), self._clock.wall_ns())
-        await self._dependents.claim(deployment, plan.claim)
+        await self._dependents.adopt_and_release(deployment, plan.ownership)
         if plan.create is not None:
             try:
                 await self._create(deployment, plan.create)
@@ -81,14 +89,15 @@ class DeploymentReconciler:
                 await self._report_failure(deployment, error)
                 raise
         for change in plan.changes:
-            await self._change(key, change)
-        for found in plan.delete:
-            # Only if it is as the plan saw it: without pods.
-            await unless_gone(self._writes.delete(key, found, unchanged=True))
+            await self._apply_change(key, change)
+        for replica_set in plan.delete:
+            # Delete it only if it is unchanged since the plan found it without pods.
+            await unless_gone(self._writes.delete(key, replica_set, unchanged=True))
         for event in plan.events:
             self._recorder.record(deployment, event.type, event.reason, event.message)
         if plan.revision is not None:
-            # Kubernetes writes it with the status, so webhooks for Deployments themselves do not expect it.
+            # Kubernetes writes this annotation through the status subresource. Admission is told the same
+            # here, because webhooks for the main resource do not expect this write.
             with writing_as(replace(AUTHOR.get(), subresource="status")):
                 await self._writes.mutate(key, deployment, _set_revision(plan.revision))
         if plan.status is not None:
@@ -96,11 +105,11 @@ class DeploymentReconciler:
         return requeue_at(plan.requeue_at_ns, self._clock.wall_ns())
 
     def _observe(self, deployment: apps.Deployment) -> DeploymentObserved:
-        sets = self._dependents.of(deployment)
+        sets = self._dependents.owned_or_adoptable(deployment)
         pods: list[core.Pod] = []
         if not deployment_scaling.is_rolling(deployment):
-            for found in sets:
-                pods += self._pods.by_index(BY_CONTROLLER, found.metadata.uid)
+            for replica_set in sets:
+                pods += self._pods.by_index(BY_CONTROLLER, replica_set.metadata.uid)
         return DeploymentObserved(deployment, sets, pods)
 
     async def _create(self, deployment: apps.Deployment, new: apps.ReplicaSet) -> None:
@@ -110,10 +119,11 @@ class DeploymentReconciler:
             await self._resolve_collision(deployment, new)
 
     async def _resolve_collision(self, deployment: apps.Deployment, new: apps.ReplicaSet) -> None:
-        """The name is taken, either by this Deployment's own new set or by another object.
+        """Handles a new ReplicaSet whose name is already taken.
 
-        Raises: Conflict in the second case. The next reconcile uses another hash, since collisionCount has
-        grown.
+        If the existing object is this Deployment's own new ReplicaSet, only the cache was out of date.
+        Otherwise the template's hash collides: this increments status.collisionCount, which changes the hash
+        for the next reconcile, and raises Conflict.
         """
         key = key_of(deployment)
         live = await self._objects.get(REPLICA_SET, key[0], new.metadata.name)
@@ -135,7 +145,7 @@ class DeploymentReconciler:
         raise Conflict(f'the name of {REPLICA_SET.resource} "{new.metadata.name}" is taken: trying another')
 
     async def _report_failure(self, deployment: apps.Deployment, error: ApiError) -> None:
-        """Reports in an event and in the status why the new set cannot be created."""
+        """Reports in an event and in the status why the new ReplicaSet cannot be created."""
         if isinstance(error, Conflict) or is_namespace_terminating(error):
             return
         self._recorder.record(deployment, "Warning", "ReplicaSetCreateError", str(error))
@@ -154,14 +164,14 @@ class DeploymentReconciler:
         if status != deployment.status:
             await self._writes.write_status(key_of(deployment), deployment, status)
 
-    async def _change(self, key: Key, change: Change) -> None:
-        """Scales and annotates a set, if its size is still the one that the plan saw."""
+    async def _apply_change(self, key: Key, change: ReplicaSetChange) -> None:
+        """Scales and annotates a ReplicaSet. Raises Conflict if its size is not the one that the plan saw."""
         before = change.original
         after = change.changed
 
         def apply(live: apps.ReplicaSet) -> bool:
             if live.spec.replicas != before.spec.replicas:
-                raise Conflict(f'{REPLICA_SET.resource} "{live.metadata.name}" was scaled by another')
+                raise Conflict(f'{REPLICA_SET.resource} "{live.metadata.name}" was scaled by another client')
             live.spec.replicas = after.spec.replicas
             if live.spec.minReadySeconds != after.spec.minReadySeconds:
                 live.spec.minReadySeconds = after.spec.minReadySeconds

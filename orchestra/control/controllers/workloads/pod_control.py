@@ -1,4 +1,8 @@
-"""Creates, deletes and adopts the pods of a workload, as its plan says."""
+"""Creates, deletes and adopts the pods of a workload, and records an Event for each creation and deletion.
+
+The ReplicaSet, StatefulSet, DaemonSet and Job controllers compute `PodActions` with a pure function, and pass
+them to `PodControl.apply`.
+"""
 
 import asyncio
 from collections.abc import Sequence
@@ -24,27 +28,29 @@ from orchestra.objects.times import ns_of, time_from_ns
 from orchestra.pb import apps, core
 from orchestra.store.events import Recorder
 
-# More creates at once would crowd out the bindings and the status reports of the pods that exist already.
-CREATES_AT_ONCE = 32
+# More concurrent creates would delay the bindings and the status updates of the pods that already exist.
+CONCURRENT_CREATES_MAX = 32
 
 
 @dataclass(slots=True)
 class PodChanges:
-    """The pods that were created and deleted. terminating: deleted ones that still run.
-
-    error: of the first create or delete that failed. No further ones were made.
-    """
+    """The result of `PodControl.apply`: what was actually done."""
 
     created: list[core.Pod] = field(default_factory=list)
+    # The uids of the active pods that were deleted.
     deleted: set[str] = field(default_factory=set)
+    # The latest state of those deleted pods that remain in the store until they have stopped.
     terminating: list[core.Pod] = field(default_factory=list)
+    # The error of the first create or delete that failed. No further batch of writes was started after it.
     error: ApiError | None = None
 
 
 class PodControl:
-    """Claims, creates and deletes pods of workloads of one kind, and records an event for each.
+    """Performs the pod actions of the workloads of one kind.
 
-    backoff: None for workloads that count failed pods themselves, as Jobs do.
+    `backoff` is told which pods the controller deletes itself. It is None for Jobs and DaemonSets, which
+    count failed pods in their own way.
+
     Source: Kubernetes' pkg/controller/controller_utils.go (RealPodControl).
     """
 
@@ -64,11 +70,14 @@ class PodControl:
         self._recorder = recorder
 
     async def apply(self, owner: WorkloadObject, actions: PodActions) -> PodChanges:
-        """Carries out the actions. The caller writes the status first, then raises the error of the result.
+        """Performs the actions, and returns what was done.
+
+        An error of a create or a delete is returned in the result, so that the caller can write the status
+        before it raises the error.
 
         Raises: Conflict when a pod cannot be adopted.
         """
-        await self._dependents.claim(owner, actions.claim)
+        await self._dependents.adopt_and_release(owner, actions.ownership)
         await run_in_batches([partial(self._reset_ready, owner, pod) for pod in actions.reset_ready])
         changes = PodChanges()
         try:
@@ -80,11 +89,12 @@ class PodControl:
         return changes
 
     async def _create(self, owner: WorkloadObject, pods: Sequence[core.Pod], changes: PodChanges) -> None:
-        """Creates in batches of 1, 2, 4, …: an error that all pods would meet costs one request."""
+        """Creates pods in batches of 1, 2, 4, …, so that an error common to all costs only one request."""
         key = key_of(owner)
         start = 0
         size = 1
-        # Equal pods are the same message, and share their admission.
+        # A series creates many copies of one pod, and shares the work of admission between them. Identical
+        # pods are the same message object, so there is one series for each id().
         series = {id(pod): self._objects.series(pod) for pod in {id(pod): pod for pod in pods}.values()}
 
         async def create(pod: core.Pod) -> core.Pod:
@@ -111,11 +121,12 @@ class PodControl:
                     message = failure_message("create", owner, pod, error)
                     self._recorder.record(owner, "Warning", "FailedCreate", message)
                 raise error
-            start, size = start + size, min(size * 2, CREATES_AT_ONCE)
+            start += size
+            size = min(size * 2, CONCURRENT_CREATES_MAX)
 
     async def _delete(self, owner: WorkloadObject, pod: core.Pod, changes: PodChanges) -> None:
         try:
-            deleted = await unless_gone(self._delete_own(owner, pod))
+            deleted = await unless_gone(self._delete_without_backoff(owner, pod))
         except ApiError as error:
             self._recorder.record(
                 owner, "Warning", "FailedDelete", failure_message("delete", owner, pod, error)
@@ -129,14 +140,14 @@ class PodControl:
             changes.terminating.append(last)
         self._recorder.record(owner, "Normal", "SuccessfulDelete", success_message("delete", owner, pod))
 
-    async def _delete_own(self, owner: WorkloadObject, pod: core.Pod) -> tuple[core.Pod, bool]:
-        with self._backoff.deletion(pod) if self._backoff is not None else nullcontext():
+    async def _delete_without_backoff(self, owner: WorkloadObject, pod: core.Pod) -> tuple[core.Pod, bool]:
+        with self._backoff.intentional_deletion(pod) if self._backoff is not None else nullcontext():
             return await self._writes.delete(key_of(owner), pod)
 
     async def _remove(self, owner: WorkloadObject, pod: core.Pod) -> None:
         """Removes a finished pod. It needs no grace period."""
         deleted = await unless_gone(self._writes.delete(key_of(owner), pod, grace_seconds=0))
-        # Of Kubernetes' controllers, only these two delete the pods that have finished.
+        # In Kubernetes, only these two controllers delete finished pods, so only they record this event.
         if deleted is not None and isinstance(owner, apps.StatefulSet | apps.DaemonSet):
             self._recorder.record(owner, "Normal", "SuccessfulDelete", success_message("delete", owner, pod))
 

@@ -1,50 +1,67 @@
-"""Counts the active pods of an owner from indexes, so that replacing one of them does not decode the rest."""
+"""Counts the active and the ready pods of a ReplicaSet from informer indexes, without reading the pods.
+
+The informer may have to decode a cached pod each time that it is read. With these counts, the ReplicaSet
+controller can replace one pod of a large ReplicaSet without decoding all the others. A pod is *active* if it
+has neither finished nor been deleted.
+"""
 
 from typing import Final
 
 from orchestra.control.controllers.plans.pods import is_active, is_ready
-from orchestra.control.controllers.workloads.plans.replica_sets import AlikePods
+from orchestra.control.controllers.workloads.plans.replica_sets import UniformPodCounts
 from orchestra.objects.pods.labels import labels_of
 from orchestra.pb import core
 from orchestra.store.informer import BY_CONTROLLER, Informer, controller_uids
 
-# The index of pods by their controller and their labels.
-_ALIKE: Final = "alike"
-# The index of the pods that are not both active and ready, by one of the two prefixes and their controller.
-_UNSERVING: Final = "unserving"
+# The name of the index of pods by their controller's uid together with their labels.
+_BY_OWNER_AND_LABELS: Final = "alike"
+# The name of the index of pods that are inactive or not ready. A key is one of the two prefixes below,
+# followed by the uid of the pod's controller.
+_NOT_SERVING: Final = "unserving"
 _UNREADY = "unready/"
 _INACTIVE = "inactive/"
 
 
-def _likeness(pod: core.Pod) -> list[str]:
+def _owner_and_labels_keys(pod: core.Pod) -> list[str]:
     return [f"{uid}{labels_of(pod)}" for uid in controller_uids(pod)]
 
 
-def _unserving(pod: core.Pod) -> list[str]:
-    prefix = _INACTIVE if not is_active(pod) else "" if is_ready(pod) else _UNREADY
-    return [prefix + uid for uid in controller_uids(pod)] if prefix else []
+def _not_serving_keys(pod: core.Pod) -> list[str]:
+    if not is_active(pod):
+        prefix = _INACTIVE
+    elif not is_ready(pod):
+        prefix = _UNREADY
+    else:
+        return []
+    return [prefix + uid for uid in controller_uids(pod)]
 
 
-class PodCensus:
-    """Adds its indexes to the cache of pods. Bound: two entries for each pod."""
+class PodCounter:
+    """Counts pods by two indexes that it adds to the pod informer. Each has at most one entry per pod."""
 
     def __init__(self, pods: Informer[core.Pod]) -> None:
         self._pods = pods
-        pods.add_index(_ALIKE, _likeness, of_metadata=True)
-        pods.add_index(_UNSERVING, _unserving)
+        pods.add_index(_BY_OWNER_AND_LABELS, _owner_and_labels_keys, of_metadata=True)
+        pods.add_index(_NOT_SERVING, _not_serving_keys)
 
-    def of(self, uid: str, inactive_max: int) -> tuple[AlikePods, list[core.Pod]] | None:
-        """Returns the counts of an owner's active pods, and its other pods.
+    def count(self, uid: str, inactive_max: int) -> tuple[UniformPodCounts, list[core.Pod]] | None:
+        """Returns the counts of an owner's active pods, and a list of its inactive pods.
 
-        Returns None if it has no pods, if their labels differ, or if more than `inactive_max` are inactive.
+        `uid` is the owner's. The result is None, and the caller has to read all pods, if the owner has no
+        pods, if their labels differ, or if more than `inactive_max` are inactive.
         """
         pods = self._pods
         total = pods.count_by_index(BY_CONTROLLER, uid)
-        inactive = pods.count_by_index(_UNSERVING, _INACTIVE + uid)
-        if inactive > inactive_max or (sample := pods.last_by_index(BY_CONTROLLER, uid)) is None:
+        inactive = pods.count_by_index(_NOT_SERVING, _INACTIVE + uid)
+        if inactive > inactive_max:
             return None
-        if pods.count_by_index(_ALIKE, _likeness(sample)[0]) != total:
+        sample = pods.last_by_index(BY_CONTROLLER, uid)
+        if sample is None:
+            return None
+        if pods.count_by_index(_BY_OWNER_AND_LABELS, _owner_and_labels_keys(sample)[0]) != total:
             return None
         active = total - inactive
-        alike = AlikePods(sample, active, active - pods.count_by_index(_UNSERVING, _UNREADY + uid))
-        return alike, pods.by_index(_UNSERVING, _INACTIVE + uid)
+        uniform_counts = UniformPodCounts(
+            sample, active, active - pods.count_by_index(_NOT_SERVING, _UNREADY + uid)
+        )
+        return uniform_counts, pods.by_index(_NOT_SERVING, _INACTIVE + uid)

@@ -1,4 +1,12 @@
-"""The ReplicaSet and ReplicationController controllers: one reconciler for both kinds."""
+"""The ReplicaSet and ReplicationController controllers, which share one reconciler.
+
+A reconcile reads the pods of the *owner* (the ReplicaSet or ReplicationController), lets
+`plans/replica_sets.py` decide which pods to create and delete, performs that, and writes the status.
+
+If pods keep ending soon after their creation, `PodBackoff` delays their replacements. Those are called
+*held*. While very many pods change in the cluster, `StatusThrottle` postpones status writes that only report
+progress.
+"""
 
 from collections import Counter
 from collections.abc import Mapping
@@ -29,7 +37,7 @@ from orchestra.control.controllers.workloads.plans.replica_sets import (
     ReplicasPlan,
 )
 from orchestra.control.controllers.workloads.pod_control import PodChanges, PodControl
-from orchestra.control.controllers.workloads.pod_counts import PodCensus
+from orchestra.control.controllers.workloads.pod_counts import PodCounter
 from orchestra.objects.kinds import (
     DEPLOYMENT,
     NODE,
@@ -42,6 +50,7 @@ from orchestra.objects.kinds.families import ReplicaSetLike
 from orchestra.pb import core
 from orchestra.store.informer import BY_CONTROLLER
 
+# The source component of the Events that each controller records.
 _COMPONENTS: Mapping[Kind, str] = {
     REPLICA_SET: "replicaset-controller",
     REPLICATION_CONTROLLER: "replication-controller",
@@ -49,7 +58,7 @@ _COMPONENTS: Mapping[Kind, str] = {
 
 
 class ReplicasReconciler:
-    """Keeps the wanted number of pods for every object of one kind."""
+    """Keeps the desired number of pods for every object of one kind."""
 
     def __init__(self, context: ControllerContext, kind: Kind[ReplicaSetLike]) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
@@ -62,71 +71,80 @@ class ReplicasReconciler:
         recorder = context.recorder(_COMPONENTS[kind])
         self._backoff = PodBackoff(context, self._dependents, replica_sets.wanted_replicas, recorder)
         self._control = PodControl(context, self._dependents, self._writes, self._backoff, recorder)
-        self._census = PodCensus(self._pods)
-        self._lane = StatusThrottle(context.clock, context.bursts.is_active, self.queue.add)
+        self._pod_counter = PodCounter(self._pods)
+        self._throttle = StatusThrottle(context.clock, context.bursts.is_active, self.queue.add)
         self.informers = (self._owners, self._pods, context.informers.of(NODE))
 
     def all_keys(self) -> list[Key]:
-        """Every object of the kind."""
+        """Returns the keys of all objects of the kind."""
         return [key_of(owner) for owner in self._owners.list()]
 
     async def reconcile(self, key: Key) -> ReconcileResult:
-        """Creates and deletes pods until there are as many as wanted, and reports them in the status."""
+        """Creates and deletes pods until their number is spec.replicas, and reports them in the status."""
         await self._writes.wait_until_cached(key, self._owners, self._pods)
         owner = self._owners.get(*key)
         if owner is None:
-            self._lane.forget(key)
+            self._throttle.forget(key)
             return DONE
-        state = self._backoff.of(owner)
+        state = self._backoff.state_of(owner)
         observed = await self._observe(owner, state.held)
         now_ns = self._clock.wall_ns()
-        plan = await run_time_sliced(replica_sets.planning(observed, now_ns))
-        # A pod that has ended meanwhile is held back in the next reconcile.
-        if self._backoff.of(owner).held == state.held:
-            self._backoff.hold(owner, plan.held)
+        plan = await run_time_sliced(replica_sets.plan_in_steps(observed, now_ns))
+        # Planning yields to the event loop. If another pod has ended early meanwhile, keep the newer count
+        # for the next reconcile.
+        if self._backoff.state_of(owner).held == state.held:
+            self._backoff.set_held(owner, plan.held)
         changes = await self._control.apply(owner, plan.actions)
         failure = None
         if changes.error is not None and not is_namespace_terminating(changes.error):
             reason = "FailedCreate" if plan.actions.create else "FailedDelete"
             failure = ReplicaFailure(reason, str(changes.error))
         elif state.round and not plan.complete:
+            # The owner has had to wait at least once, and still lacks ready pods.
             failure = ReplicaFailure(backoff.REASON, backoff.message_of(state.cause))
         await self._write_status(owner, plan, changes, failure, now_ns)
         if changes.error is not None:
             raise changes.error
-        if plan.is_burst:
+        if plan.is_at_limit:
             return ReconcileResult(0)
         cooldown_ns = cooldown_ns_for(max(plan.counts.replicas, len(observed.pods)))
-        available = requeue_at(plan.requeue_at_ns, self._clock.wall_ns(), cooldown_ns=cooldown_ns)
+        availability_requeue = requeue_at(plan.requeue_at_ns, self._clock.wall_ns(), cooldown_ns=cooldown_ns)
         return earliest_requeue(
-            available, requeue_at(self._backoff.next_ns(owner), self._clock.monotonic_ns())
+            availability_requeue, requeue_at(self._backoff.next_change_ns(owner), self._clock.monotonic_ns())
         )
 
     async def _observe(self, owner: ReplicaSetLike, held: int) -> ReplicasObserved:
-        if (counted := self._census.of(owner.metadata.uid, replica_sets.PODS_A_STEP)) is not None:
-            alike, inactive = counted
-            if replica_sets.needs_only_counts(owner, alike) and not self._dependents.orphans_for(owner):
-                return ReplicasObserved(owner, inactive, None, held, alike)
+        """Collects the input of the plan. If possible, active pods are only counted and not read."""
+        if (counted := self._pod_counter.count(owner.metadata.uid, replica_sets.PODS_PER_STEP)) is not None:
+            uniform_counts, inactive = counted
+            if replica_sets.needs_only_counts(owner, uniform_counts) and not self._dependents.orphans_for(
+                owner
+            ):
+                return ReplicasObserved(owner, inactive, None, held, uniform_counts)
         pods = await self._pods_of(owner) + self._dependents.orphans_for(owner)
         # Used only to choose which pods to delete.
-        related = await self._related(owner) if len(pods) > replica_sets.wanted_replicas(owner) else None
+        related = (
+            await self._related_pods_by_node(owner)
+            if len(pods) > replica_sets.wanted_replicas(owner)
+            else None
+        )
         return ReplicasObserved(owner, pods, related, held)
 
     async def _pods_of(self, owner: ReplicaSetLike) -> list[core.Pod]:
-        """The pods that an owner controls. Many are read in slices, because they may need decoding."""
+        """Returns the pods that an owner controls. While decoding many, it yields to the event loop."""
         uid = owner.metadata.uid
-        if self._pods.count_by_index(BY_CONTROLLER, uid) <= replica_sets.PODS_A_STEP:
+        if self._pods.count_by_index(BY_CONTROLLER, uid) <= replica_sets.PODS_PER_STEP:
             return self._pods.by_index(BY_CONTROLLER, uid)
         return [pod async for pod in self._pods.iterate_by_index(BY_CONTROLLER, uid)]
 
-    async def _related(self, owner: ReplicaSetLike) -> dict[str, int] | None:
-        """The active pods of all ReplicaSets of the owner's Deployment, by node; None if it has none."""
+    async def _related_pods_by_node(self, owner: ReplicaSetLike) -> dict[str, int] | None:
+        """Counts by node the active pods of all ReplicaSets of the owner's Deployment; None without one."""
         controller = controller_of(owner.metadata)
         if self._kind is not REPLICA_SET or controller is None or controller.kind != DEPLOYMENT.kind:
             return None
         related = Counter[str]()
         for sibling in self._owners.by_index(BY_CONTROLLER, controller.uid):
-            for number, pods in enumerate(batches(await self._pods_of(sibling), replica_sets.PODS_A_STEP)):
+            for number, pods in enumerate(batches(await self._pods_of(sibling), replica_sets.PODS_PER_STEP)):
                 if number:
                     await yield_if_due()
                 related.update(replica_sets.count_by_node([pod for pod in pods if is_active(pod)]))
@@ -140,12 +158,16 @@ class ReplicasReconciler:
         failure: ReplicaFailure | None,
         planned_ns: int,
     ) -> None:
-        """Counts what was just created and deleted too: the next reconcile need not write it again."""
+        """Writes the status if it has changed, unless the throttle postpones the write.
+
+        The counts include the pods that were just created and deleted, so the next reconcile need not write
+        again.
+        """
         deleted = [pod for pod in plan.actions.delete if pod.metadata.uid in changes.deleted]
         active = plan.counts
-        for pods, times in ((changes.created, 1), (deleted, -1)):
+        for pods, sign in ((changes.created, 1), (deleted, -1)):
             if pods:
-                active = active.plus(replica_sets.counts_of(owner, pods, planned_ns), times)
+                active = active.plus(replica_sets.counts_of(owner, pods, planned_ns), sign)
         terminating = len(plan.terminating) + len(changes.terminating)
         status = replica_sets.status(owner, active, terminating, failure, self._clock.wall_ns())
         key = key_of(owner)
@@ -153,17 +175,18 @@ class ReplicasReconciler:
         if (
             is_changed
             and not plan.complete
-            and self._can_wait(owner, status)
-            and not self._lane.may_write(key)
+            and self._can_postpone(owner, status)
+            and not self._throttle.may_write(key)
         ):
             return
-        self._lane.forget(key)
+        self._throttle.forget(key)
         if is_changed:
             await self._writes.write_status(key, owner, status)
 
-    def _can_wait(self, owner: ReplicaSetLike, status: replica_sets.ReplicasStatus) -> bool:
-        """Whether a new status has only other counts, and no rollout goes by them."""
+    def _can_postpone(self, owner: ReplicaSetLike, status: replica_sets.ReplicasStatus) -> bool:
+        """Whether a status write may be postponed: only counts differ, and no rollout depends on them."""
         controller = controller_of(owner.metadata)
         sets = self._owners.by_index(BY_CONTROLLER, controller.uid) if controller else ()
-        is_rolling = sum(bool(each.spec.replicas or each.status.replicas) for each in sets) > 1
-        return not is_rolling and replica_sets.is_mere_progress(owner.status, status)
+        # A Deployment is in a rollout while more than one of its ReplicaSets has or wants pods.
+        is_rolling = sum(1 for each in sets if each.spec.replicas or each.status.replicas) > 1
+        return not is_rolling and replica_sets.is_only_progress(owner.status, status)

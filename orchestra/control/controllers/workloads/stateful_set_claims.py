@@ -1,4 +1,10 @@
-"""Creates the claims of StatefulSets' pods, and gives them the owners that the retention policy asks for."""
+"""Manages the PersistentVolumeClaims ("claims") of StatefulSets' pods, for the StatefulSet controller.
+
+It creates a pod's claims from the volumeClaimTemplates, and gives each claim the owner references that the
+persistentVolumeClaimRetentionPolicy asks for. The decisions are made in `plans/stateful_set_claims.py`.
+
+A claim is named TEMPLATE-STATEFULSET-ORDINAL. Its *stem* is its namespace and its name without the ordinal.
+"""
 
 from collections.abc import Collection, Iterable
 
@@ -10,7 +16,7 @@ from orchestra.control.controllers.plans.pods import PodActions
 from orchestra.control.controllers.workloads.plans.stateful_set_claims import (
     VolumeClaim,
     has_other_controller,
-    is_going,
+    is_about_to_be_deleted,
     new_claim,
     owners_of,
     ties_to_node,
@@ -21,7 +27,7 @@ from orchestra.objects.workloads.stateful_sets import claim_name, split_ordinal
 from orchestra.pb import apps, core, meta
 from orchestra.store.events import Recorder
 
-# The index of claims and of sets, by the namespace and the claims' name without its ordinal.
+# The name of the index of claims, and of the index of StatefulSets, by stem.
 _STEM = "claim-stem"
 
 
@@ -34,8 +40,8 @@ def _stems_of_set(owner: apps.StatefulSet) -> Iterable[str]:
     return [f"{namespace}/{claim_name(template, name)}" for template in owner.spec.volumeClaimTemplates]
 
 
-class SetClaims:
-    """The claims of all StatefulSets. It queues a set when one of its claims changes."""
+class StatefulSetClaims:
+    """The claims of all StatefulSets. It queues a StatefulSet when one of its claims changes."""
 
     def __init__(
         self, context: ControllerContext, queue: WorkQueue[Key], writes: OwnWrites[Key], recorder: Recorder
@@ -51,7 +57,7 @@ class SetClaims:
         self._sets.add_index(_STEM, _stems_of_set)
         self._claims.add_index(_STEM, lambda claim: (_stem_of_claim(claim),))
         self._claims.subscribe(self._claim_changed)
-        # The uids of the claims for which ConflictingController was recorded. Bound: the existing claims.
+        # The uids of the existing claims for which the event ConflictingController was already recorded.
         self._conflicting: set[str] = set()
 
     def _claim_changed(self, old: VolumeClaim | None, new: VolumeClaim | None) -> None:
@@ -61,16 +67,16 @@ class SetClaims:
             for owner in self._sets.by_index(_STEM, _stem_of_claim(claim)):
                 self._queue.add(key_of(owner))
 
-    def going(self, owner: apps.StatefulSet, pod_name: str) -> str:
-        """The name of a claim that has to be gone before the pod is created, "" if there is none."""
+    def blocking_claim(self, owner: apps.StatefulSet, pod_name: str) -> str:
+        """Returns the name of an old claim that must be deleted before the pod is created, or "" if none."""
         for template in owner.spec.volumeClaimTemplates:
             claim = self._claims.get(owner.metadata.namespace, claim_name(template, pod_name))
-            if claim is not None and is_going(owner, claim):
+            if claim is not None and is_about_to_be_deleted(owner, claim):
                 return str(claim.metadata.name)
         return ""
 
-    def is_tied(self, owner: apps.StatefulSet, pod: core.Pod) -> bool:
-        """Whether a claim ties a new pod to one node. A template stands for a claim that is not there yet."""
+    def is_tied_to_node(self, owner: apps.StatefulSet, pod: core.Pod) -> bool:
+        """Whether a claim ties a new pod to one node. For a missing claim, its template is checked."""
         templates = {claim_name(each, pod.metadata.name): each for each in owner.spec.volumeClaimTemplates}
         names = [volume.volumeSource.persistentVolumeClaim.claimName for volume in pod.spec.volumes]
         claims = [self._claims.get(pod.metadata.namespace, name) or templates.get(name) for name in names]
@@ -81,7 +87,7 @@ class SetClaims:
         )
 
     async def create(self, owner: apps.StatefulSet, pod: core.Pod) -> None:
-        """Creates the claims that a pod lacks. Raises: ApiError."""
+        """Creates the claims that a pod lacks. Raises ApiError if one cannot be created."""
         for template in owner.spec.volumeClaimTemplates:
             name = claim_name(template, pod.metadata.name)
             if self._claims.get(owner.metadata.namespace, name) is not None:
@@ -97,12 +103,17 @@ class SetClaims:
             done = f"create Claim {name} Pod {pod.metadata.name} in StatefulSet {owner.metadata.name} success"
             self._recorder.record(owner, "Normal", "SuccessfulCreate", done)
 
-    async def retain(self, owner: apps.StatefulSet, actions: PodActions, waiting: Collection[int]) -> None:
-        """Applies the retention policy. Call it before the actions, which may remove a claim's pod.
+    async def apply_retention_policy(
+        self, owner: apps.StatefulSet, actions: PodActions, waiting: Collection[int]
+    ) -> None:
+        """Updates the claims' owner references according to the retention policy.
 
-        `waiting` is `SetPlan.waiting`. Raises: Conflict when a claim has changed.
+        Call this before performing `actions`, which may remove a claim's pod. `waiting` has the ordinals of
+        the pods that an OrderedReady StatefulSet has not reached yet, because an earlier pod is unavailable.
+
+        Raises: Conflict when a claim has changed.
         """
-        pods = {split_ordinal(pod.metadata.name)[1]: pod for pod in actions.claim.owned}
+        pods = {split_ordinal(pod.metadata.name)[1]: pod for pod in actions.ownership.owned}
         for claim in [each for stem in _stems_of_set(owner) for each in self._claims.by_index(_STEM, stem)]:
             ordinal = split_ordinal(claim.metadata.name)[1]
             pod = pods.get(ordinal)
@@ -139,7 +150,7 @@ class SetClaims:
             if await unless_gone(self._writes.update(key_of(owner), changed)) is None:
                 return
         except ApiError as error:
-            # A conflict only says that the cache is behind.
+            # A conflict only means that the cache is out of date, so it needs no event.
             if pod is not None and not isinstance(error, Conflict):
                 message = failure_message("update", owner, pod, error)
                 self._recorder.record(owner, "Warning", "FailedUpdate", message)
@@ -147,5 +158,5 @@ class SetClaims:
         if pod is not None:
             self._recorder.record(owner, "Normal", "SuccessfulUpdate", success_message("update", owner, pod))
         names = " and ".join(f"{each.kind} {each.name}" for each in owners)
-        fate = f"will be deleted with {names}" if owners else "will be kept"
-        self._recorder.record(owner, "Normal", "ClaimRetention", f"Claim {claim.metadata.name} {fate}")
+        consequence = f"will be deleted with {names}" if owners else "will be kept"
+        self._recorder.record(owner, "Normal", "ClaimRetention", f"Claim {claim.metadata.name} {consequence}")

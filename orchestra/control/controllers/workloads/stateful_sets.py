@@ -1,4 +1,11 @@
-"""The StatefulSet controller: runs pods with stable names and claims, as `plans/stateful_sets.py` decides."""
+"""The StatefulSet controller, which runs pods with stable names and PersistentVolumeClaims ("claims").
+
+`plans/stateful_sets.py` decides which pods to create and delete. This module performs those actions, together
+with the claims and ControllerRevisions that the pods need, and writes the status.
+
+If pods keep ending soon after their creation, `PodBackoff` delays their replacements. Those are called
+*held*.
+"""
 
 from dataclasses import replace
 from functools import partial
@@ -24,13 +31,13 @@ from orchestra.control.controllers.plans.pods import (
     is_relevant_pod_change,
 )
 from orchestra.control.controllers.workloads.backoff import PodBackoff
-from orchestra.control.controllers.workloads.controller_revisions import History
+from orchestra.control.controllers.workloads.controller_revisions import RevisionHistory
 from orchestra.control.controllers.workloads.dependents import Dependents
 from orchestra.control.controllers.workloads.plans import backoff, stateful_sets
 from orchestra.control.controllers.workloads.plans.replica_sets import ReplicaFailure, wanted_replicas
-from orchestra.control.controllers.workloads.plans.stateful_sets import SetObserved, revision_of
+from orchestra.control.controllers.workloads.plans.stateful_sets import StatefulSetObserved, revision_of
 from orchestra.control.controllers.workloads.pod_control import PodChanges, PodControl
-from orchestra.control.controllers.workloads.stateful_set_claims import SetClaims
+from orchestra.control.controllers.workloads.stateful_set_claims import StatefulSetClaims
 from orchestra.objects.kinds import NODE, POD, STATEFUL_SET
 from orchestra.objects.pods.fencing import fence
 from orchestra.objects.workloads.stateful_sets import split_ordinal
@@ -53,52 +60,55 @@ class StatefulSetReconciler:
         self._recorder = recorder = context.recorder("statefulset-controller")
         self._backoff = PodBackoff(context, self._dependents, wanted_replicas, recorder)
         self._control = PodControl(context, self._dependents, self._writes, self._backoff, recorder)
-        self._history = History(context, STATEFUL_SET, self.queue, self._writes)
-        self._claims = SetClaims(context, self.queue, self._writes, recorder)
+        self._history = RevisionHistory(context, STATEFUL_SET, self.queue, self._writes)
+        self._claims = StatefulSetClaims(context, self.queue, self._writes, recorder)
+        # With NO_PART the handler is called only when a pod is added or removed, not when it changes.
         self._pods.subscribe(self._pod_changed, parts=NO_PART)
         nodes = context.informers.of(NODE)
         self.informers = (self._sets, self._pods, self._history.cache, nodes, *self._claims.informers)
 
     def all_keys(self) -> list[Key]:
-        """Every StatefulSet."""
+        """Returns the keys of all StatefulSets."""
         return [key_of(owner) for owner in self._sets.list()]
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        """Queues the set that may be waiting for a deleted pod's name, even if the pod was not its own."""
+        """Queues the StatefulSet that may wait for a deleted pod's name, even if the pod was not its own."""
         if old is not None and new is None:
             key = old.metadata.namespace, split_ordinal(old.metadata.name)[0]
             if self._sets.get(*key) is not None:
                 self.queue.add(key)
 
     async def reconcile(self, key: Key) -> ReconcileResult:
-        """Takes one step, and reports it in the status."""
+        """Performs the next step of scaling or updating, and reports the result in the status."""
         await self._writes.wait_until_cached(key, *self.informers)
         owner = self._sets.get(*key)
         if owner is None or owner.metadata.HasField("deletionTimestamp"):
             return DONE
         history = await self._history.ensure(owner)
-        observed = SetObserved(owner, self._dependents.of(owner), history, self._backoff.of(owner).held)
+        observed = StatefulSetObserved(
+            owner, self._dependents.owned_or_adoptable(owner), history, self._backoff.state_of(owner).held
+        )
         plan = stateful_sets.plan(observed, self._clock.wall_ns())
-        actions, obstacle = self._unhindered(owner, plan.actions)
-        await self._claims.retain(owner, actions, plan.waiting)
+        actions, name_conflict = self._without_blocked_pods(owner, plan.actions)
+        await self._claims.apply_retention_policy(owner, actions, plan.waiting)
         changes = await self._apply(owner, actions)
-        pods = [pod for pod in actions.claim.owned if pod.metadata.uid not in changes.deleted]
+        pods = [pod for pod in actions.ownership.owned if pod.metadata.uid not in changes.deleted]
         pods += [*changes.terminating, *changes.created]
-        failure = self._failure(owner, actions, changes.error) or obstacle
+        failure = self._failure(owner, actions, changes.error) or name_conflict
         status = stateful_sets.status(observed, pods, failure, self._clock.wall_ns())
         if status != owner.status:
             await self._writes.write_status(key, owner, status)
         if changes.error is not None:
             raise changes.error
         await self._history.truncate(owner, history, {status.currentRevision, *map(revision_of, pods)})
-        available = requeue_at(
+        availability_requeue = requeue_at(
             plan.requeue_at_ns, self._clock.wall_ns(), cooldown_ns=cooldown_ns_for(len(pods))
         )
         return earliest_requeue(
-            available, requeue_at(self._backoff.next_ns(owner), self._clock.monotonic_ns())
+            availability_requeue, requeue_at(self._backoff.next_change_ns(owner), self._clock.monotonic_ns())
         )
 
-    def _unhindered(
+    def _without_blocked_pods(
         self, owner: apps.StatefulSet, actions: PodActions
     ) -> tuple[PodActions, ReplicaFailure | None]:
         """Drops from the actions the new pods that must wait until an old pod or claim is gone.
@@ -112,44 +122,48 @@ class StatefulSetReconciler:
             if (other := self._pods.get(*key_of(pod))) is not None:
                 if not is_deleting(other):
                     why = f'pod "{name}" exists and does not belong to the set'
-            elif claim := self._claims.going(owner, name):
+            elif claim := self._claims.blocking_claim(owner, name):
                 why = f'pod "{name}" waits until the old claim "{claim}" is deleted'
             else:
                 create.append(pod)
         return replace(actions, create=tuple(create)), ReplicaFailure("NameTaken", why) if why else None
 
     async def _apply(self, owner: apps.StatefulSet, actions: PodActions) -> PodChanges:
-        # A claim that was deleted before its pod found a node is created again.
-        unplaced = [pod for pod in actions.claim.owned if not pod.spec.nodeName and is_active(pod)]
-        refusal = None
+        """Creates the claims of new pods, then performs the actions. A pod whose claims failed is skipped."""
+        # If a claim was deleted before its pod was scheduled, it is created again.
+        unscheduled = [pod for pod in actions.ownership.owned if not pod.spec.nodeName and is_active(pod)]
+        claim_error = None
         create = []
 
         async def prepare(pod: core.Pod) -> None:
             await self._claims.create(owner, pod)
-            fence(pod, has_local_data=self._claims.is_tied(owner, pod))
+            # Marks the pod as one that must never run twice: its object stays until it has certainly stopped.
+            fence(pod, has_local_data=self._claims.is_tied_to_node(owner, pod))
             create.append(pod)
 
         try:
             await run_in_batches([partial(prepare, pod) for pod in actions.create])
-            for pod in unplaced:
+            for pod in unscheduled:
                 await self._claims.create(owner, pod)
         except ApiError as error:
-            refusal = error
+            claim_error = error
         for pod in actions.remove:
             message = f"Pod {pod.metadata.name} has ended: {backoff.cause_of(pod, None)}"
             self._recorder.record(owner, "Warning", "RecreatingFailedPod", message)
         changes = await self._control.apply(owner, replace(actions, create=tuple(create)))
-        changes.error = changes.error or refusal
+        changes.error = changes.error or claim_error
         return changes
 
     def _failure(
         self, owner: apps.StatefulSet, actions: PodActions, error: ApiError | None
     ) -> ReplicaFailure | None:
-        # AlreadyExists only says that a cache is behind.
+        """Returns the content of the ReplicaFailure condition, or None if there is no failure to report."""
+        # AlreadyExists only means that a cache is out of date.
         if error is not None and not isinstance(error, AlreadyExists) and not is_namespace_terminating(error):
             is_delete = actions.delete and not actions.create
             return ReplicaFailure("FailedDelete" if is_delete else "FailedCreate", str(error))
-        state = self._backoff.of(owner)
-        if state.round and sum(map(is_ready, actions.claim.owned)) < owner.spec.replicas:
+        state = self._backoff.state_of(owner)
+        # `round` is above 0 once a replacement has had to wait.
+        if state.round and sum(map(is_ready, actions.ownership.owned)) < owner.spec.replicas:
             return ReplicaFailure(backoff.REASON, backoff.message_of(state.cause))
         return None

@@ -1,7 +1,10 @@
-"""Plans the next step of a CronJob. Times are seconds since the epoch.
+"""Decides whether a CronJob starts a Job now, and computes its status. The CronJob controller calls this.
 
-Each scheduled time gets exactly one Job, because the Job's name is derived from the time. The cluster deletes
-that Job only once status.lastScheduleTime has reached its time.
+Each scheduled time gets exactly one Job, because the Job's name is derived from the time. The cluster's
+controllers delete that Job only once status.lastScheduleTime has reached its time, so it is not created a
+second time.
+
+`owned` is the Jobs that the CronJob controls. Times are seconds since the epoch.
 """
 
 from collections.abc import Sequence
@@ -16,6 +19,7 @@ from orchestra.pb import batch
 
 # The type, reason and message of an event.
 Notice = tuple[Literal["Normal", "Warning"], str, str]
+# When more scheduled times than this were missed, a warning is recorded. The number is Kubernetes'.
 _MISSED_TIMES_MAX = 100
 
 
@@ -23,6 +27,7 @@ _MISSED_TIMES_MAX = 100
 class CronPlan:
     """What a CronJob does now, and when it is due next."""
 
+    # The next scheduled time. None if the CronJob is suspended or its schedule is invalid.
     next_time: int | None = None
     create: batch.Job | None = None
     # The running Jobs to delete before `create` is created.
@@ -36,7 +41,7 @@ def plan(cron: batch.CronJob, owned: Sequence[batch.Job], now: int) -> CronPlan:
     spec = cron.spec
     if spec.suspend:
         return CronPlan()
-    # The master that validated the CronJob may have had other time zones than this one.
+    # The master that validated the CronJob may have had a different time zone database than this one.
     try:
         if spec.timeZone:
             parse_zone(spec.timeZone)
@@ -53,7 +58,7 @@ def plan(cron: batch.CronJob, owned: Sequence[batch.Job], now: int) -> CronPlan:
     if next_time is None:
         message = f"invalid schedule: {spec.schedule} : no such time ever comes"
         return CronPlan(notice=("Warning", "InvalidSchedule", message))
-    last = _last_time(cron, owned) or cron.metadata.creationTimestamp.seconds
+    last = _last_scheduled_time(cron, owned) or cron.metadata.creationTimestamp.seconds
     due = schedule.latest(last, now)
     if due is None:
         return CronPlan(next_time)
@@ -88,7 +93,7 @@ def _missed_times(schedule: Schedule, after: int, now: int) -> int:
 def is_active(cron: batch.CronJob, job: batch.Job) -> bool:
     """Whether a Job belongs in status.active, and counts for the concurrency policy.
 
-    As in Kubernetes, a Job that a person has started does not, unless the status lists it already.
+    As in Kubernetes, a Job that was started manually does not, unless the status lists it already.
     """
     if jobs.finished_condition(job) is not None:
         return False
@@ -105,28 +110,32 @@ def job_name(cron: batch.CronJob, time: int) -> str:
 
 
 def scheduled_at(job: batch.Job) -> int:
-    """The time that a Job was created for, 0 for one that a person has started."""
+    """Returns the scheduled time for which a Job was created, or 0 if it was started manually."""
     try:
         return parse_time(job.metadata.annotations.get(jobs.SCHEDULED_AT, "")).seconds
     except ValueError:
         return 0
 
 
-def _last_time(cron: batch.CronJob, owned: Sequence[batch.Job]) -> int:
+def _last_scheduled_time(cron: batch.CronJob, owned: Sequence[batch.Job]) -> int:
     return max([cron.status.lastScheduleTime.seconds, *map(scheduled_at, owned)])
 
 
 def status_of(cron: batch.CronJob, owned: Sequence[batch.Job]) -> batch.CronJobStatus:
-    """The status of a CronJob that has these Jobs."""
+    """Returns the status of a CronJob that has these Jobs."""
     status: batch.CronJobStatus = copy_of(cron.status)
-    if last := _last_time(cron, owned):
+    if last := _last_scheduled_time(cron, owned):
         status.lastScheduleTime.seconds = last
     del status.active[:]
-    for job in sorted(owned, key=_age):
-        its = job.metadata
+    for job in sorted(owned, key=_creation_order):
+        metadata = job.metadata
         if is_active(cron, job):
             status.active.add(
-                apiVersion="batch/v1", kind="Job", namespace=its.namespace, name=its.name, uid=its.uid
+                apiVersion="batch/v1",
+                kind="Job",
+                namespace=metadata.namespace,
+                name=metadata.name,
+                uid=metadata.uid,
             )
         elif job.status.completionTime.seconds > status.lastSuccessfulTime.seconds:
             status.lastSuccessfulTime.CopyFrom(job.status.completionTime)
@@ -142,15 +151,17 @@ def is_recorded(cron: batch.CronJob, job: batch.Job) -> bool:
     )
 
 
-def beyond_history(cron: batch.CronJob, owned: Sequence[batch.Job]) -> list[batch.Job]:
+def jobs_beyond_history_limits(cron: batch.CronJob, owned: Sequence[batch.Job]) -> list[batch.Job]:
     """Returns the oldest finished Jobs, which exceed the CronJob's history limits."""
     newest = sorted(
-        (job for job in owned if not job.metadata.HasField("deletionTimestamp")), key=_age, reverse=True
+        (job for job in owned if not job.metadata.HasField("deletionTimestamp")),
+        key=_creation_order,
+        reverse=True,
     )
     complete = [job for job in newest if jobs.true_condition(job.status, jobs.COMPLETE)]
     failed = [job for job in newest if jobs.true_condition(job.status, jobs.FAILED)]
     return complete[cron.spec.successfulJobsHistoryLimit :] + failed[cron.spec.failedJobsHistoryLimit :]
 
 
-def _age(job: batch.Job) -> tuple[int, str]:
+def _creation_order(job: batch.Job) -> tuple[int, str]:
     return job.metadata.creationTimestamp.seconds, job.metadata.name

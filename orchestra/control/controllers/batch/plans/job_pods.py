@@ -1,4 +1,8 @@
-"""One pod of a Job: how it is made, what its end means, and how long its replacement waits."""
+"""The pods of a Job: how one is built, how its end is counted, and how long its replacement has to wait.
+
+The Job controller and its plan (`jobs.py`) call these pure functions. An *index* is the completion index of a
+pod in an Indexed Job. Times are seconds since the epoch.
+"""
 
 from collections.abc import Iterable
 from enum import Enum
@@ -11,23 +15,27 @@ from orchestra.objects.pods.fencing import is_fenced
 from orchestra.objects.workloads import jobs
 from orchestra.pb import batch, core
 
-# This annotation marks a pod that its own Job deletes through no fault of the pod. However that pod ends, it
-# counts neither as a success nor as a failure.
+# This annotation marks a pod that its own Job deletes although the pod has not failed, for example because
+# the Job was suspended. However that pod ends, it counts neither as a success nor as a failure.
 STOPPED = "orchestra.dev/stopped-by-job"
 
 _INDEX_VARIABLE = "JOB_COMPLETION_INDEX"
+# The back-off after the first failure. It doubles with each further round of failures.
 _RETRY_SECONDS = 10
-# A deleted pod has not failed by itself, so its work may well succeed at once.
+# The first back-off for a deleted pod. It has not failed by itself, so a retry may well succeed at once.
 _RETRY_DELETED_SECONDS = 1
 _RETRY_SECONDS_MAX = 360
+# A container's finish time that is further in the future than this is ignored.
 _CLOCK_ERROR_SECONDS = 5
 
 
-class Verdict(Enum):
-    """What the end of a pod means for its Job. Failures get the actions of a pod failure policy."""
+class PodVerdict(Enum):
+    """How the end of a pod counts for its Job."""
 
     SUCCESS = "Success"
+    # The Job itself has deleted the pod, which is not counted.
     STOPPED = "Stopped"
+    # The remaining values are for failed pods. They are the actions of a podFailurePolicy.
     IGNORE = "Ignore"
     COUNT = "Count"
     FAIL_INDEX = "FailIndex"
@@ -35,110 +43,124 @@ class Verdict(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Ending:
-    """A pod that has ended as far as its Job is concerned, with the verdict on it."""
+class PodEnding:
+    """A pod that has ended as far as its Job is concerned, and how it counts."""
 
     pod: core.Pod
-    verdict: Verdict
+    verdict: PodVerdict
     # Describes the rule of the pod failure policy that matches the pod, if one does.
-    why: str = ""
+    matched_rule: str = ""
 
     @property
     def counts_as_failed(self) -> bool:
         """Whether this ending uses up one of the Job's retries."""
-        return self.verdict in (Verdict.COUNT, Verdict.FAIL_INDEX, Verdict.FAIL_JOB)
+        return self.verdict in (PodVerdict.COUNT, PodVerdict.FAIL_INDEX, PodVerdict.FAIL_JOB)
 
     @property
     def failures(self) -> tuple[int, int]:
         """The numbers of counted and of ignored failures of the pod's index, including this ending."""
         counted, ignored = earlier_failures(self.pod)
-        return counted + self.counts_as_failed, ignored + (self.verdict is Verdict.IGNORE)
+        if self.counts_as_failed:
+            counted += 1
+        if self.verdict is PodVerdict.IGNORE:
+            ignored += 1
+        return counted, ignored
 
 
 def mark_stopped(pod: core.Pod) -> bool:
-    """Marks a pod that its Job is about to delete, in place; False if it has ended first."""
+    """Annotates, in place, a pod that its Job is about to delete. Returns False if it has already ended."""
     if is_active(pod):
         pod.metadata.annotations[STOPPED] = "true"
     return is_active(pod)
 
 
-def keeps_its_place(job: batch.Job, pod: core.Pod) -> bool:
-    """Whether the replacement of a deleted pod has to wait until that pod is over."""
+def blocks_replacement(job: batch.Job, pod: core.Pod) -> bool:
+    """Whether the replacement of a deleted pod has to wait until that pod has stopped.
+
+    That is so with the podReplacementPolicy Failed, and for a fenced pod, which must never run twice at once.
+    """
     return job.spec.podReplacementPolicy == "Failed" or is_fenced(pod)
 
 
-def ending_of(job: batch.Job, pod: core.Pod) -> Ending | None:
-    """Returns how the pod has ended, or None while it may still do its work."""
-    if not has_ended(pod) and (not is_deleting(pod) or keeps_its_place(job, pod)):
+def ending_of(job: batch.Job, pod: core.Pod) -> PodEnding | None:
+    """Returns how the pod has ended, or None if it has not ended as far as the Job is concerned."""
+    if not has_ended(pod) and (not is_deleting(pod) or blocks_replacement(job, pod)):
         return None
     if is_deleting(pod) and STOPPED in pod.metadata.annotations:
-        return Ending(pod, Verdict.STOPPED)
+        return PodEnding(pod, PodVerdict.STOPPED)
     if pod.status.phase == "Succeeded":
-        return Ending(pod, Verdict.SUCCESS)
+        return PodEnding(pod, PodVerdict.SUCCESS)
     for number, rule in enumerate(job.spec.podFailurePolicy.rules):
-        if what := _match(rule, pod):
-            return Ending(pod, Verdict(rule.action), f"{what} matching {rule.action} rule at index {number}")
-    return Ending(pod, Verdict.COUNT)
+        if description := _describe_match(rule, pod):
+            return PodEnding(
+                pod, PodVerdict(rule.action), f"{description} matching {rule.action} rule at index {number}"
+            )
+    return PodEnding(pod, PodVerdict.COUNT)
 
 
-def _statuses(pod: core.Pod) -> tuple[core.ContainerStatus, ...]:
+def _container_statuses(pod: core.Pod) -> tuple[core.ContainerStatus, ...]:
     return (*pod.status.containerStatuses, *pod.status.initContainerStatuses)
 
 
-def _match(rule: batch.PodFailurePolicyRule, pod: core.Pod) -> str:
+def _describe_match(rule: batch.PodFailurePolicyRule, pod: core.Pod) -> str:
+    """Describes how a failed pod matches a rule of the podFailurePolicy. Returns "" if it does not match."""
     name = f"{pod.metadata.namespace}/{pod.metadata.name}"
-    codes = rule.onExitCodes
-    for status in _statuses(pod) if rule.HasField("onExitCodes") else ():
-        code = status.state.terminated.exitCode
-        if (
-            code
-            and codes.containerName in ("", status.name)
-            and (code in codes.values) == (codes.operator == "In")
-        ):
-            return f"Container {status.name} for pod {name} failed with exit code {code}"
+    if rule.HasField("onExitCodes"):
+        codes = rule.onExitCodes
+        for status in _container_statuses(pod):
+            code = status.state.terminated.exitCode
+            if (
+                code
+                and codes.containerName in ("", status.name)
+                and (code in codes.values) == (codes.operator == "In")
+            ):
+                return f"Container {status.name} for pod {name} failed with exit code {code}"
     for pattern in rule.onPodConditions:
         if any((each.type, each.status) == (pattern.type, pattern.status) for each in pod.status.conditions):
             return f"Pod {name} has condition {pattern.type}"
     return ""
 
 
-def failures_in_place(pod: core.Pod) -> int:
-    """How often containers of a pod with restartPolicy OnFailure have failed. Sidecars do not count."""
+def container_failure_count(pod: core.Pod) -> int:
+    """Returns how often containers of a pod with restartPolicy OnFailure have failed, without sidecars."""
     if pod.spec.restartPolicy != "OnFailure":
         return 0
     sidecars = {each.name for each in pod.spec.initContainers if each.restartPolicy == "Always"}
+    # A container in CrashLoopBackOff has failed once more than it was restarted.
     return sum(
-        status.restartCount + (status.state.waiting.reason == "CrashLoopBackOff")
-        for status in _statuses(pod)
+        status.restartCount + (1 if status.state.waiting.reason == "CrashLoopBackOff" else 0)
+        for status in _container_statuses(pod)
         if status.name not in sidecars
     )
 
 
-def _number(pod: core.Pod, annotation: str) -> int | None:
+def _annotated_number(pod: core.Pod, annotation: str) -> int | None:
     text = pod.metadata.annotations.get(annotation, "")
     return int(text) if text.isdecimal() and len(text) <= 10 else None
 
 
 def index_of(job: batch.Job, pod: core.Pod) -> int | None:
-    """The pod's completion index, None unless it is one of the Job's."""
-    index = _number(pod, jobs.INDEX)
+    """Returns the pod's completion index, or None if it has none or the index is out of the Job's range."""
+    index = _annotated_number(pod, jobs.INDEX)
     return index if index is not None and index < job.spec.completions else None
 
 
 def earlier_failures(pod: core.Pod) -> tuple[int, int]:
     """Returns the numbers of counted and of ignored failures that the pod's index had before this pod."""
-    return _number(pod, jobs.INDEX_FAILURES) or 0, _number(pod, jobs.INDEX_IGNORED_FAILURES) or 0
+    return _annotated_number(pod, jobs.INDEX_FAILURES) or 0, _annotated_number(
+        pod, jobs.INDEX_IGNORED_FAILURES
+    ) or 0
 
 
 def new_pod(job: batch.Job, index: int | None = None, failures: tuple[int, int] = (0, 0)) -> core.Pod:
-    """Builds a pod of the Job. `failures` is stored on it, for `earlier_failures` to read back."""
+    """Builds a pod of the Job. `failures` is stored in its annotations, where `earlier_failures` reads it."""
     pod = pod_from_template(job)
     metadata = pod.metadata
     add_tracking_finalizer(pod)
     if index is None:
         return pod
-    room = GENERATED_NAME_LENGTH_MAX - GENERATED_SUFFIX_LENGTH - len(f"-{index}-")
-    metadata.generateName = f"{job.metadata.name[:room]}-{index}-"
+    prefix_length_max = GENERATED_NAME_LENGTH_MAX - GENERATED_SUFFIX_LENGTH - len(f"-{index}-")
+    metadata.generateName = f"{job.metadata.name[:prefix_length_max]}-{index}-"
     metadata.labels[jobs.INDEX] = metadata.annotations[jobs.INDEX] = str(index)
     pod.spec.hostname = f"{job.metadata.name}-{index}"
     variable = core.EnvVar(name=_INDEX_VARIABLE)
@@ -155,45 +177,45 @@ def new_pod(job: batch.Job, index: int | None = None, failures: tuple[int, int] 
 
 
 def _ended_at(pod: core.Pod, now: int) -> int:
+    """Returns the latest of the times at which a pod was created, was deleted, or had a container finish."""
     metadata = pod.metadata
     deleted = metadata.deletionTimestamp.seconds - metadata.deletionGracePeriodSeconds
-    exits = (status.state.terminated.finishedAt.seconds for status in _statuses(pod))
+    exits = (status.state.terminated.finishedAt.seconds for status in _container_statuses(pod))
     # A node whose clock has just been set may report any time.
     past = (time for time in exits if time <= now + _CLOCK_ERROR_SECONDS)
     return max(metadata.creationTimestamp.seconds, deleted, *past)
 
 
 def retry_at(pod: core.Pod, failures: int, now: int) -> int:
-    """Returns when to replace a pod that is the last of `failures` failures in a row.
-
-    Times are seconds since the epoch.
-    """
-    first = _RETRY_DELETED_SECONDS if is_deleting(pod) else _RETRY_SECONDS
-    return _ended_at(pod, now) + min(first << min(failures - 1, 16), _RETRY_SECONDS_MAX)
+    """Returns when to replace a pod whose failure is the last of `failures` consecutive ones."""
+    first_wait_seconds = _RETRY_DELETED_SECONDS if is_deleting(pod) else _RETRY_SECONDS
+    return _ended_at(pod, now) + min(first_wait_seconds << min(failures - 1, 16), _RETRY_SECONDS_MAX)
 
 
 @dataclass(frozen=True, slots=True)
-class Streak:
-    """The rounds of failures since a Job's last success, which set its back-off.
+class FailureStreak:
+    """The consecutive failures since a Job's last success, which determine its back-off.
 
-    Pods that ran side by side fail in one round. Times are seconds since the epoch.
+    Failures are counted in rounds: pods that ran at the same time and all failed are one round.
     """
 
     rounds: int = 0
+    # When the pod that began the last round ended. Pods that were created before then belong to that round.
     failed_at: int = 0
+    # The earliest time at which new pods may be created.
     retry_at: int = 0
 
-    def after(self, endings: Iterable[Ending], now: int) -> "Streak":
-        """Returns the streak after these endings. A failure that it has seen before adds nothing."""
+    def after(self, endings: Iterable[PodEnding], now: int) -> "FailureStreak":
+        """Returns the streak after these endings. A failure that is passed a second time adds nothing."""
         streak = self
         for ending in sorted(endings, key=lambda each: _ended_at(each.pod, now)):
             pod = ending.pod
             rounds = streak.rounds + 1
-            if ending.verdict is Verdict.SUCCESS:
-                streak = Streak() if _ended_at(pod, now) > streak.failed_at else streak
+            if ending.verdict is PodVerdict.SUCCESS:
+                streak = FailureStreak() if _ended_at(pod, now) > streak.failed_at else streak
             elif (
-                ending.verdict is not Verdict.STOPPED
+                ending.verdict is not PodVerdict.STOPPED
                 and pod.metadata.creationTimestamp.seconds > streak.failed_at
             ):
-                streak = Streak(rounds, _ended_at(pod, now), retry_at(pod, rounds, now))
+                streak = FailureStreak(rounds, _ended_at(pod, now), retry_at(pod, rounds, now))
         return streak

@@ -1,6 +1,8 @@
-"""The next step of a Job: the pods to create and to stop, and its status.
+"""Decides the next step of a Job: which pods to create and to delete, and its new status.
 
-Units: times are seconds since the epoch.
+The Job controller calls the pure function `plan`. A *tally* is the number of the Job's succeeded and failed
+pods (`job_counts`). A pod keeps its tracking finalizer until the status has counted it. A pod is *active* if
+it has neither finished nor been deleted. Times are seconds since the epoch.
 """
 
 from collections.abc import Sequence
@@ -8,12 +10,12 @@ from dataclasses import field
 
 from orchestra.base.records import dataclass
 from orchestra.control.controllers.batch.plans import job_counts
-from orchestra.control.controllers.batch.plans.job_counts import STEP_MAX, Tally
-from orchestra.control.controllers.batch.plans.job_outcomes import Decision, decide
+from orchestra.control.controllers.batch.plans.job_counts import PODS_PER_RECONCILE_MAX, JobTally
+from orchestra.control.controllers.batch.plans.job_outcomes import JobOutcome, decide_outcome
 from orchestra.control.controllers.batch.plans.job_pods import (
-    Streak,
+    FailureStreak,
+    blocks_replacement,
     index_of,
-    keeps_its_place,
     new_pod,
     retry_at,
 )
@@ -26,41 +28,43 @@ from orchestra.pb import batch, core
 
 @dataclass(slots=True)
 class JobPlan:
-    """One step of a Job. Only `create` may be carried out before the status is stored."""
+    """One step of a Job. Only `create` may be performed before the status is stored."""
 
     # The new status, which does not count the pods of `create` yet.
     status: batch.JobStatus
-    streak: Streak
+    # The consecutive failures, which the controller passes to the next `plan`.
+    streak: FailureStreak
     create: list[core.Pod] = field(default_factory=list)
-    # The pods to delete without counting them.
+    # The pods to delete that count neither as succeeded nor as failed.
     stop: Sequence[core.Pod] = ()
-    # The pods to delete that count as failed.
+    # The pods to delete that count as failed, because the Job has failed.
     abort: Sequence[core.Pod] = ()
-    # The pods whose finalizer is to be removed.
+    # The pods whose tracking finalizer is to be removed.
     untrack: Sequence[core.Pod] = ()
-    # The times at which there will be more to do.
-    times: list[int] = field(default_factory=list)
+    # The times at which the Job needs another reconcile: its deadline, and the ends of back-offs.
+    requeue_times: list[int] = field(default_factory=list)
 
 
-def plan(job: batch.Job, pods: Sequence[core.Pod], streak: Streak, now: int) -> JobPlan:
+def plan(job: batch.Job, pods: Sequence[core.Pod], streak: FailureStreak, now: int) -> JobPlan:
     """Plans the next step of a Job that has not finished.
 
-    `pods` are the Job's own pods. Those that are over and counted may be left out.
+    `pods` are the Job's own pods. Pods that have ended and were counted may be left out.
     """
     tally = job_counts.tally_of(job, pods)
     active = [pod for pod in pods if is_active(pod)]
     terminating = [pod for pod in pods if is_deleting(pod) and not has_ended(pod)]
-    step = JobPlan(copy_of(job.status), streak.after(tally.fresh, now))
+    step = JobPlan(copy_of(job.status), streak.after(tally.new_endings, now))
     status = step.status
     _suspend_or_start(job, status, now)
     deadline = _deadline(job, status)
-    decision = decide(job, tally, active, late=deadline is not None and now >= deadline)
-    step.untrack = job_counts.record(job, tally, status, retries=decision is None)
-    if decision is None:
-        step.times += [] if deadline is None else [deadline]
-        _scale(step, job, tally, active, [pod for pod in terminating if keeps_its_place(job, pod)], now)
+    outcome = decide_outcome(job, tally, active, is_past_deadline=deadline is not None and now >= deadline)
+    step.untrack = job_counts.write_tally(job, tally, status, may_retry=outcome is None)
+    if outcome is None:
+        if deadline is not None:
+            step.requeue_times.append(deadline)
+        _scale(step, job, tally, active, [pod for pod in terminating if blocks_replacement(job, pod)], now)
     else:
-        _conclude(step, decision, active, now, settled=not (active or terminating or step.untrack))
+        _conclude(step, outcome, active, now, settled=not (active or terminating or step.untrack))
     status.active = len(active)
     status.terminating = len(terminating)
     status.ready = sum(map(is_ready, active))
@@ -72,13 +76,13 @@ def plan(job: batch.Job, pods: Sequence[core.Pod], streak: Streak, now: int) -> 
 def _set_condition(
     status: batch.JobStatus, type_: str, value: str, reason: str, message: str, now: int
 ) -> None:
-    found = next((each for each in status.conditions if each.type == type_), None)
-    found = found or status.conditions.add(type=type_)
-    if found.status != value:
-        found.status = value
-        found.reason = reason
-        found.message = message
-        found.lastProbeTime.seconds = found.lastTransitionTime.seconds = now
+    condition = next((each for each in status.conditions if each.type == type_), None)
+    condition = condition or status.conditions.add(type=type_)
+    if condition.status != value:
+        condition.status = value
+        condition.reason = reason
+        condition.message = message
+        condition.lastProbeTime.seconds = condition.lastTransitionTime.seconds = now
 
 
 def _suspend_or_start(job: batch.Job, status: batch.JobStatus, now: int) -> None:
@@ -97,81 +101,84 @@ def _suspend_or_start(job: batch.Job, status: batch.JobStatus, now: int) -> None
 def _deadline(job: batch.Job, status: batch.JobStatus) -> int | None:
     if job.spec.suspend or not job.spec.HasField("activeDeadlineSeconds"):
         return None
-    # The start is rounded down, and the Job is to have all its time.
+    # The start time is rounded down to seconds. The extra second ensures that the Job gets its full time.
     return status.startTime.seconds + job.spec.activeDeadlineSeconds + 1
 
 
 def _conclude(
-    step: JobPlan, decision: Decision, active: Sequence[core.Pod], now: int, *, settled: bool
+    step: JobPlan, outcome: JobOutcome, active: Sequence[core.Pod], now: int, *, settled: bool
 ) -> None:
     """Stops the pods of a Job whose outcome is decided, and sets its conditions.
 
-    The Job becomes Complete or Failed only when it is `settled`: no pod runs, and all are counted.
+    The Job becomes Complete or Failed only when it is `settled`: no pod is running, and all are counted.
     """
-    _set_condition(step.status, decision.type, "True", decision.reason, decision.message, now)
-    failed = decision.type == jobs.FAILURE_TARGET
+    _set_condition(step.status, outcome.type, "True", outcome.reason, outcome.message, now)
+    failed = outcome.type == jobs.FAILURE_TARGET
     if failed:
-        step.abort = active[:STEP_MAX]
+        step.abort = active[:PODS_PER_RECONCILE_MAX]
     else:
-        step.stop = active[:STEP_MAX]
+        step.stop = active[:PODS_PER_RECONCILE_MAX]
     if settled:
         end = jobs.FAILED if failed else jobs.COMPLETE
-        _set_condition(step.status, end, "True", decision.reason, decision.message, now)
+        _set_condition(step.status, end, "True", outcome.reason, outcome.message, now)
         if not failed:
             step.status.completionTime.seconds = max(now, step.status.startTime.seconds)
 
 
-def _wanted(spec: batch.JobSpec, tally: Tally, active: int) -> int:
+def _desired_active_count(spec: batch.JobSpec, tally: JobTally, active: int) -> int:
+    """Returns how many pods should be active."""
     if spec.suspend:
         return 0
     if spec.HasField("completions"):
         return max(0, min(spec.parallelism, spec.completions - tally.succeeded))
-    # A queue of work is empty once one pod has succeeded.
+    # A Job without `completions` processes a work queue. Once one pod has succeeded, no new pods start.
     return active if tally.succeeded else spec.parallelism
 
 
 def _scale(
     step: JobPlan,
     job: batch.Job,
-    tally: Tally,
+    tally: JobTally,
     active: Sequence[core.Pod],
-    leaving: Sequence[core.Pod],
+    unreplaceable: Sequence[core.Pod],
     now: int,
 ) -> None:
-    """Adds to the step the pods to create or to stop, so that the wanted number runs.
+    """Adds to the step the pods to create or to stop, so that the desired number is active.
 
-    `leaving` are deleted pods that are not to be replaced yet.
+    `unreplaceable` has the terminating pods that must not be replaced until they have stopped.
     """
-    wanted = _wanted(job.spec, tally, len(active))
-    step.stop = _surplus(job, tally, active, wanted)[:STEP_MAX]
-    room = min(wanted - len(active) - len(leaving), STEP_MAX)
-    if room <= 0 or step.stop:
+    wanted = _desired_active_count(job.spec, tally, len(active))
+    step.stop = _surplus(job, tally, active, wanted)[:PODS_PER_RECONCILE_MAX]
+    free_slots = min(wanted - len(active) - len(unreplaceable), PODS_PER_RECONCILE_MAX)
+    if free_slots <= 0 or step.stop:
         return
     if step.streak.retry_at > now and not job.spec.HasField("backoffLimitPerIndex"):
-        step.times.append(step.streak.retry_at)
+        step.requeue_times.append(step.streak.retry_at)
     elif jobs.is_indexed(job.spec):
-        _fill_indexes(step, job, tally, {index_of(job, pod) for pod in (*active, *leaving)}, room, now)
+        _fill_indexes(
+            step, job, tally, {index_of(job, pod) for pod in (*active, *unreplaceable)}, free_slots, now
+        )
     else:
-        step.create = [new_pod(job) for _ in range(room)]
+        step.create = [new_pod(job) for _ in range(free_slots)]
 
 
-def _surplus(job: batch.Job, tally: Tally, active: Sequence[core.Pod], wanted: int) -> list[core.Pod]:
+def _surplus(job: batch.Job, tally: JobTally, active: Sequence[core.Pod], wanted: int) -> list[core.Pod]:
     """Returns the active pods to stop.
 
-    These are pods whose index is closed or invalid, second pods of one index, and then the pods that have
-    made the least progress.
+    These are pods whose index is invalid or has already succeeded or failed, duplicate pods of one index, and
+    beyond the desired number the pods that have made the least progress.
     """
     indexed = jobs.is_indexed(job.spec)
     if len(active) > wanted or (indexed and len({index_of(job, pod) for pod in active}) < len(active)):
         active = sorted(active, key=lambda pod: deletion_rank(pod, 0), reverse=True)
     if not indexed:
         return list(active[wanted:])
-    closed = tally.completed_indexes | tally.failed_indexes
+    finished_indexes = tally.completed_indexes | tally.failed_indexes
     kept: set[int] = set()
     surplus = []
     for pod in active:
         index = index_of(job, pod)
-        if index is None or index in closed or index in kept or len(kept) >= wanted:
+        if index is None or index in finished_indexes or index in kept or len(kept) >= wanted:
             surplus.append(pod)
         else:
             kept.add(index)
@@ -179,20 +186,27 @@ def _surplus(job: batch.Job, tally: Tally, active: Sequence[core.Pod], wanted: i
 
 
 def _fill_indexes(
-    step: JobPlan, job: batch.Job, tally: Tally, busy: set[int | None], room: int, now: int
+    step: JobPlan,
+    job: batch.Job,
+    tally: JobTally,
+    occupied_indexes: set[int | None],
+    free_slots: int,
+    now: int,
 ) -> None:
-    """Adds pods for the open indexes that have none, up to `room`.
+    """Adds pods for the unfinished indexes that have no pod, up to `free_slots`.
 
-    An index that waits for its retry takes up room too, so that only a few failed pods wait for a successor.
+    An index that waits for its retry takes a slot too, so that only a few failed pods have to be kept at a
+    time.
     """
     for index in (tally.completed_indexes | tally.failed_indexes).missing(job.spec.completions):
-        if index in busy:
+        if index in occupied_indexes:
             continue
-        last = tally.awaiting.get(index)
-        if last is not None and (at := retry_at(last.pod, sum(last.failures), now)) > now:
-            step.times.append(at)
+        last = tally.awaiting_retry.get(index)
+        retry_time = now if last is None else retry_at(last.pod, sum(last.failures), now)
+        if retry_time > now:
+            step.requeue_times.append(retry_time)
         else:
             step.create.append(new_pod(job, index, last.failures if last else (0, 0)))
-        room -= 1
-        if not room:
+        free_slots -= 1
+        if not free_slots:
             return

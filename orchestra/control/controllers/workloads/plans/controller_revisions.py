@@ -1,4 +1,8 @@
-"""Decides which ControllerRevision holds a workload's template, and which old revisions to delete."""
+"""Decides which ControllerRevision holds a workload's pod template, and which old revisions to delete.
+
+These pure functions serve the StatefulSet and DaemonSet controllers, through
+`workloads/controller_revisions.py`.
+"""
 
 from collections.abc import Callable, Container, Sequence
 from itertools import count
@@ -14,53 +18,58 @@ from orchestra.objects.workloads.controller_revisions import (
 from orchestra.objects.workloads.templates import same_template
 from orchestra.pb import apps, core
 
+# A revision is named after its owner, shortened to this length as in Kubernetes, and the hash of its
+# template.
 _PREFIX_LENGTH_MAX = 223
 
 
-def present(
+def revision_for_template(
     owner: apps.StatefulSet | apps.DaemonSet,
     history: Sequence[apps.ControllerRevision],
     is_taken: Callable[[str], bool],
 ) -> apps.ControllerRevision:
-    """Returns the revision for the owner's template, with the highest number and the change cause.
+    """Returns the revision for the owner's template, as it should be stored.
 
-    The revision has no uid if it has yet to be created. `history` lists the revisions, oldest first.
-    `is_taken` tells whether a name is in use.
+    It is a copy of a matching revision in `history` (oldest first), or else a new one, which has no uid. It
+    gets the highest revision number, and the owner's change-cause annotation. `is_taken` returns whether a
+    name is in use.
     """
     data = revision_data(owner.spec.template)
-    found = next((r for r in reversed(history) if r.data == data or _holds(r, owner.spec.template)), None)
+    matching = next(
+        (r for r in reversed(history) if r.data == data or _has_template(r, owner.spec.template)), None
+    )
     revision = apps.ControllerRevision()
-    revision.CopyFrom(found if found is not None else _new(owner, is_taken))
-    others = max((r.revision for r in history if r is not found), default=0)
-    revision.revision = max(revision.revision, others + 1)
+    revision.CopyFrom(matching if matching is not None else _new_revision(owner, is_taken))
+    highest_other_number = max((r.revision for r in history if r is not matching), default=0)
+    revision.revision = max(revision.revision, highest_other_number + 1)
     if CHANGE_CAUSE in owner.metadata.annotations:
         revision.metadata.annotations[CHANGE_CAUSE] = owner.metadata.annotations[CHANGE_CAUSE]
     return revision
 
 
-def _holds(revision: apps.ControllerRevision, wanted: core.PodTemplateSpec) -> bool:
+def _has_template(revision: apps.ControllerRevision, wanted: core.PodTemplateSpec) -> bool:
     """Whether a revision holds this template, even if in another format or with an old version's defaults."""
     template = template_in(revision)
     return template is not None and same_template(template, wanted)
 
 
-def _new(
+def _new_revision(
     owner: apps.StatefulSet | apps.DaemonSet, is_taken: Callable[[str], bool]
 ) -> apps.ControllerRevision:
     template = owner.spec.template
     prefix = owner.metadata.name[:_PREFIX_LENGTH_MAX].rstrip(".")
     hashes = (template_hash(template, collisions) for collisions in count())
-    free = next(each for each in hashes if not is_taken(f"{prefix}-{each}"))
+    unused_hash = next(each for each in hashes if not is_taken(f"{prefix}-{each}"))
     revision = apps.ControllerRevision(data=revision_data(template))
     metadata = revision.metadata
     metadata.namespace = owner.metadata.namespace
-    metadata.name = f"{prefix}-{free}"
-    metadata.labels.update({**template.metadata.labels, REVISION_LABEL: free})
+    metadata.name = f"{prefix}-{unused_hash}"
+    metadata.labels.update({**template.metadata.labels, REVISION_LABEL: unused_hash})
     metadata.ownerReferences.append(controller_reference(owner))
     return revision
 
 
-def surplus(
+def revisions_to_delete(
     history: Sequence[apps.ControllerRevision], in_use: Container[str], limit: int
 ) -> list[apps.ControllerRevision]:
     """Returns the old revisions that exceed the limit. A negative limit keeps all.

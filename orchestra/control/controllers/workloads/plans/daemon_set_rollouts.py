@@ -1,7 +1,11 @@
-"""Combines the plans for a DaemonSet's nodes into its next actions and its status.
+"""Combines the per-node plans of a DaemonSet into its next actions and its status.
 
-It keeps running sums, so a change on one node needs no pass over the others. Times named *_ns are monotonic,
-except for `wall_ns`.
+`daemon_sets.plan` decides for one node which pods to create or delete. `DaemonRollout` caches these plans,
+and applies the limit of a rolling update (maxUnavailable or maxSurge) across nodes. It keeps running sums, so
+a change on one node needs no pass over the others. The DaemonSet controller marks nodes as *stale* when they
+or their pods change, and then plans them again.
+
+A `name` is a node's name. Times are monotonic, except for `wall_ns`.
 """
 
 from bisect import bisect_left, insort
@@ -13,9 +17,9 @@ from typing import TypeVar
 from orchestra.control.controllers.plans.ownership import OwnershipPlan
 from orchestra.control.controllers.plans.pods import PodActions
 from orchestra.control.controllers.workloads.plans import backoff, daemon_sets
-from orchestra.control.controllers.workloads.plans.daemon_sets import Daemon, DaemonPlan
+from orchestra.control.controllers.workloads.plans.daemon_sets import DaemonNodePlan, DaemonSetGeneration
 from orchestra.control.controllers.workloads.plans.replica_sets import (
-    BURST_MAX,
+    PODS_PER_RECONCILE_MAX,
     ReplicaFailure,
     copy_conditions,
 )
@@ -28,80 +32,99 @@ T = TypeVar("T")
 class DaemonRollout:
     """The state of one generation of a DaemonSet on all nodes.
 
-    Bound: one plan, one timer and one back-off for each node.
+    It stores at most one plan, one timer and one back-off state for each node.
     """
 
-    def __init__(self, daemon: Daemon, nodes: Iterable[str]) -> None:
+    def __init__(self, daemon: DaemonSetGeneration, nodes: Iterable[str]) -> None:
         self.daemon = daemon
         # The number of pods for each hash of a template.
         self.revisions: Counter[str] = Counter()
-        self._plans: dict[str, DaemonPlan] = {}
+        self._plans: dict[str, DaemonNodePlan] = {}
+        # The nodes whose plans have to be computed again.
         self._stale = set(nodes)
+        # The number of nodes for each counter field of DaemonSetStatus, such as "numberReady".
         self._counts: Counter[str] = Counter()
+        # The number of nodes that count against maxUnavailable or maxSurge.
         self._in_update = 0
-        # A node keeps its place in these, so a write with an unknown outcome is repeated for the same node.
-        self._acting: OrderedDict[str, DaemonPlan] = OrderedDict()
+        # The nodes whose plans have actions, and the nodes whose old pod waits to be replaced. Both are
+        # served in order. A node keeps its place, so a write with an unknown outcome is repeated for the same
+        # node.
+        self._plans_with_actions: OrderedDict[str, DaemonNodePlan] = OrderedDict()
         self._outdated: OrderedDict[str, core.Pod] = OrderedDict()
+        # For nodes whose pods keep failing: the delay of the next replacement.
         self._backoffs: dict[str, backoff.BackoffState] = {}
+        # For nodes whose back-off is holding up a pod: why the last pod there ended. The status reports one.
         self._causes: dict[str, str] = {}
+        # A sorted list of (time at which a plan becomes stale, node), and the same times by node.
         self._timers: list[tuple[int, str]] = []
         self._timer_of: dict[str, int] = {}
 
     def __len__(self) -> int:
         return len(self._plans)
 
-    def changed(self, name: str) -> None:
+    def mark_stale(self, name: str) -> None:
         """Marks a node's plan as stale, because the node or a pod on it has changed."""
         self._stale.add(name)
 
-    def ended_early(self, name: str, cause: str, now_ns: int) -> bool:
-        """Counts a new pod that was deleted or has succeeded. Returns whether its node begins to wait."""
-        before = self._backoffs.get(name, backoff.NONE)
+    def count_early_end(self, name: str, cause: str, now_ns: int) -> bool:
+        """Counts a young pod that was deleted or has succeeded. Returns whether a back-off wait begins."""
+        before = self._backoffs.get(name, backoff.NO_BACKOFF)
         after = self._backoffs[name] = backoff.after_early_end(before, 1, cause, now_ns)
-        self.changed(name)
+        self.mark_stale(name)
         return after.round > before.round
 
-    def failed(self, name: str, age_ns: int, cause: str, now_ns: int) -> bool:
+    def count_failure(self, name: str, age_ns: int, cause: str, now_ns: int) -> bool:
         """Counts a pod that has failed at this age. Returns whether its replacement has to wait."""
-        before = self._backoffs.get(name, backoff.NONE)
+        before = self._backoffs.get(name, backoff.NO_BACKOFF)
         after = self._backoffs[name] = backoff.after_failure(before, age_ns, cause, now_ns)
-        self.changed(name)
+        self.mark_stale(name)
         return after.until_ns > now_ns
 
-    def stale(self, now_ns: int) -> list[str]:
-        """The nodes to plan again."""
+    def stale_nodes(self, now_ns: int) -> list[str]:
+        """Returns the nodes to plan again, including those whose timer has expired."""
         due = self._timers[: bisect_left(self._timers, (now_ns + 1, ""))]
         # The set is rebuilt, because an emptied set keeps its capacity and stays slow to iterate over.
         self._stale = {*self._stale, *(name for _, name in due)}
         return sorted(self._stale)
 
-    def next_ns(self) -> int | None:
+    def next_change_ns(self) -> int | None:
         """Returns the next time at which a timer makes a plan stale, or None."""
         return self._timers[0][0] if self._timers else None
 
     def plan(
         self, name: str, node: core.Node | None, pods: Sequence[core.Pod], now_ns: int, wall_ns: int
     ) -> None:
-        """Replaces the plan of one node."""
-        state = backoff.NONE if node is None else backoff.at(self._backoffs.get(name, backoff.NONE), now_ns)
-        made = daemon_sets.plan(self.daemon, node, pods, wall_ns, held=bool(state.held))
-        self._sum(self._plans.get(name, DaemonPlan()), -1)
-        self._sum(made, 1)
-        _put(self._plans, name, made if made.counted or pods else None)
-        _put(self._acting, name, made if made.acts else None)
-        _put(self._outdated, name, made.outdated)
-        _put(self._backoffs, name, None if state is backoff.NONE else state)
-        _put(self._causes, name, state.cause if state.round and (made.in_update or made.outdated) else None)
-        available_ns = None if made.available_at_ns is None else now_ns + made.available_at_ns - wall_ns
-        times = [at for at in (available_ns, backoff.next_ns(state)) if at is not None]
+        """Computes the plan of one node, and updates the sums and the node's timer."""
+        state = (
+            backoff.NO_BACKOFF
+            if node is None
+            else backoff.state_at(self._backoffs.get(name, backoff.NO_BACKOFF), now_ns)
+        )
+        node_plan = daemon_sets.plan(self.daemon, node, pods, wall_ns, held=bool(state.held))
+        self._add_to_sums(self._plans.get(name, DaemonNodePlan()), -1)
+        self._add_to_sums(node_plan, 1)
+        _put(self._plans, name, node_plan if node_plan.status_counters or pods else None)
+        _put(self._plans_with_actions, name, node_plan if node_plan.has_actions else None)
+        _put(self._outdated, name, node_plan.outdated)
+        _put(self._backoffs, name, None if state is backoff.NO_BACKOFF else state)
+        _put(
+            self._causes,
+            name,
+            state.cause if state.round and (node_plan.in_update or node_plan.outdated) else None,
+        )
+        available_ns = (
+            None if node_plan.available_at_ns is None else now_ns + node_plan.available_at_ns - wall_ns
+        )
+        times = [at for at in (available_ns, backoff.next_change_ns(state)) if at is not None]
         self._set_timer(name, min(times, default=None))
         self._stale.discard(name)
 
-    def _sum(self, plan: DaemonPlan, sign: int) -> None:
+    def _add_to_sums(self, plan: DaemonNodePlan, sign: int) -> None:
+        """Adds a node's plan to the running sums, or with `sign` -1 subtracts it. Zero counts are dropped."""
         self._in_update += sign * plan.in_update
-        for counter, keys in ((self._counts, plan.counted), (self.revisions, plan.revisions)):
+        for counter, keys in ((self._counts, plan.status_counters), (self.revisions, plan.revisions)):
             for key in keys:
-                _put(counter, key, counter[key] + sign or None)
+                _put(counter, key, (counter[key] + sign) or None)
 
     def _set_timer(self, name: str, at_ns: int | None) -> None:
         if name in self._timer_of:
@@ -110,34 +133,36 @@ class DaemonRollout:
         if at_ns is not None:
             insort(self._timers, (at_ns, name))
 
-    def free_turns(self) -> int:
-        """How many more nodes may begin their update."""
+    def update_budget(self) -> int:
+        """Returns how many more nodes may begin their update within maxSurge or maxUnavailable."""
         rolling = self.daemon.owner.spec.updateStrategy.rollingUpdate
-        share = rolling.maxSurge if self.daemon.surges else rolling.maxUnavailable
-        limit = intstr.resolve(share, self._counts["desiredNumberScheduled"], round_up=True)
+        configured_limit = rolling.maxSurge if self.daemon.uses_surge else rolling.maxUnavailable
+        limit = intstr.resolve(configured_limit, self._counts["desiredNumberScheduled"], round_up=True)
         return max(0, limit - self._in_update)
 
     def actions(self) -> PodActions:
         """Returns the next actions, for a limited number of nodes.
 
-        The changes of pods that they cause lead to another reconcile, which handles the next nodes.
+        The resulting pod changes trigger another reconcile, which handles the next nodes.
         """
-        acting = dict(islice(self._acting.items(), BURST_MAX))
-        create = [name for name, plan in acting.items() if plan.create]
-        delete = [pod for plan in acting.values() for pod in plan.delete]
-        turns = (
-            dict(islice(self._outdated.items(), min(self.free_turns(), BURST_MAX))) if self._outdated else {}
+        plans = dict(islice(self._plans_with_actions.items(), PODS_PER_RECONCILE_MAX))
+        create = [name for name, plan in plans.items() if plan.create]
+        delete = [pod for plan in plans.values() for pod in plan.delete]
+        starting_update = (
+            dict(islice(self._outdated.items(), min(self.update_budget(), PODS_PER_RECONCILE_MAX)))
+            if self._outdated
+            else {}
         )
-        if self.daemon.surges:
-            create += turns
+        if self.daemon.uses_surge:
+            create += starting_update
         else:
-            delete += turns.values()
+            delete += starting_update.values()
         return PodActions(
-            OwnershipPlan((), tuple(pod for plan in acting.values() for pod in plan.release), ()),
+            OwnershipPlan((), tuple(pod for plan in plans.values() for pod in plan.release), ()),
             create=tuple(map(self.daemon.pod_for, create)),
             delete=tuple(delete),
-            remove=tuple(pod for plan in acting.values() for pod in plan.remove),
-            reset_ready=tuple(pod for plan in acting.values() for pod in plan.reset_ready),
+            remove=tuple(pod for plan in plans.values() for pod in plan.remove),
+            reset_ready=tuple(pod for plan in plans.values() for pod in plan.reset_ready),
         )
 
     def status(
@@ -145,7 +170,7 @@ class DaemonRollout:
     ) -> apps.DaemonSetStatus:
         """Returns the new status, which equals `old` if nothing has changed.
 
-        `failure` says why the last actions failed, if they did.
+        `failure` is the reason why the last actions failed, if they did.
         """
         new = apps.DaemonSetStatus(
             observedGeneration=self.daemon.owner.metadata.generation,
@@ -163,6 +188,7 @@ class DaemonRollout:
 
 
 def _put(table: dict[str, T], key: str, value: T | None) -> None:
+    """Sets an entry, or removes it if `value` is None."""
     if value is None:
         table.pop(key, None)
     else:

@@ -1,7 +1,11 @@
-"""The plan of a DaemonSet for one node. `daemon_set_rollouts` sums the plans of all nodes.
+"""Decides which pods a DaemonSet creates and deletes on one node.
 
-Source: Kubernetes' pkg/controller/daemon. Unlike there, a node that is not ready gets no pod whatever the
-template tolerates, so that a dead machine does not hold up later updates.
+`daemon_set_rollouts` calls the pure function `plan` for each node, and combines the results. It also decides
+when it is a node's *turn* in a rolling update, that is, when maxUnavailable or maxSurge lets it replace its
+old pod.
+
+Source: Kubernetes' pkg/controller/daemon. Unlike in Kubernetes, a node that is not ready gets no pod whatever
+the template tolerates, so that a dead machine does not hold up later updates.
 """
 
 from collections.abc import Sequence
@@ -26,7 +30,8 @@ from orchestra.objects.workloads.controller_revisions import REVISION_LABEL
 from orchestra.pb import apps, core
 
 _NO_NETWORK = lifecycle.PRESSURE_TAINTS["NetworkUnavailable"]
-# No other node can take over a daemon's pod, so the pod tolerates the troubles of its own node.
+# The taints, as (key, effect), that every daemon pod tolerates. No other node can take over such a pod, so it
+# stays when its own node has a problem.
 _TOLERATED = (
     (lifecycle.NOT_READY_TAINT, lifecycle.NO_EXECUTE),
     (lifecycle.UNREACHABLE_TAINT, lifecycle.NO_EXECUTE),
@@ -35,15 +40,16 @@ _TOLERATED = (
 )
 
 
-class Daemon:
-    """One generation of a DaemonSet: the pods that it makes, and the nodes that it runs on."""
+class DaemonSetGeneration:
+    """One generation of a DaemonSet: the pods that it creates, and the nodes that it runs on."""
 
     def __init__(self, owner: apps.DaemonSet, revision: str) -> None:
         self.owner = owner
         # The hash of the DaemonSet's template.
         self.revision = revision
-        self.rolls = owner.spec.updateStrategy.type == "RollingUpdate"
-        self.surges = uses_surge(owner)
+        self.is_rolling_update = owner.spec.updateStrategy.type == "RollingUpdate"
+        # Whether maxSurge is set, so that a node's new pod starts before its old pod is deleted.
+        self.uses_surge = uses_surge(owner)
         self._generation = str(owner.metadata.generation)
         self._pod = pod_from_template(owner)
         self._pod.metadata.labels.update({REVISION_LABEL: revision, GENERATION_LABEL: self._generation})
@@ -57,7 +63,7 @@ class Daemon:
         return pod
 
     def is_current(self, pod: core.Pod) -> bool:
-        """Whether a pod has the present template."""
+        """Whether a pod has the current template."""
         return revision_of(pod) == self.revision
 
     def has_created(self, pod: core.Pod) -> bool:
@@ -65,11 +71,11 @@ class Daemon:
         return pod.metadata.labels.get(GENERATION_LABEL) == self._generation
 
     def may_stay_on(self, node: core.Node) -> bool:
-        """Whether a node keeps the pod that it has."""
+        """Whether an existing pod may keep running on the node."""
         return selects_node(self._pod.spec, node) and self._tolerates(node, lifecycle.NO_EXECUTE)
 
     def may_start_on(self, node: core.Node) -> bool:
-        """Whether a node is to have a pod."""
+        """Whether the node should have a pod, so that one is created if it has none."""
         return is_ready(node) and self._tolerates(node, lifecycle.NO_SCHEDULE) and self.may_stay_on(node)
 
     def _tolerates(self, node: core.Node, effect: str) -> bool:
@@ -90,16 +96,16 @@ def _add_tolerations(spec: core.PodSpec) -> None:
 
 
 def node_of(pod: core.Pod) -> str:
-    """The node that a pod is on or waits for, "" if there is none."""
+    """Returns the node that a pod is bound to or is waiting to be bound to, or "" if there is none."""
     return pod.spec.nodeName or pinned_node(pod.spec.affinity.nodeAffinity)
 
 
 def revision_of(pod: core.Pod) -> str:
-    """The hash of the template that a pod was made from."""
+    """Returns the hash of the template that a pod was made from."""
     return pod.metadata.labels.get(REVISION_LABEL, "")
 
 
-def node_matters(old: core.Node | None, new: core.Node | None) -> bool:
+def is_relevant_node_change(old: core.Node | None, new: core.Node | None) -> bool:
     """Whether a change of a node can change which daemons it runs."""
     if old is None or new is None:
         return True
@@ -111,110 +117,132 @@ def node_matters(old: core.Node | None, new: core.Node | None) -> bool:
 
 
 @dataclass(slots=True)
-class DaemonPlan:
+class DaemonNodePlan:
     """The plan for one node: the actions that need not wait for other nodes, and how the node is counted."""
 
+    # Whether to create a pod on the node.
     create: bool = False
+    # The active pods to delete gracefully.
     delete: tuple[core.Pod, ...] = ()
+    # The finished pods to delete.
     remove: tuple[core.Pod, ...] = ()
+    # The pods that the selector no longer matches. They lose their owner reference.
     release: tuple[core.Pod, ...] = ()
+    # The pods whose Ready condition has a time in the future, due to clock skew. That time is reset.
     reset_ready: tuple[core.Pod, ...] = ()
     # The available old pod that a rolling update replaces when it is this node's turn.
     outdated: core.Pod | None = None
     # Whether the node counts against maxUnavailable or maxSurge.
     in_update: bool = False
-    # The fields of the DaemonSet's status that count this node.
-    counted: tuple[str, ...] = ()
-    # The revisions of the node's pods.
+    # The names of the counters in the DaemonSet's status that include this node.
+    status_counters: tuple[str, ...] = ()
+    # The template hashes of the node's pods.
     revisions: tuple[str, ...] = ()
     # The wall time at which a ready pod becomes available.
     available_at_ns: int | None = None
 
     @property
-    def acts(self) -> bool:
+    def has_actions(self) -> bool:
         """Whether there is anything to do."""
         return bool(self.create or self.delete or self.remove or self.release or self.reset_ready)
 
 
 def plan(
-    daemon: Daemon, node: core.Node | None, pods: Sequence[core.Pod], now_ns: int, *, held: bool = False
-) -> DaemonPlan:
+    daemon: DaemonSetGeneration,
+    node: core.Node | None,
+    pods: Sequence[core.Pod],
+    now_ns: int,
+    *,
+    held: bool = False,
+) -> DaemonNodePlan:
     """Plans for one node. `node` is None if the Node does not exist.
 
     `pods` are the DaemonSet's pods on that node, and `now_ns` is wall time. `held` means that a new pod has
     to wait because of the back-off.
     """
-    claimed = plan_ownership(daemon.owner, pods)
-    seconds = daemon.owner.spec.minReadySeconds
-    active = sorted(filter(is_active, claimed.owned), key=_rank)
-    available = [pod for pod in active if is_available(pod, seconds, now_ns)]
-    wanted = node is not None and daemon.may_start_on(node)
-    if wanted and any(map(is_marked_node_lost, active)):
-        # The node is back and has yet to report. Its old pod probably works, and has to wait for its turn.
-        made = DaemonPlan(in_update=True)
-    elif wanted:
-        stopping = any(is_deleting(pod) and not is_finished(pod) for pod in claimed.owned)
-        made = (_beside if daemon.surges else _in_place)(daemon, active, available, stopping)
+    ownership = plan_ownership(daemon.owner, pods)
+    min_ready_seconds = daemon.owner.spec.minReadySeconds
+    active = sorted(filter(is_active, ownership.owned), key=_rank)
+    available = [pod for pod in active if is_available(pod, min_ready_seconds, now_ns)]
+    is_eligible = node is not None and daemon.may_start_on(node)
+    if is_eligible and any(map(is_marked_node_lost, active)):
+        # The node was lost, is back, and has not yet reported its pods. Its old pod probably works, so it
+        # must not be replaced out of turn just because it is marked as not ready.
+        node_plan = DaemonNodePlan(in_update=True)
+    elif is_eligible:
+        has_terminating_pod = any(is_deleting(pod) and not is_finished(pod) for pod in ownership.owned)
+        plan_eligible_node = _plan_with_surge if daemon.uses_surge else _plan_without_surge
+        node_plan = plan_eligible_node(daemon, active, available, has_terminating_pod)
     elif node is not None and daemon.may_stay_on(node):
-        # The update may be what has cut the node off. Then it must not go on to the next one.
-        made = DaemonPlan(in_update=any(daemon.has_created(pod) and pod not in available for pod in active))
+        # The node gets no new pod, for example because it is not ready. The updated pod may itself have cut
+        # the node off. So if that pod is unavailable, the update must not go on to the next node.
+        node_plan = DaemonNodePlan(
+            in_update=any(daemon.has_created(pod) and pod not in available for pod in active)
+        )
     else:
-        made = DaemonPlan(delete=tuple(active))
-    if held and wanted:
-        # The failed pod stays for its reason and logs. It keeps the node's turn, so a bad update stops here.
-        made.in_update |= made.outdated is not None
-        made.create = False
-        made.outdated = None
+        node_plan = DaemonNodePlan(delete=tuple(active))
+    if held and is_eligible:
+        # The failed pod is kept for its reason and logs. The node goes on counting against the update's
+        # limit, so a bad update stops here.
+        node_plan.in_update |= node_plan.outdated is not None
+        node_plan.create = False
+        node_plan.outdated = None
     else:
-        made.remove = tuple(pod for pod in claimed.owned if is_finished(pod) and not is_deleting(pod))
-    made.release = claimed.release
-    made.reset_ready = ready_in_future(active, seconds, now_ns)
+        node_plan.remove = tuple(pod for pod in ownership.owned if is_finished(pod) and not is_deleting(pod))
+    node_plan.release = ownership.release
+    node_plan.reset_ready = ready_in_future(active, min_ready_seconds, now_ns)
     # The status counts a terminating pod until it has ended, as in Kubernetes.
-    running = [pod for pod in claimed.owned if not is_finished(pod)]
-    made.counted = _counted(
-        daemon, wanted, running, any(is_available(pod, seconds, now_ns) for pod in running)
+    running = [pod for pod in ownership.owned if not is_finished(pod)]
+    node_plan.status_counters = _status_counters(
+        daemon, is_eligible, running, any(is_available(pod, min_ready_seconds, now_ns) for pod in running)
     )
-    made.revisions = tuple(map(revision_of, claimed.owned))
-    made.available_at_ns = next_available_at(active, seconds, now_ns)
-    return made
+    node_plan.revisions = tuple(map(revision_of, ownership.owned))
+    node_plan.available_at_ns = next_available_at(active, min_ready_seconds, now_ns)
+    return node_plan
 
 
 def _rank(pod: core.Pod) -> tuple[bool, bool, int, str]:
-    """Sorts the pods of one node so that the pod to keep comes first."""
+    """Returns a sort key for the pods of one node, by which the pod to keep comes first."""
     return not is_ready(pod), not pod.spec.nodeName, ns_of(pod.metadata.creationTimestamp), pod.metadata.name
 
 
-def _in_place(
-    daemon: Daemon, active: list[core.Pod], available: list[core.Pod], stopping: bool
-) -> DaemonPlan:
+def _plan_without_surge(
+    daemon: DaemonSetGeneration, active: list[core.Pod], available: list[core.Pod], has_terminating_pod: bool
+) -> DaemonNodePlan:
     """Plans a node without surge: the new pod is created only once the old one is gone."""
     if not active:
-        return DaemonPlan(create=not stopping, in_update=True)
+        return DaemonNodePlan(create=not has_terminating_pod, in_update=True)
     kept = (available or active)[0]
-    is_old = daemon.rolls and not daemon.is_current(kept)
+    is_old = daemon.is_rolling_update and not daemon.is_current(kept)
     if is_old and not available:
-        return DaemonPlan(delete=tuple(active), in_update=True)
+        return DaemonNodePlan(delete=tuple(active), in_update=True)
     surplus = tuple(pod for pod in active if pod is not kept)
-    return DaemonPlan(delete=surplus, outdated=kept if is_old else None, in_update=not available)
+    return DaemonNodePlan(delete=surplus, outdated=kept if is_old else None, in_update=not available)
 
 
-def _beside(daemon: Daemon, active: list[core.Pod], available: list[core.Pod], stopping: bool) -> DaemonPlan:
+def _plan_with_surge(
+    daemon: DaemonSetGeneration, active: list[core.Pod], available: list[core.Pod], has_terminating_pod: bool
+) -> DaemonNodePlan:
     """Plans a node with surge: an available old pod is deleted only once the new one is available."""
     new = next((pod for pod in (*available, *active) if daemon.is_current(pod)), None)
     old = None if new in available else next((pod for pod in available if not daemon.is_current(pod)), None)
     surplus = tuple(pod for pod in active if pod is not new and pod is not old)
-    crowded = stopping or bool(surplus)
-    waits = new is None and old is not None and not crowded
-    return DaemonPlan(
+    # Whether the node has an extra pod that must be gone before a new one may start beside the old one.
+    crowded = has_terminating_pod or bool(surplus)
+    awaits_turn = new is None and old is not None and not crowded
+    return DaemonNodePlan(
         create=new is None and old is None,
         delete=surplus,
-        outdated=old if waits else None,
-        in_update=crowded or not (waits or new in available),
+        outdated=old if awaits_turn else None,
+        in_update=crowded or not (awaits_turn or new in available),
     )
 
 
-def _counted(daemon: Daemon, wanted: bool, pods: Sequence[core.Pod], available: bool) -> tuple[str, ...]:
-    if not wanted:
+def _status_counters(
+    daemon: DaemonSetGeneration, is_eligible: bool, pods: Sequence[core.Pod], available: bool
+) -> tuple[str, ...]:
+    """Returns the names of the status counters that include a node with these pods."""
+    if not is_eligible:
         return ("numberMisscheduled",) if pods else ()
     fields = {
         "desiredNumberScheduled": True,

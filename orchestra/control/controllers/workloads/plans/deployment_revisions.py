@@ -1,4 +1,7 @@
-"""A Deployment's history: the template and the revision number of each of its ReplicaSets.
+"""A Deployment's history: the pod template, the revision number and the annotations of its ReplicaSets.
+
+The *new* ReplicaSet is the one with the Deployment's current template, and all others are *old*. The
+Deployment controller's plan (`deployments.py`) calls these pure functions.
 
 Source: Kubernetes' pkg/controller/deployment/util.
 """
@@ -32,6 +35,7 @@ _OWN_ANNOTATIONS = frozenset(
     )
 )
 _REVISION_HISTORY_LENGTH_MAX = 2000
+# As in Kubernetes, this value of revisionHistoryLimit means that there is no limit.
 _LIMIT_NONE = 2**31 - 1
 
 # Without vowels and look-alikes, so that hashes form no words.
@@ -41,7 +45,7 @@ _NAME_LENGTH_MAX = 253
 
 
 def template_hash(template: core.PodTemplateSpec, collision_count: int | None) -> str:
-    """A short name for a template: equal for equal templates, another for each collision_count."""
+    """Returns a short hash of a template for use in names. Each `collision_count` gives a different hash."""
     digest = hashlib.sha256(template.SerializeToString(deterministic=True))
     if collision_count is not None:
         digest.update(b"/%d" % collision_count)
@@ -54,20 +58,20 @@ def template_hash(template: core.PodTemplateSpec, collision_count: int | None) -
 
 
 def find_new(deployment: apps.Deployment, sets: Iterable[apps.ReplicaSet]) -> apps.ReplicaSet | None:
-    """The ReplicaSet of the Deployment's present template; of several the oldest."""
-    for found in by_age(sets):
-        if same_template(found.spec.template, deployment.spec.template):
-            return found
+    """Returns the ReplicaSet with the Deployment's current template; the oldest, if there are several."""
+    for replica_set in by_age(sets):
+        if same_template(replica_set.spec.template, deployment.spec.template):
+            return replica_set
     return None
 
 
 def by_age(sets: Iterable[apps.ReplicaSet]) -> list[apps.ReplicaSet]:
-    """Sorts the oldest first, equally old ones by name."""
+    """Sorts ReplicaSets by age, oldest first, and then by name."""
     return sorted(sets, key=lambda s: (ns_of(s.metadata.creationTimestamp), s.metadata.name))
 
 
 def revision_of(annotations: Mapping[str, str]) -> int:
-    """The revision number; 0 if it is missing or no number."""
+    """Returns the revision number in the annotations, or 0 if it is missing or is not a number."""
     try:
         return int(annotations.get(REVISION, "0"))
     except ValueError:
@@ -75,16 +79,17 @@ def revision_of(annotations: Mapping[str, str]) -> int:
 
 
 def max_revision(sets: Iterable[apps.ReplicaSet]) -> int:
-    """The highest revision number of any set."""
-    return max((revision_of(found.metadata.annotations) for found in sets), default=0)
+    """Returns the highest revision number of the ReplicaSets, or 0 if there are none."""
+    return max((revision_of(replica_set.metadata.annotations) for replica_set in sets), default=0)
 
 
 def annotate_new(
     deployment: apps.Deployment, new_set: apps.ReplicaSet, revision: int, *, exists: bool
 ) -> None:
-    """Copies the Deployment's annotations to the new set and sets its revision number, in place.
+    """Copies the Deployment's annotations to the new ReplicaSet and sets its revision number, in place.
 
-    After a rollback a set that exists gets a new number. It keeps the old ones in its revision history.
+    After a rollback, an existing ReplicaSet gets a new number, and keeps its earlier numbers in the
+    revision-history annotation.
     """
     annotations = new_set.metadata.annotations
     for key, value in deployment.metadata.annotations.items():
@@ -104,56 +109,63 @@ def annotate_new(
         annotations[REVISION_HISTORY] = ",".join(history)
 
 
-def annotate_sizes(found: apps.ReplicaSet, desired: int, maximum: int) -> None:
-    """Annotates, in place, the Deployment's size for which the set was last scaled."""
+def annotate_sizes(replica_set: apps.ReplicaSet, desired: int, maximum: int) -> None:
+    """Records in a ReplicaSet's annotations, in place, the Deployment's size at the time of this scaling.
+
+    `desired` is the Deployment's spec.replicas, and `maximum` is that plus maxSurge.
+    """
     for key, value in ((DESIRED_REPLICAS, str(desired)), (MAX_REPLICAS, str(maximum))):
-        if found.metadata.annotations.get(key) != value:
-            found.metadata.annotations[key] = value
+        if replica_set.metadata.annotations.get(key) != value:
+            replica_set.metadata.annotations[key] = value
 
 
-def annotated_number(found: apps.ReplicaSet, key: str) -> int | None:
-    """An annotation's number, None if there is none."""
+def annotated_number(replica_set: apps.ReplicaSet, key: str) -> int | None:
+    """Returns the integer value of an annotation, or None if it is missing or is not a number."""
     try:
-        return int(found.metadata.annotations[key]) if key in found.metadata.annotations else None
+        return int(replica_set.metadata.annotations[key]) if key in replica_set.metadata.annotations else None
     except ValueError:
         return None
 
 
 def new_set(deployment: apps.Deployment, replicas: int) -> apps.ReplicaSet:
-    """The ReplicaSet of the Deployment's present template, without annotations."""
+    """Builds the ReplicaSet for the Deployment's current template, without annotations."""
     collision_count = (
         deployment.status.collisionCount if deployment.status.HasField("collisionCount") else None
     )
     hash_ = template_hash(deployment.spec.template, collision_count)
-    made = apps.ReplicaSet()
-    made.metadata.namespace = deployment.metadata.namespace
-    made.metadata.name = f"{deployment.metadata.name[: _NAME_LENGTH_MAX - 1 - len(hash_)]}-{hash_}"
-    made.metadata.ownerReferences.append(controller_reference(deployment))
-    made.spec.replicas = replicas
+    built = apps.ReplicaSet()
+    built.metadata.namespace = deployment.metadata.namespace
+    built.metadata.name = f"{deployment.metadata.name[: _NAME_LENGTH_MAX - 1 - len(hash_)]}-{hash_}"
+    built.metadata.ownerReferences.append(controller_reference(deployment))
+    built.spec.replicas = replicas
     if deployment.spec.HasField("minReadySeconds"):
-        made.spec.minReadySeconds = deployment.spec.minReadySeconds
-    made.spec.selector.CopyFrom(deployment.spec.selector)
-    made.spec.selector.matchLabels[HASH_LABEL] = hash_
-    made.spec.template.CopyFrom(deployment.spec.template)
-    made.spec.template.metadata.labels[HASH_LABEL] = hash_
-    for key, value in made.spec.template.metadata.labels.items():
-        made.metadata.labels[key] = value
-    return made
+        built.spec.minReadySeconds = deployment.spec.minReadySeconds
+    built.spec.selector.CopyFrom(deployment.spec.selector)
+    built.spec.selector.matchLabels[HASH_LABEL] = hash_
+    built.spec.template.CopyFrom(deployment.spec.template)
+    built.spec.template.metadata.labels[HASH_LABEL] = hash_
+    for key, value in built.spec.template.metadata.labels.items():
+        built.metadata.labels[key] = value
+    return built
 
 
-def to_clean_up(deployment: apps.Deployment, old_sets: Sequence[apps.ReplicaSet]) -> list[apps.ReplicaSet]:
-    """The old sets beyond revisionHistoryLimit that have no pods by an up-to-date status."""
+def replica_sets_to_delete(
+    deployment: apps.Deployment, old_sets: Sequence[apps.ReplicaSet]
+) -> list[apps.ReplicaSet]:
+    """Returns the old ReplicaSets beyond revisionHistoryLimit whose up-to-date status shows no pods."""
     if not deployment.spec.HasField("revisionHistoryLimit"):
         return []
     limit = deployment.spec.revisionHistoryLimit
     if limit >= _LIMIT_NONE:
         return []
-    alive = [found for found in old_sets if not found.metadata.HasField("deletionTimestamp")]
+    alive = [
+        replica_set for replica_set in old_sets if not replica_set.metadata.HasField("deletionTimestamp")
+    ]
     alive.sort(key=lambda s: (revision_of(s.metadata.annotations), ns_of(s.metadata.creationTimestamp)))
     return [
-        found
-        for found in alive[: max(0, len(alive) - limit)]
-        if not found.spec.replicas
-        and not found.status.replicas
-        and found.metadata.generation <= found.status.observedGeneration
+        replica_set
+        for replica_set in alive[: max(0, len(alive) - limit)]
+        if not replica_set.spec.replicas
+        and not replica_set.status.replicas
+        and replica_set.metadata.generation <= replica_set.status.observedGeneration
     ]

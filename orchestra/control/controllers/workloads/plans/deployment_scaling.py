@@ -1,7 +1,11 @@
 """How many pods each ReplicaSet of a Deployment may have: maxSurge, maxUnavailable and proportional scaling.
 
-The functions change the `size` of drafts, which are copies of ReplicaSets. A set's available pods are counted
-up to its size only: its status may still count pods that an earlier step has scaled away.
+The Deployment controller's plan (`deployments.py`) calls these functions. They change only the `size` and the
+annotations of *drafts*, which are working copies of ReplicaSets. The *new* ReplicaSet has the Deployment's
+current template, and all others are *old*. A ReplicaSet is *active* if its size is above 0.
+
+A ReplicaSet's available pods are counted only up to its size, because its status may still include pods that
+an earlier step has scaled away.
 
 Source: Kubernetes' pkg/controller/deployment (rolling.go, sync.go, util/deployment_util.go).
 """
@@ -16,47 +20,51 @@ from orchestra.objects.times import ns_of
 from orchestra.pb import apps, meta
 
 RECREATE = "Recreate"
-_DEFAULT_SHARE = "25%"
+# The default of both maxSurge and maxUnavailable.
+_DEFAULT_LIMIT = "25%"
 
 
 @dataclass(slots=True)
-class Draft:
-    """A ReplicaSet while a plan is made. size: its new number of replicas."""
+class ReplicaSetDraft:
+    """A working copy of a ReplicaSet, which is changed while a plan is made."""
 
+    # The cached object, which must not be changed.
     original: apps.ReplicaSet
+    # A copy that collects the changes. The caller sets its spec.replicas from `size` at the end.
     changed: apps.ReplicaSet
+    # The planned number of replicas.
     size: int
 
     @classmethod
-    def of(cls, found: apps.ReplicaSet) -> "Draft":
-        """A draft without changes."""
+    def of(cls, replica_set: apps.ReplicaSet) -> "ReplicaSetDraft":
+        """Returns a draft without changes."""
         changed = apps.ReplicaSet()
-        changed.CopyFrom(found)
-        return cls(found, changed, wanted_replicas(found))
+        changed.CopyFrom(replica_set)
+        return cls(replica_set, changed, wanted_replicas(replica_set))
 
     @property
     def name(self) -> str:
-        """The set's name."""
+        """The ReplicaSet's name."""
         return self.original.metadata.name
 
     @property
     def size_before(self) -> int:
-        """The set's spec.replicas before the plan."""
+        """The ReplicaSet's spec.replicas before the plan."""
         return wanted_replicas(self.original)
 
     @property
     def pods_max(self) -> int:
-        """How many pods the set may have at most: its size, or more while surplus pods are not yet gone."""
+        """The most pods that the ReplicaSet may have: its size, or more while surplus pods still exist."""
         return max(self.size, self.original.status.replicas)
 
     @property
-    def observed(self) -> bool:
-        """Whether the set's status is of its newest spec."""
+    def has_current_status(self) -> bool:
+        """Whether the ReplicaSet's status reflects its latest spec."""
         return self.original.status.observedGeneration >= self.original.metadata.generation
 
     @property
     def available(self) -> int:
-        """How many available pods the set keeps."""
+        """How many available pods the ReplicaSet keeps at its planned size."""
         return min(self.size, self.original.status.availableReplicas)
 
 
@@ -66,19 +74,22 @@ def is_rolling(deployment: apps.Deployment) -> bool:
 
 
 def max_surge(deployment: apps.Deployment) -> int:
-    """How many pods there may be above the wanted number; 0 for Recreate."""
-    return _fenceposts(deployment)[0] if is_rolling(deployment) else 0
+    """Returns how many pods there may be above spec.replicas; 0 for Recreate."""
+    return _surge_and_unavailable(deployment)[0] if is_rolling(deployment) else 0
 
 
 def max_unavailable(deployment: apps.Deployment) -> int:
-    """How many of the wanted pods may be unavailable; 0 for Recreate."""
+    """Returns how many of the desired pods may be unavailable; 0 for Recreate."""
     if not is_rolling(deployment):
         return 0
-    return min(_fenceposts(deployment)[1], wanted_replicas(deployment))
+    return min(_surge_and_unavailable(deployment)[1], wanted_replicas(deployment))
 
 
-def _fenceposts(deployment: apps.Deployment) -> tuple[int, int]:
-    """maxSurge rounded up and maxUnavailable rounded down; not both 0, or no rollout could proceed."""
+def _surge_and_unavailable(deployment: apps.Deployment) -> tuple[int, int]:
+    """Returns maxSurge rounded up and maxUnavailable rounded down.
+
+    If both are 0, no rollout could proceed, so maxUnavailable becomes 1.
+    """
     rolling = deployment.spec.strategy.rollingUpdate
     replicas = wanted_replicas(deployment)
     surge = _resolve(rolling.maxSurge if rolling.HasField("maxSurge") else None, replicas, True)
@@ -89,58 +100,63 @@ def _fenceposts(deployment: apps.Deployment) -> tuple[int, int]:
 
 
 def _resolve(value: meta.IntOrString | None, total: int, round_up: bool) -> int:
-    return max(0, intstr.resolve(intstr.of(_DEFAULT_SHARE) if value is None else value, total, round_up))
+    return max(0, intstr.resolve(intstr.of(_DEFAULT_LIMIT) if value is None else value, total, round_up))
 
 
-def active(drafts: Iterable[Draft]) -> list[Draft]:
-    """The drafts with a size above 0."""
+def active(drafts: Iterable[ReplicaSetDraft]) -> list[ReplicaSetDraft]:
+    """Returns the drafts with a size above 0."""
     return [draft for draft in drafts if draft.size > 0]
 
 
-def new_size(deployment: apps.Deployment, drafts: Sequence[Draft], new: Draft | None) -> int:
-    """How many replicas the new set may have now. new: None if it does not exist yet."""
+def new_size(
+    deployment: apps.Deployment, drafts: Sequence[ReplicaSetDraft], new: ReplicaSetDraft | None
+) -> int:
+    """Returns how many replicas the new ReplicaSet may have now. `new` is None if it does not exist yet."""
     replicas = wanted_replicas(deployment)
     size = new.size if new else 0
     if not is_rolling(deployment):
         return replicas
     if size >= replicas:
         return replicas
-    if not all(draft.observed for draft in drafts if draft is not new):
-        # A set that was just scaled down may have more pods than its size and its old status tell.
+    if not all(draft.has_current_status for draft in drafts if draft is not new):
+        # A ReplicaSet that was just scaled down may have more pods than its size and its outdated status
+        # show.
         return size
-    room = replicas + max_surge(deployment) - sum(draft.pods_max for draft in drafts)
-    return size + max(0, min(room, replicas - size))
+    surge_headroom = replicas + max_surge(deployment) - sum(draft.pods_max for draft in drafts)
+    return size + max(0, min(surge_headroom, replicas - size))
 
 
-def scale_down_old(deployment: apps.Deployment, old: Sequence[Draft], new: Draft) -> None:
-    """Scales the old sets down, in place, as far as maxUnavailable allows; unavailable pods first."""
+def scale_down_old(deployment: apps.Deployment, old: Sequence[ReplicaSetDraft], new: ReplicaSetDraft) -> None:
+    """Scales the old drafts down as far as maxUnavailable allows, beginning with their unavailable pods."""
     drafts = [*old, new]
     minimum = wanted_replicas(deployment) - max_unavailable(deployment)
     unavailable_new = max(0, new.size - new.available)
     budget = sum(draft.size for draft in drafts) - minimum - unavailable_new
     ordered = sorted(active(old), key=lambda d: (ns_of(d.original.metadata.creationTimestamp), d.name))
+    # First remove unavailable pods, which costs no availability.
     for draft in ordered:
-        broken = min(max(0, budget), draft.size - draft.available)
-        draft.size -= broken
-        budget -= broken
+        unavailable_removed = min(max(0, budget), draft.size - draft.available)
+        draft.size -= unavailable_removed
+        budget -= unavailable_removed
+    # Then remove the available pods that exceed the minimum.
     spare = sum(draft.available for draft in drafts) - minimum
     for draft in ordered:
-        taken = min(max(0, spare), draft.size)
-        draft.size -= taken
-        spare -= taken
+        available_removed = min(max(0, spare), draft.size)
+        draft.size -= available_removed
+        spare -= available_removed
 
 
-def is_scaling(deployment: apps.Deployment, drafts: Iterable[Draft]) -> bool:
-    """Whether spec.replicas of the Deployment has changed since an active set was last scaled.
+def is_scaling(deployment: apps.Deployment, drafts: Iterable[ReplicaSetDraft]) -> bool:
+    """Whether the Deployment's spec.replicas has changed since an active ReplicaSet was last scaled.
 
-    False for Recreate with two active sets: it scales the old one down and the new one up, never in
-    proportion.
+    It is False for Recreate with several active ReplicaSets, because that strategy scales the old ones down
+    and the new one up, never in proportion.
     """
     replicas = wanted_replicas(deployment)
-    busy = active(drafts)
-    if not is_rolling(deployment) and len(busy) > 1:
+    active_drafts = active(drafts)
+    if not is_rolling(deployment) and len(active_drafts) > 1:
         return False
-    for draft in busy:
+    for draft in active_drafts:
         annotated = deployment_revisions.annotated_number(
             draft.original, deployment_revisions.DESIRED_REPLICAS
         )
@@ -149,8 +165,8 @@ def is_scaling(deployment: apps.Deployment, drafts: Iterable[Draft]) -> bool:
     return False
 
 
-def scale(deployment: apps.Deployment, old: Sequence[Draft], new: Draft | None) -> None:
-    """Spreads the Deployment's new size over its active sets, in place, without a step of the rollout."""
+def scale(deployment: apps.Deployment, old: Sequence[ReplicaSetDraft], new: ReplicaSetDraft | None) -> None:
+    """Distributes the Deployment's replicas over its active drafts, without advancing the rollout."""
     replicas = wanted_replicas(deployment)
     only = _active_or_latest(old, new)
     if only is not None:
@@ -166,18 +182,20 @@ def scale(deployment: apps.Deployment, old: Sequence[Draft], new: Draft | None) 
         _scale_in_proportion(deployment, active([*old, *([new] if new else [])]))
 
 
-def _active_or_latest(old: Sequence[Draft], new: Draft | None) -> Draft | None:
-    busy = active([*old, *([new] if new else [])])
-    if len(busy) == 1:
-        return busy[0]
-    if busy:
+def _active_or_latest(old: Sequence[ReplicaSetDraft], new: ReplicaSetDraft | None) -> ReplicaSetDraft | None:
+    """Returns the only active draft, or the newest if none is active. Returns None if several are active."""
+    active_drafts = active([*old, *([new] if new else [])])
+    if len(active_drafts) == 1:
+        return active_drafts[0]
+    if active_drafts:
         return None
     if new is not None:
         return new
     return max(old, key=lambda d: ns_of(d.original.metadata.creationTimestamp), default=None)
 
 
-def _is_saturated(deployment: apps.Deployment, new: Draft) -> bool:
+def _is_saturated(deployment: apps.Deployment, new: ReplicaSetDraft) -> bool:
+    """Whether the new ReplicaSet already has all of the Deployment's replicas, and all are available."""
     replicas = wanted_replicas(deployment)
     return (
         new.size == replicas
@@ -187,49 +205,53 @@ def _is_saturated(deployment: apps.Deployment, new: Draft) -> bool:
     )
 
 
-def _scale_in_proportion(deployment: apps.Deployment, drafts: list[Draft]) -> None:
+def _scale_in_proportion(deployment: apps.Deployment, drafts: list[ReplicaSetDraft]) -> None:
     replicas = wanted_replicas(deployment)
     allowed = replicas + max_surge(deployment) if replicas > 0 else 0
     to_add = allowed - sum(draft.size for draft in drafts)
-    # Larger sets get more; between equals growth goes to newer ones, shrinking to older ones.
-    age = 1 if to_add < 0 else -1
-    drafts.sort(key=lambda d: (-d.size, age * ns_of(d.original.metadata.creationTimestamp), d.name))
+    # Larger ReplicaSets come first. Among equally large ones, newer ones grow first and older ones shrink
+    # first.
+    age_order = 1 if to_add < 0 else -1
+    drafts.sort(key=lambda d: (-d.size, age_order * ns_of(d.original.metadata.creationTimestamp), d.name))
     added = 0
     for draft in drafts:
         share = _proportion(deployment, draft, to_add, added)
         draft.size += share
         added += share
     if drafts and to_add != 0:
+        # The first draft gets the remainder that rounding has left.
         drafts[0].size = max(0, drafts[0].size + to_add - added)
     _annotate_sizes(deployment, drafts)
 
 
-def _proportion(deployment: apps.Deployment, draft: Draft, to_add: int, added: int) -> int:
-    left = to_add - added
-    if draft.size == 0 or left == 0:
+def _proportion(deployment: apps.Deployment, draft: ReplicaSetDraft, to_add: int, added: int) -> int:
+    """Returns a draft's part of the total change `to_add`, of which `added` is already distributed."""
+    remaining = to_add - added
+    if draft.size == 0 or remaining == 0:
         return 0
     share = _fraction(deployment, draft)
-    # An adopted set may have annotations of another Deployment. It must not grow while the total shrinks.
-    return max(0, min(share, left)) if to_add > 0 else min(0, max(share, left))
+    # An adopted ReplicaSet may have another Deployment's annotations. It must not grow while the total
+    # shrinks.
+    return max(0, min(share, remaining)) if to_add > 0 else min(0, max(share, remaining))
 
 
-def _fraction(deployment: apps.Deployment, draft: Draft) -> int:
-    """By how much the size of the set changes if it keeps its share of the total."""
+def _fraction(deployment: apps.Deployment, draft: ReplicaSetDraft) -> int:
+    """Returns by how much a draft's size changes if it keeps its share of the total."""
     replicas = wanted_replicas(deployment)
     if replicas == 0:
         return -draft.size
-    before = (
+    previous_total = (
         deployment_revisions.annotated_number(draft.original, deployment_revisions.MAX_REPLICAS)
         or deployment.status.replicas
     )
-    if not before:
+    if not previous_total:
         return 0
     # Rounds half away from zero, as Kubernetes does, without floats.
     scaled = 2 * draft.size * (replicas + max_surge(deployment))
-    return (scaled + before) // (2 * before) - draft.size
+    return (scaled + previous_total) // (2 * previous_total) - draft.size
 
 
-def _annotate_sizes(deployment: apps.Deployment, drafts: Iterable[Draft]) -> None:
+def _annotate_sizes(deployment: apps.Deployment, drafts: Iterable[ReplicaSetDraft]) -> None:
     replicas = wanted_replicas(deployment)
     for draft in drafts:
         deployment_revisions.annotate_sizes(draft.changed, replicas, replicas + max_surge(deployment))

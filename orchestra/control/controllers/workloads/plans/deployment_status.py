@@ -1,5 +1,9 @@
 """The status of a Deployment: its counts, and its conditions Available, Progressing and ReplicaFailure.
 
+The Deployment controller's plan (`deployments.py`) calls these pure functions. A *draft* is a working copy of
+one of the Deployment's ReplicaSets, with its planned size. `new` is the draft with the Deployment's current
+template, or None if there is none yet. `now_ns` is wall time.
+
 Source: Kubernetes' pkg/controller/deployment/progress.go and util/deployment_util.go.
 """
 
@@ -7,7 +11,7 @@ from collections.abc import Sequence
 
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.workloads.plans import deployment_scaling
-from orchestra.control.controllers.workloads.plans.deployment_scaling import Draft
+from orchestra.control.controllers.workloads.plans.deployment_scaling import ReplicaSetDraft
 from orchestra.control.controllers.workloads.plans.replica_sets import REPLICA_FAILURE, wanted_replicas
 from orchestra.objects.times import ns_of, time_from_ns
 from orchestra.pb import apps
@@ -15,6 +19,7 @@ from orchestra.pb import apps
 AVAILABLE = "Available"
 PROGRESSING = "Progressing"
 
+# The reasons of the Progressing condition.
 NEW_CREATED = "NewReplicaSetCreated"
 NEW_FOUND = "FoundNewReplicaSet"
 NEW_AVAILABLE = "NewReplicaSetAvailable"
@@ -23,17 +28,18 @@ TIMED_OUT = "ProgressDeadlineExceeded"
 PAUSED = "DeploymentPaused"
 RESUMED = "DeploymentResumed"
 
+# As in Kubernetes, this value of progressDeadlineSeconds means that there is no deadline.
 _DEADLINE_NONE = 2**31 - 1
 
 
 def condition(status: apps.DeploymentStatus, type_: str) -> apps.DeploymentCondition | None:
-    """The condition of a type, None if there is none."""
-    return next((found for found in status.conditions if found.type == type_), None)
+    """Returns the condition of a type, or None if there is none."""
+    return next((each for each in status.conditions if each.type == type_), None)
 
 
 def drop_condition(status: apps.DeploymentStatus, type_: str) -> None:
     """Removes a condition, in place."""
-    kept = [found for found in status.conditions if found.type != type_]
+    kept = [each for each in status.conditions if each.type != type_]
     if len(kept) != len(status.conditions):
         del status.conditions[:]
         status.conditions.extend(kept)
@@ -49,15 +55,15 @@ def set_condition(
     *,
     refresh: bool = False,
 ) -> None:
-    """Sets a condition, in place, unless status and reason are the same.
+    """Sets a condition in place, unless it already has this status value and this reason.
 
-    refresh: set it in any case, since the rollout has progressed and its deadline counts from now.
+    With `refresh` it is set in any case, so that its lastUpdateTime restarts the progress deadline.
     """
     before = condition(status, type_)
     if before is not None and before.status == value and before.reason == reason and not refresh:
         return
     now = time_from_ns(now_ns)
-    made = apps.DeploymentCondition(
+    updated = apps.DeploymentCondition(
         type=type_,
         status=value,
         reason=reason,
@@ -66,29 +72,29 @@ def set_condition(
         lastTransitionTime=before.lastTransitionTime if before and before.status == value else now,
     )
     drop_condition(status, type_)
-    status.conditions.append(made)
+    status.conditions.append(updated)
 
 
-def counts(
-    deployment: apps.Deployment, drafts: Sequence[Draft], new: Draft | None, now_ns: int
+def status_with_counts(
+    deployment: apps.Deployment, drafts: Sequence[ReplicaSetDraft], new: ReplicaSetDraft | None, now_ns: int
 ) -> apps.DeploymentStatus:
-    """The status with new counts and a new Available condition. now_ns: wall time."""
+    """Returns a copy of the Deployment's status with new counts and a new Available condition."""
     old = deployment.status
     status = apps.DeploymentStatus()
-    sets = [draft.original.status for draft in drafts]
-    available = sum(found.availableReplicas for found in sets)
+    statuses = [draft.original.status for draft in drafts]
+    available = sum(each.availableReplicas for each in statuses)
     values = {
         "observedGeneration": deployment.metadata.generation,
-        "replicas": sum(found.replicas for found in sets),
+        "replicas": sum(each.replicas for each in statuses),
         "updatedReplicas": new.original.status.replicas if new else 0,
-        "readyReplicas": sum(found.readyReplicas for found in sets),
+        "readyReplicas": sum(each.readyReplicas for each in statuses),
         "availableReplicas": available,
         "unavailableReplicas": max(0, sum(draft.size for draft in drafts) - available),
     }
     for field, value in values.items():
         if value:
             setattr(status, field, value)
-    status.terminatingReplicas = sum(found.terminatingReplicas for found in sets)
+    status.terminatingReplicas = sum(each.terminatingReplicas for each in statuses)
     if old.HasField("collisionCount"):
         status.collisionCount = old.collisionCount
     status.conditions.extend(old.conditions)
@@ -120,7 +126,7 @@ def has_deadline(deployment: apps.Deployment) -> bool:
 
 
 def is_complete(deployment: apps.Deployment, status: apps.DeploymentStatus) -> bool:
-    """Whether all wanted pods are of the newest template and available, and no others are left."""
+    """Whether all desired pods have the current template and are available, and no others are left."""
     replicas = wanted_replicas(deployment)
     return (
         status.updatedReplicas == replicas
@@ -141,7 +147,7 @@ def has_progressed(old: apps.DeploymentStatus, new: apps.DeploymentStatus) -> bo
 
 
 def deadline_ns(deployment: apps.Deployment, status: apps.DeploymentStatus) -> int | None:
-    """When the rollout exceeds its deadline (wall time); None if it is complete, failed or paused."""
+    """Returns the wall time of the progress deadline; None if the rollout is complete, failed or paused."""
     progressing = condition(status, PROGRESSING)
     if not has_deadline(deployment) or progressing is None:
         return None
@@ -151,9 +157,9 @@ def deadline_ns(deployment: apps.Deployment, status: apps.DeploymentStatus) -> i
 
 
 def report_progress(
-    deployment: apps.Deployment, status: apps.DeploymentStatus, new: Draft | None, now_ns: int
+    deployment: apps.Deployment, status: apps.DeploymentStatus, new: ReplicaSetDraft | None, now_ns: int
 ) -> None:
-    """Updates the Progressing condition of `status`, in place. now_ns: wall time."""
+    """Updates the Progressing condition of `status`, in place."""
     if not has_deadline(deployment):
         drop_condition(status, PROGRESSING)
         return
@@ -161,16 +167,18 @@ def report_progress(
     finished_before = before is not None and before.reason == NEW_AVAILABLE
     if finished_before and status.replicas == status.updatedReplicas:
         return
-    what = f'ReplicaSet "{new.name}"' if new else f'Deployment "{deployment.metadata.name}"'
+    subject = f'ReplicaSet "{new.name}"' if new else f'Deployment "{deployment.metadata.name}"'
     if is_complete(deployment, status):
-        message = f"{what} has successfully progressed."
+        message = f"{subject} has successfully progressed."
         set_condition(status, PROGRESSING, "True", NEW_AVAILABLE, message, now_ns)
     elif has_progressed(deployment.status, status):
-        message = f"{what} is progressing."
+        message = f"{subject} is progressing."
         set_condition(status, PROGRESSING, "True", UPDATED, message, now_ns, refresh=True)
-    elif (deadline := deadline_ns(deployment, status)) is not None and now_ns >= deadline:
-        message = f"{what} has timed out progressing."
-        set_condition(status, PROGRESSING, "False", TIMED_OUT, message, now_ns)
+    else:
+        deadline = deadline_ns(deployment, status)
+        if deadline is not None and now_ns >= deadline:
+            message = f"{subject} has timed out progressing."
+            set_condition(status, PROGRESSING, "False", TIMED_OUT, message, now_ns)
 
 
 def report_pause(deployment: apps.Deployment, status: apps.DeploymentStatus, now_ns: int) -> None:
@@ -187,20 +195,22 @@ def report_pause(deployment: apps.Deployment, status: apps.DeploymentStatus, now
         set_condition(status, PROGRESSING, "Unknown", RESUMED, "Deployment is resumed", now_ns)
 
 
-def report_failure(status: apps.DeploymentStatus, drafts: Sequence[Draft], new: Draft | None) -> None:
-    """Copies the ReplicaFailure condition of a ReplicaSet, in place; the new set's is preferred."""
+def report_failure(
+    status: apps.DeploymentStatus, drafts: Sequence[ReplicaSetDraft], new: ReplicaSetDraft | None
+) -> None:
+    """Copies a ReplicaSet's ReplicaFailure condition into `status`, preferring that of the new ReplicaSet."""
     ordered = ([new] if new else []) + [draft for draft in drafts if draft is not new]
     for draft in ordered:
-        for found in draft.original.status.conditions:
-            if found.type == REPLICA_FAILURE:
+        for each in draft.original.status.conditions:
+            if each.type == REPLICA_FAILURE:
                 drop_condition(status, REPLICA_FAILURE)
                 status.conditions.add(
-                    type=found.type,
-                    status=found.status,
-                    reason=found.reason,
-                    message=found.message,
-                    lastUpdateTime=found.lastTransitionTime,
-                    lastTransitionTime=found.lastTransitionTime,
+                    type=each.type,
+                    status=each.status,
+                    reason=each.reason,
+                    message=each.message,
+                    lastUpdateTime=each.lastTransitionTime,
+                    lastTransitionTime=each.lastTransitionTime,
                 )
                 return
     drop_condition(status, REPLICA_FAILURE)

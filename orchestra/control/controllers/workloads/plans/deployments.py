@@ -1,4 +1,9 @@
-"""The plan of Deployments: replace the pods of one template by those of the next, through ReplicaSets.
+"""Decides the next step of a Deployment's rollout: which ReplicaSets to create, scale and delete.
+
+The Deployment controller calls the pure function `plan`, and performs the `DeploymentPlan` that it returns.
+The
+*new* ReplicaSet has the Deployment's current pod template, and all others are *old*. A *draft* is a working
+copy of a ReplicaSet, whose size the planner changes.
 
 Source: Kubernetes' pkg/controller/deployment.
 """
@@ -14,27 +19,25 @@ from orchestra.control.controllers.workloads.plans import (
     deployment_scaling,
     deployment_status,
 )
-from orchestra.control.controllers.workloads.plans.deployment_scaling import Draft
+from orchestra.control.controllers.workloads.plans.deployment_scaling import ReplicaSetDraft
 from orchestra.control.controllers.workloads.plans.replica_sets import wanted_replicas
 from orchestra.pb import apps, core
 
 
 @dataclass(frozen=True, slots=True)
 class DeploymentObserved:
-    """A Deployment and the ReplicaSets that it may own.
-
-    replica_sets: those that it controls, and orphans of its namespace.
-    pods: the pods of these sets, if the strategy is Recreate.
-    """
+    """The input of the plan: a Deployment and the ReplicaSets that it may own."""
 
     deployment: apps.Deployment
+    # The ReplicaSets that the Deployment controls, and those without a controller that it may adopt.
     replica_sets: Sequence[apps.ReplicaSet]
+    # The pods of these ReplicaSets. They are only needed, and only given, if the strategy is Recreate.
     pods: Sequence[core.Pod] = ()
 
 
 @dataclass(frozen=True, slots=True)
-class Change:
-    """A ReplicaSet before and after. Its size, annotations and minReadySeconds may differ."""
+class ReplicaSetChange:
+    """A ReplicaSet before and after the plan. Its size, annotations and minReadySeconds may differ."""
 
     original: apps.ReplicaSet
     changed: apps.ReplicaSet
@@ -51,19 +54,20 @@ class RolloutEvent:
 
 @dataclass(frozen=True, slots=True)
 class DeploymentPlan:
-    """The actions, in the order of the fields. Changes scale one set up before they scale another down.
+    """The actions of one reconcile. The controller changes the ReplicaSets in the order of these fields."""
 
-    revision: the Deployment's new revision annotation, None if it stays. status: None if it stays.
-    requeue_at_ns: wall time of the progress deadline.
-    """
-
-    claim: OwnershipPlan[apps.ReplicaSet]
+    # The ReplicaSets to adopt and to release.
+    ownership: OwnershipPlan[apps.ReplicaSet]
     create: apps.ReplicaSet | None = None
-    changes: tuple[Change, ...] = ()
+    # ReplicaSets that are scaled up come before those that are scaled down.
+    changes: tuple[ReplicaSetChange, ...] = ()
     delete: tuple[apps.ReplicaSet, ...] = ()
+    # The Deployment's new revision annotation, or None if it is unchanged.
     revision: str | None = None
+    # The Deployment's new status, or None if it is unchanged.
     status: apps.DeploymentStatus | None = None
     events: tuple[RolloutEvent, ...] = ()
+    # The wall time of the progress deadline.
     requeue_at_ns: int | None = None
 
 
@@ -73,22 +77,22 @@ class _Planner:
     def __init__(self, observed: DeploymentObserved, now_ns: int) -> None:
         self.deployment = observed.deployment
         self.pods = observed.pods
-        self.claim = plan_ownership(observed.deployment, observed.replica_sets)
+        self.ownership = plan_ownership(observed.deployment, observed.replica_sets)
         self.now_ns = now_ns
-        self.drafts = [Draft.of(found) for found in self.claim.owned]
-        found = deployment_revisions.find_new(self.deployment, self.claim.owned)
-        self.new = next((draft for draft in self.drafts if draft.original is found), None)
+        self.drafts = [ReplicaSetDraft.of(replica_set) for replica_set in self.ownership.owned]
+        replica_set = deployment_revisions.find_new(self.deployment, self.ownership.owned)
+        self.new = next((draft for draft in self.drafts if draft.original is replica_set), None)
         self.old = [draft for draft in self.drafts if draft is not self.new]
         self.create: apps.ReplicaSet | None = None
         self.delete: list[apps.ReplicaSet] = []
         self.revision: str | None = None
         self.events: list[RolloutEvent] = []
-        # A copy whose conditions are updated before the counts are taken.
-        self.status_before = apps.DeploymentStatus()
-        self.status_before.CopyFrom(self.deployment.status)
+        # A copy of the status. Its conditions are updated during planning, and `finish` then adds the counts.
+        self.draft_status = apps.DeploymentStatus()
+        self.draft_status.CopyFrom(self.deployment.status)
 
     def sync_new(self, *, create: bool) -> None:
-        """Annotates the set of the present template. Creates it if there is none and `create` is set."""
+        """Annotates the new ReplicaSet. If there is none and `create` is set, it plans its creation."""
         deployment = self.deployment
         revision = deployment_revisions.max_revision(draft.original for draft in self.old) + 1
         if self.new is not None:
@@ -96,10 +100,10 @@ class _Planner:
             deployment_revisions.annotate_new(deployment, changed, revision, exists=True)
             if changed.spec.minReadySeconds != deployment.spec.minReadySeconds:
                 changed.spec.minReadySeconds = deployment.spec.minReadySeconds
-            self._take_revision(changed)
-            if deployment_status.condition(self.status_before, deployment_status.PROGRESSING) is None:
+            self._copy_revision_number(changed)
+            if deployment_status.condition(self.draft_status, deployment_status.PROGRESSING) is None:
                 message = f'Found new replica set "{self.new.name}"'
-                self._progressing(deployment_status.NEW_FOUND, message)
+                self._set_progressing(deployment_status.NEW_FOUND, message)
             return
         if not create:
             return
@@ -112,12 +116,13 @@ class _Planner:
             new, replicas, replicas + deployment_scaling.max_surge(deployment)
         )
         self.create = new
-        self._take_revision(new)
+        self._copy_revision_number(new)
         if new.spec.replicas:
-            self._scaled(new.metadata.name, 0, new.spec.replicas)
-        self._progressing(deployment_status.NEW_CREATED, f'Created new replica set "{new.metadata.name}"')
+            self._add_scaling_event(new.metadata.name, 0, new.spec.replicas)
+        self._set_progressing(deployment_status.NEW_CREATED, f'Created new replica set "{new.metadata.name}"')
 
-    def _take_revision(self, new: apps.ReplicaSet) -> None:
+    def _copy_revision_number(self, new: apps.ReplicaSet) -> None:
+        """Plans to copy the new ReplicaSet's revision number to the Deployment, if they differ."""
         revision = new.metadata.annotations.get(deployment_revisions.REVISION, "")
         if (
             revision
@@ -125,13 +130,13 @@ class _Planner:
         ):
             self.revision = revision
 
-    def _progressing(self, reason: str, message: str) -> None:
+    def _set_progressing(self, reason: str, message: str) -> None:
         if deployment_status.has_deadline(self.deployment):
             deployment_status.set_condition(
-                self.status_before, deployment_status.PROGRESSING, "True", reason, message, self.now_ns
+                self.draft_status, deployment_status.PROGRESSING, "True", reason, message, self.now_ns
             )
 
-    def _scaled(self, name: str, before: int, after: int) -> None:
+    def _add_scaling_event(self, name: str, before: int, after: int) -> None:
         direction = "up" if after > before else "down"
         self.events.append(
             RolloutEvent(
@@ -142,23 +147,23 @@ class _Planner:
         )
 
     def roll(self) -> None:
-        """RollingUpdate: scales the new set up, then the old ones down as far as availability allows."""
+        """RollingUpdate: scales the new ReplicaSet up, then the old ones down as availability allows."""
         self.sync_new(create=True)
         if self.new is None:
             return
         self.new.size = deployment_scaling.new_size(self.deployment, self.drafts, self.new)
         if self.new.size > self.new.size_before:
-            # The old sets are scaled down once the cache shows the new size: one safe step at a time.
+            # The old ReplicaSets are scaled down in a later reconcile, once the cache shows the new size.
             return
         deployment_scaling.scale_down_old(self.deployment, self.old, self.new)
 
     def recreate(self) -> None:
-        """Recreate: scales the old sets to 0, waits until their pods are gone, then scales the new one up."""
+        """Recreate: scales old ReplicaSets to 0, and the new one up once their pods are gone."""
         self.sync_new(create=False)
-        busy = deployment_scaling.active(self.old)
-        for draft in busy:
+        active_old = deployment_scaling.active(self.old)
+        for draft in active_old:
             draft.size = 0
-        if busy or self._old_pods_remain():
+        if active_old or self._old_pods_remain():
             return
         self.sync_new(create=True)
         if self.new is not None:
@@ -175,33 +180,33 @@ class _Planner:
         return False
 
     def clean_up(self) -> None:
-        """Deletes old sets beyond the history limit."""
-        self.delete = deployment_revisions.to_clean_up(
+        """Plans to delete the old ReplicaSets beyond the history limit."""
+        self.delete = deployment_revisions.replica_sets_to_delete(
             self.deployment, [draft.original for draft in self.old]
         )
 
-    def changes(self) -> tuple[Change, ...]:
-        """The sets that change. Those that are scaled up come first."""
+    def changes(self) -> tuple[ReplicaSetChange, ...]:
+        """Returns the changes of ReplicaSets, scale-ups first, and adds an event for each scaling."""
         replicas = wanted_replicas(self.deployment)
         maximum = replicas + deployment_scaling.max_surge(self.deployment)
-        found: list[tuple[int, Change]] = []
+        changed_drafts = []
         for draft in self.drafts:
             if draft.size != draft.size_before:
                 draft.changed.spec.replicas = draft.size
                 deployment_revisions.annotate_sizes(draft.changed, replicas, maximum)
-                self._scaled(draft.name, draft.size_before, draft.size)
+                self._add_scaling_event(draft.name, draft.size_before, draft.size)
             if draft.changed != draft.original:
-                found.append((draft.size_before - draft.size, Change(draft.original, draft.changed)))
-        found.sort(key=lambda pair: pair[0])
-        return tuple(change for _, change in found)
+                changed_drafts.append(draft)
+        changed_drafts.sort(key=lambda draft: draft.size_before - draft.size)
+        return tuple(ReplicaSetChange(draft.original, draft.changed) for draft in changed_drafts)
 
     def finish(self, *, progress: bool) -> DeploymentPlan:
-        """The plan."""
+        """Returns the plan. With `progress`, the status also reports how the rollout is progressing."""
         deployment = apps.Deployment()
         deployment.CopyFrom(self.deployment)
-        deployment.status.CopyFrom(self.status_before)
+        deployment.status.CopyFrom(self.draft_status)
         changes = self.changes()
-        status = deployment_status.counts(deployment, self.drafts, self.new, self.now_ns)
+        status = deployment_status.status_with_counts(deployment, self.drafts, self.new, self.now_ns)
         if progress:
             deployment_status.report_progress(deployment, status, self.new, self.now_ns)
             deployment_status.report_failure(status, self.drafts, self.new)
@@ -209,7 +214,7 @@ class _Planner:
                 self.clean_up()
         deadline = deployment_status.deadline_ns(self.deployment, status) if progress else None
         return DeploymentPlan(
-            claim=self.claim,
+            ownership=self.ownership,
             create=self.create,
             changes=changes,
             delete=tuple(self.delete),
@@ -221,12 +226,12 @@ class _Planner:
 
 
 def plan(observed: DeploymentObserved, now_ns: int) -> DeploymentPlan:
-    """The next safe step of the rollout. now_ns: wall time."""
+    """Returns the next safe step of the rollout at the wall time `now_ns`."""
     deployment = observed.deployment
     planner = _Planner(observed, now_ns)
     if deployment.metadata.HasField("deletionTimestamp"):
         return planner.finish(progress=False)
-    deployment_status.report_pause(deployment, planner.status_before, now_ns)
+    deployment_status.report_pause(deployment, planner.draft_status, now_ns)
     if deployment.spec.paused or deployment_scaling.is_scaling(deployment, planner.drafts):
         planner.sync_new(create=False)
         deployment_scaling.scale(deployment, planner.old, planner.new)

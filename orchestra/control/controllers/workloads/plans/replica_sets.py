@@ -1,9 +1,16 @@
-"""The plan of ReplicaSets and ReplicationControllers: keep a number of equal pods.
+"""Decides which pods a ReplicaSet or ReplicationController (the *owner*) creates and deletes.
+
+The controller in `workloads/replica_sets.py` calls these pure functions. The plans of the other workloads
+reuse the helpers for conditions and availability. A pod is *active* if it has neither finished nor been
+deleted. `now_ns` is wall time.
+
+A function that returns `Steps[T]` is a generator with the result T. It yields wherever its caller may pause
+it to let other tasks run, and `finish` runs it to the end.
 
 Source: Kubernetes' pkg/controller/replicaset (manageReplicas, calculateStatus).
 """
 
-from collections.abc import Callable, Container, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from orchestra.base.records import dataclass
@@ -28,19 +35,19 @@ from orchestra.pb import apps, core
 
 ReplicasStatus = apps.ReplicaSetStatus | core.ReplicationControllerStatus
 
-# Pods created or deleted in one reconcile at most; the next one does the rest.
-BURST_MAX = 500
-# A plan may be paused after this many pods, which take a millisecond or two.
-PODS_A_STEP = 100
+# The most pods that one reconcile creates or deletes. The next reconcile does the rest.
+PODS_PER_RECONCILE_MAX = 500
+# Planning may be paused after this many pods, which take a millisecond or two.
+PODS_PER_STEP = 100
 
 REPLICA_FAILURE = "ReplicaFailure"
-# Finished pods are kept for their logs and reasons, up to this many of each owner that wants any pods.
+# Finished pods are kept for their logs and reasons, up to this many for each owner with replicas above 0.
 FINISHED_MAX = 10
 # Masters' clocks may differ. A Ready condition whose time is further in the future than this is reset.
 CLOCK_SKEW_NS_MAX = 2_000_000_000
 
 
-class AlikePods(NamedTuple):
+class UniformPodCounts(NamedTuple):
     """The counts of an owner's active pods, which all have the labels of `sample`."""
 
     sample: core.Pod
@@ -48,134 +55,147 @@ class AlikePods(NamedTuple):
     ready: int
 
 
-def needs_only_counts(owner: ReplicaSetLike, alike: AlikePods) -> bool:
-    """Whether the plan of an owner that adopts nothing has no active pod to delete, release or wait for."""
+def needs_only_counts(owner: ReplicaSetLike, uniform: UniformPodCounts) -> bool:
+    """Whether the counts suffice for the plan, because no active pod has to be deleted, released or awaited.
+
+    The caller must also check that the owner has no orphans to adopt.
+    """
     return (
-        alike.active <= wanted_replicas(owner)
+        uniform.active <= wanted_replicas(owner)
         and owner.spec.minReadySeconds <= 0
-        and selector_of(owner).matches(alike.sample.metadata.labels)
+        and selector_of(owner).matches(uniform.sample.metadata.labels)
     )
 
 
 @dataclass(frozen=True, slots=True)
 class ReplicasObserved:
-    """A ReplicaSet or ReplicationController and the pods that it may own.
-
-    pods: those that it controls, and orphans of its namespace.
-    related_by_node: the active pods of all ReplicaSets of its Deployment, by node.
-    held: how many pods ended so soon after their creation that their replacements wait.
-    alike: stands for the active pods, which `pods` then lacks. See `needs_only_counts`.
-    """
+    """The input of the plan: a ReplicaSet or ReplicationController, and the pods that it may own."""
 
     owner: ReplicaSetLike
+    # The pods that the owner controls, and those without a controller that it may adopt.
     pods: Sequence[core.Pod]
+    # The number of active pods of all ReplicaSets of the owner's Deployment, by node. With None, only the
+    # owner's own pods are counted. Surplus pods are deleted from crowded nodes first.
     related_by_node: Mapping[str, int] | None = None
+    # How many replacements have to wait, because pods ended soon after their creation (see `backoff`).
     held: int = 0
-    alike: AlikePods | None = None
+    # If set, these counts stand for the active pods, which `pods` then omits. See `needs_only_counts`.
+    uniform_counts: UniformPodCounts | None = None
 
 
 class PodCounts(NamedTuple):
-    """How many active pods an owner has, and how many of them its status counts under each further name."""
+    """How many active pods an owner has, and how many of them are fully labeled, ready and available."""
 
     replicas: int = 0
     fully_labeled: int = 0
     ready: int = 0
     available: int = 0
 
-    def plus(self, other: "PodCounts", times: int = 1) -> "PodCounts":
-        """Adds the other counts, or with -1 subtracts them."""
-        return PodCounts(*[one + times * more for one, more in zip(self, other, strict=True)])
+    def plus(self, other: "PodCounts", sign: int = 1) -> "PodCounts":
+        """Adds the other counts, or with `sign` -1 subtracts them."""
+        return PodCounts(
+            *[count + sign * other_count for count, other_count in zip(self, other, strict=True)]
+        )
 
 
 @dataclass(frozen=True, slots=True)
 class ReplicasPlan:
-    """The actions, and what the status counts, adopted pods included.
-
-    held: how many missing pods are not created yet because of the back-off. complete: all pods that are
-    wanted are ready. requeue_at_ns: wall time when the next ready pod becomes available.
-    """
+    """The actions on the pods, and the figures for the status. The figures include adopted pods."""
 
     actions: PodActions
+    # How many missing pods are not created yet because of the back-off.
     held: int
+    # Whether all desired pods exist and are ready.
     complete: bool
-    # It lacks the pods that were observed only as counts.
+    # The active pods, without those that were observed only as counts.
     active: tuple[core.Pod, ...]
     counts: PodCounts
+    # The pods that were deleted but have not finished yet.
     terminating: tuple[core.Pod, ...]
+    # The wall time at which the next ready pod becomes available.
     requeue_at_ns: int | None
 
     @property
-    def is_burst(self) -> bool:
-        """Whether it creates or deletes BURST_MAX pods, so that more may be left to do."""
-        return BURST_MAX in (len(self.actions.create), len(self.actions.delete))
+    def is_at_limit(self) -> bool:
+        """Whether the plan creates or deletes as many pods as one reconcile may, so more may be needed."""
+        return PODS_PER_RECONCILE_MAX in (len(self.actions.create), len(self.actions.delete))
 
 
 def wanted_replicas(owner: ScalableObject) -> int:
-    """spec.replicas with its default."""
+    """Returns spec.replicas, which defaults to 1."""
     return int(owner.spec.replicas) if owner.spec.HasField("replicas") else 1
 
 
 def plan(observed: ReplicasObserved, now_ns: int) -> ReplicasPlan:
-    """Plans the actions that lead to the wanted number of pods. now_ns: wall time."""
-    return finish(planning(observed, now_ns))
+    """Plans the actions that lead to the desired number of pods."""
+    return finish(plan_in_steps(observed, now_ns))
 
 
-def planning(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan]:
-    """Does what `plan` does, in steps of PODS_A_STEP pods."""
+def plan_in_steps(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan]:
+    """Computes the same as `plan`, and yields after every PODS_PER_STEP pods."""
     owner = observed.owner
     deleting = owner.metadata.HasField("deletionTimestamp")
     wanted = wanted_replicas(owner)
     min_ready_seconds = int(owner.spec.minReadySeconds)
-    adopt, release, owned, active, terminating, finished, early = (list[core.Pod]() for _ in range(7))
+    adopt: list[core.Pod] = []
+    release: list[core.Pod] = []
+    owned: list[core.Pod] = []
+    active: list[core.Pod] = []
+    terminating: list[core.Pod] = []
+    finished: list[core.Pod] = []
+    ready_time_in_future: list[core.Pod] = []
     counts = PodCounts()
-    due = list[int | None]()
-    if (alike := observed.alike) is not None:
-        is_labelled = _has_labels(alike.sample, tuple(owner.spec.template.metadata.labels.items()))
-        counts = PodCounts(alike.active, alike.active * is_labelled, alike.ready, alike.ready)
-    for number, pods in enumerate(batches(observed.pods, PODS_A_STEP)):
+    # For each batch, the time at which its next pod becomes available.
+    available_times = list[int | None]()
+    uniform = observed.uniform_counts
+    if uniform is not None:
+        is_labelled = _has_labels(uniform.sample, tuple(owner.spec.template.metadata.labels.items()))
+        counts = PodCounts(uniform.active, uniform.active if is_labelled else 0, uniform.ready, uniform.ready)
+    for number, pods in enumerate(batches(observed.pods, PODS_PER_STEP)):
         if number:
             yield
-        claimed = plan_ownership(owner, pods, lambda pod: not is_finished(pod))
-        first = len(active)
-        adopt += claimed.adopt
-        release += claimed.release
-        owned += claimed.owned
-        for pod in claimed.owned:
+        ownership = plan_ownership(owner, pods, lambda pod: not is_finished(pod))
+        batch_start = len(active)
+        adopt += ownership.adopt
+        release += ownership.release
+        owned += ownership.owned
+        for pod in ownership.owned:
             if not is_finished(pod):
                 (terminating if is_deleting(pod) else active).append(pod)
             elif not (is_deleting(pod) or deleting):
                 finished.append(pod)
-        counts = counts.plus(counts_of(owner, active[first:], now_ns))
-        early += ready_in_future(active[first:], min_ready_seconds, now_ns)
-        due.append(next_available_at(active[first:], min_ready_seconds, now_ns))
+        counts = counts.plus(counts_of(owner, active[batch_start:], now_ns))
+        ready_time_in_future += ready_in_future(active[batch_start:], min_ready_seconds, now_ns)
+        available_times.append(next_available_at(active[batch_start:], min_ready_seconds, now_ns))
     missing = 0 if deleting else wanted - counts.replicas
     held = min(observed.held, max(0, missing))
-    # An at-most-one pod is replaced only once it is gone: a terminating one may still run.
-    create = min(max(0, missing - held - sum(is_fenced(pod) for pod in terminating)), BURST_MAX)
+    # A fenced pod must never run at the same time as its replacement. While terminating it may still run, so
+    # it is replaced only once it is gone.
+    create = min(max(0, missing - held - sum(is_fenced(pod) for pod in terminating)), PODS_PER_RECONCILE_MAX)
     return ReplicasPlan(
         PodActions(
             OwnershipPlan(tuple(adopt), tuple(release), tuple(owned)),
             create=(pod_from_template(owner),) * create if create else (),
-            delete=(yield from _surplus(observed, active, -missing, now_ns)) if missing < 0 else (),
+            delete=(yield from _surplus_pods(observed, active, -missing, now_ns)) if missing < 0 else (),
             remove=_oldest(finished, len(finished) - (FINISHED_MAX if wanted else 0)),
-            reset_ready=tuple(early),
+            reset_ready=tuple(ready_time_in_future),
         ),
         held=held,
         complete=missing <= 0 and counts.ready == counts.replicas,
         active=tuple(active),
         counts=counts,
         terminating=tuple(terminating),
-        requeue_at_ns=min((at for at in due if at is not None), default=None),
+        requeue_at_ns=min((at for at in available_times if at is not None), default=None),
     )
 
 
-def _surplus(
+def _surplus_pods(
     observed: ReplicasObserved, active: Sequence[core.Pod], count: int, now_ns: int
 ) -> Steps[tuple[core.Pod, ...]]:
     min_ready_seconds = int(observed.owner.spec.minReadySeconds)
-    return _choosing(
+    return _choose_pods_to_delete(
         active,
-        min(count, BURST_MAX),
+        min(count, PODS_PER_RECONCILE_MAX),
         lambda pod: is_available(pod, min_ready_seconds, now_ns),
         observed.related_by_node,
     )
@@ -184,23 +204,14 @@ def _surplus(
 def _oldest(pods: Sequence[core.Pod], count: int) -> tuple[core.Pod, ...]:
     if count <= 0:
         return ()
-    return tuple(sorted(pods, key=lambda pod: ns_of(pod.metadata.creationTimestamp))[: min(count, BURST_MAX)])
+    return tuple(
+        sorted(pods, key=lambda pod: ns_of(pod.metadata.creationTimestamp))[
+            : min(count, PODS_PER_RECONCILE_MAX)
+        ]
+    )
 
 
-def pods_to_delete(
-    active: Sequence[core.Pod],
-    count: int,
-    available: Container[str],
-    related_by_node: Mapping[str, int] | None = None,
-) -> tuple[core.Pod, ...]:
-    """The `count` pods to delete first. available: the uids of available pods.
-
-    related_by_node: how many related pods are on each node; None: count `active`.
-    """
-    return finish(_choosing(active, count, lambda pod: pod.metadata.uid in available, related_by_node))
-
-
-def _choosing(
+def _choose_pods_to_delete(
     active: Sequence[core.Pod],
     count: int,
     counts_as_available: Callable[[core.Pod], bool],
@@ -210,7 +221,7 @@ def _choosing(
         return tuple(active)
     neighbours = count_by_node(active) if related_by_node is None else related_by_node
     ranks: list[tuple[int | str, ...]] = []
-    for pods in batches(active, PODS_A_STEP):
+    for pods in batches(active, PODS_PER_STEP):
         if ranks:
             yield
         ranks += (
@@ -220,7 +231,7 @@ def _choosing(
 
 
 def count_by_node(pods: Sequence[core.Pod]) -> dict[str, int]:
-    """How many of the pods are on each node."""
+    """Returns how many of the pods are on each node."""
     counts: dict[str, int] = {}
     for pod in pods:
         if pod.spec.nodeName:
@@ -229,6 +240,7 @@ def count_by_node(pods: Sequence[core.Pod]) -> dict[str, int]:
 
 
 def next_available_at(active: Sequence[core.Pod], min_ready_seconds: int, now_ns: int) -> int | None:
+    """Returns the next future time at which one of the ready pods becomes available, or None."""
     if min_ready_seconds <= 0:
         return None  # Ready pods are available.
     times = [available_at_ns(pod, min_ready_seconds) for pod in active]
@@ -236,7 +248,10 @@ def next_available_at(active: Sequence[core.Pod], min_ready_seconds: int, now_ns
 
 
 def ready_in_future(active: Sequence[core.Pod], min_ready_seconds: int, now_ns: int) -> tuple[core.Pod, ...]:
-    """Only minReadySeconds depends on the time of the Ready condition."""
+    """Returns the pods whose Ready condition has a time in the future, due to clock skew between masters.
+
+    Such a time only matters with minReadySeconds, where it would delay the pod's availability.
+    """
     if min_ready_seconds <= 0:
         return ()
     return tuple(pod for pod in active if (ready_since_ns(pod) or 0) > now_ns + CLOCK_SKEW_NS_MAX)
@@ -244,14 +259,15 @@ def ready_in_future(active: Sequence[core.Pod], min_ready_seconds: int, now_ns: 
 
 @dataclass(frozen=True, slots=True)
 class ReplicaFailure:
-    """Why pods cannot be created or deleted. reason: FailedCreate, FailedDelete or BackOff."""
+    """Why pods cannot be created or deleted: the content of a workload's ReplicaFailure condition."""
 
+    # For example FailedCreate, FailedDelete or BackOff.
     reason: str
     message: str
 
 
 def counts_of(owner: ReplicaSetLike, active: Sequence[core.Pod], now_ns: int) -> PodCounts:
-    """Counts active pods of the owner. now_ns: wall time."""
+    """Counts the given active pods of the owner for its status."""
     template_labels = tuple(owner.spec.template.metadata.labels.items())
     min_ready_seconds = int(owner.spec.minReadySeconds)
     available = ready = [pod for pod in active if is_ready(pod)]
@@ -264,7 +280,7 @@ def counts_of(owner: ReplicaSetLike, active: Sequence[core.Pod], now_ns: int) ->
 def status(
     owner: ReplicaSetLike, active: PodCounts, terminating: int, failure: ReplicaFailure | None, now_ns: int
 ) -> ReplicasStatus:
-    """The owner's new status; equal to owner.status when nothing changed. now_ns: wall time."""
+    """Returns the owner's new status, which equals `owner.status` if nothing has changed."""
     old = owner.status
     new = type(old)()
     new.replicas = active.replicas
@@ -283,8 +299,8 @@ def status(
     return new
 
 
-def is_mere_progress(old: ReplicasStatus, new: ReplicasStatus) -> bool:
-    """Whether a new status answers no new spec, changes no condition, and tells of no total outage."""
+def is_only_progress(old: ReplicasStatus, new: ReplicasStatus) -> bool:
+    """Whether only counts differ between two statuses, and the change does not report a total outage."""
     return bool(
         new.observedGeneration == old.observedGeneration
         and new.conditions == old.conditions
@@ -293,7 +309,10 @@ def is_mere_progress(old: ReplicasStatus, new: ReplicasStatus) -> bool:
 
 
 def copy_conditions(new: Any, old: Any, failure: ReplicaFailure | None, now_ns: int) -> None:
-    """Gives a new status the conditions of the old one, with ReplicaFailure only if there is a failure."""
+    """Copies the conditions of a workload's old status to its new one, and sets or drops ReplicaFailure.
+
+    `new` and `old` are status messages of the same kind, which may be any workload's.
+    """
     new.conditions.extend(c for c in old.conditions if c.type != REPLICA_FAILURE)
     if failure is not None:
         before = next((c for c in old.conditions if c.type == REPLICA_FAILURE), None)

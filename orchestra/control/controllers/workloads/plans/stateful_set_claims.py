@@ -1,7 +1,8 @@
-"""The claims of a StatefulSet's pods.
+"""Builds the PersistentVolumeClaims ("claims") of a StatefulSet's pods, and decides which owners they have.
 
-The set deletes no claim. Where its retention policy says Delete, it makes itself or a pod the claim's
-controller, and the garbage collector deletes the claim after its last owner.
+The StatefulSet (the "set") deletes no claim itself. Where its persistentVolumeClaimRetentionPolicy is Delete,
+it makes itself or a pod the claim's controller, and the garbage collector deletes the claim after its last
+owner. `workloads/stateful_set_claims.py` calls these pure functions.
 
 Source: Kubernetes' pkg/controller/statefulset/stateful_set_utils.go.
 """
@@ -35,12 +36,13 @@ def new_claim(owner: apps.StatefulSet, template: VolumeClaim, pod_name: str) -> 
 def owners_of(
     owner: apps.StatefulSet, claim: VolumeClaim, pod: core.Pod | None, *, is_waiting: bool
 ) -> list[meta.OwnerReference]:
-    """Returns the owners that a claim is to have under the set's retention policy.
+    """Returns the owner references that a claim should have under the set's retention policy.
 
-    `pod` is the pod with the claim's ordinal, if it exists. Owners other than the set and that pod stay.
-    `are_connections_held` means that an ordered set has not arrived at the pod. Its claim then gets no owner
-    with which
-    it would be deleted sooner: it survives, for example, the pod's eviction during a stalled scale-down.
+    `pod` is the pod with the claim's ordinal, if it exists. Owners other than the set and that pod are kept.
+
+    `is_waiting` means that an OrderedReady set has not reached this pod yet, because an earlier pod is
+    unavailable. The claim then gets no new owner that would make it be deleted sooner. For example, it
+    survives the pod's eviction during a stalled scale-down.
     """
     present = list(claim.metadata.ownerReferences)
     own, others = _split_owners(owner, claim)
@@ -53,8 +55,8 @@ def owners_of(
     policy = owner.spec.persistentVolumeClaimRetentionPolicy
     is_scaled_away = split_ordinal(claim.metadata.name)[1] not in ordinals_of(owner)
     is_reached = pod is not None and not is_waiting
-    goes_with_pod = is_reached or any(each.kind == "Pod" for each in own)
-    if pod is not None and goes_with_pod and is_scaled_away and policy.whenScaled == "Delete":
+    pod_may_own = is_reached or any(each.kind == "Pod" for each in own)
+    if pod is not None and pod_may_own and is_scaled_away and policy.whenScaled == "Delete":
         wanted = controller_reference(pod)
     # A claim that was kept when its pod was scaled away is not adopted later.
     elif policy.whenDeleted == "Delete" and (is_reached or own):
@@ -75,7 +77,7 @@ def has_other_controller(owner: apps.StatefulSet, claim: VolumeClaim) -> bool:
 def _split_owners(
     owner: apps.StatefulSet, claim: VolumeClaim
 ) -> tuple[list[meta.OwnerReference], list[meta.OwnerReference]]:
-    """Returns the references to the names of the set and of the claim's pod, and all other references."""
+    """Splits a claim's owner references: those with the name of the set or of its pod, and all others."""
     name = owner.metadata.name
     pod_name = f"{name}-{split_ordinal(claim.metadata.name)[1]}"
     own_names = (("apps/v1", "StatefulSet", name), ("v1", "Pod", pod_name))
@@ -89,7 +91,7 @@ def _split_owners(
     return own, others
 
 
-def is_going(owner: apps.StatefulSet, claim: VolumeClaim) -> bool:
+def is_about_to_be_deleted(owner: apps.StatefulSet, claim: VolumeClaim) -> bool:
     """Whether the claim that a new pod would use is about to disappear.
 
     That is so if it is being deleted, or is owned by an earlier pod or set of the same name.
@@ -105,7 +107,9 @@ def ties_to_node(
     if volume is not None and not volumes.is_provisioned(volume):
         return volume.spec.persistentVolumeSource.HasField("local")
     name = volumes.class_of(claim) if volumes.names_class(claim) else default_class(classes)
-    # Any other parameter is about copies on other nodes.
+    # The built-in provisioner keeps a volume on one node, unless the StorageClass has a parameter other than
+    # the
+    # folder: all other parameters configure copies on other nodes.
     return any(
         each.provisioner == volumes.PROVISIONER and set(each.parameters) <= {volumes.FOLDER_PARAMETER}
         for each in classes

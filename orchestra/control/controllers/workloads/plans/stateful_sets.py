@@ -1,7 +1,12 @@
-"""The plan of a StatefulSet: one pod for each ordinal, started, stopped and replaced in order.
+"""Decides which pods a StatefulSet (the "set") creates, deletes and replaces, and computes its status.
 
-An ordinal's pod always has the same name, so its successor cannot be created while it exists.
-`objects/pods/fencing.py` says when a pod may cease to exist.
+The StatefulSet controller calls the pure functions `plan` and `status`. A set has one pod for each ordinal.
+An
+*ordered* set, with the podManagementPolicy OrderedReady, starts and stops its pods one at a time. A *surplus*
+pod has an ordinal outside the desired range, after a scale-down.
+
+An ordinal's pod always has the same name, so its replacement cannot be created while it exists.
+`objects/pods/fencing.py` defines when the object of a pod may be removed from the store.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -19,7 +24,7 @@ from orchestra.control.controllers.plans.pods import (
     pod_from_template,
 )
 from orchestra.control.controllers.workloads.plans.replica_sets import (
-    BURST_MAX,
+    PODS_PER_RECONCILE_MAX,
     ReplicaFailure,
     copy_conditions,
     next_available_at,
@@ -38,13 +43,13 @@ from orchestra.pb import apps, core
 
 
 @dataclass(frozen=True, slots=True)
-class SetObserved:
-    """The state of a StatefulSet that the plan reads."""
+class StatefulSetObserved:
+    """The input of the plan: a StatefulSet with its pods and revisions."""
 
     owner: apps.StatefulSet
     # The pods that the set controls, and the orphans that it may adopt.
     pods: Sequence[core.Pod]
-    # The set's revisions. The last one is that of its present template.
+    # The set's revisions, oldest first. The last one has its current template.
     history: Sequence[apps.ControllerRevision]
     # How many pods ended so soon after their creation that their replacements have to wait.
     held: int = 0
@@ -62,69 +67,73 @@ class SetObserved:
 
 
 @dataclass(frozen=True, slots=True)
-class SetPlan:
+class StatefulSetPlan:
     """The next actions on a StatefulSet's pods, and when to plan again."""
 
     actions: PodActions
     # The wall time at which the next ready pod becomes available.
     requeue_at_ns: int | None = None
-    # The ordinals of the pods that wait for an earlier pod. The retention policy does not reach them yet.
+    # The ordinals of the pods that wait for an earlier pod to become available. The retention policy for
+    # PersistentVolumeClaims is not applied to them yet.
     waiting: Collection[int] = ()
 
 
 def revision_of(pod: core.Pod) -> str:
-    """The name of the revision that the pod was made from."""
+    """Returns the name of the revision that the pod was made from."""
     return pod.metadata.labels.get(REVISION_LABEL, "")
 
 
-def plan(observed: SetObserved, now_ns: int) -> SetPlan:
+def plan(observed: StatefulSetObserved, now_ns: int) -> StatefulSetPlan:
     """Plans the next step at the wall time `now_ns`. Its cost grows with the pods, not with spec.replicas."""
     owner = observed.owner
-    seconds = observed.owner.spec.minReadySeconds
+    min_ready_seconds = observed.owner.spec.minReadySeconds
     members = [pod for pod in observed.pods if split_ordinal(pod.metadata.name)[0] == owner.metadata.name]
-    claimed = plan_ownership(owner, members)
+    ownership = plan_ownership(owner, members)
     ordinals = _Ordinals(
-        observed, {split_ordinal(pod.metadata.name)[1]: pod for pod in claimed.owned}, now_ns
+        observed, {split_ordinal(pod.metadata.name)[1]: pod for pod in ownership.owned}, now_ns
     )
     create = ordinals.to_create()
-    delete = [*ordinals.to_scale_down(), *ordinals.to_replace(len(create))][:BURST_MAX]
-    active = [pod for pod in claimed.owned if is_active(pod)]
+    delete = [*ordinals.to_scale_down(), *ordinals.to_replace(len(create))][:PODS_PER_RECONCILE_MAX]
+    active = [pod for pod in ownership.owned if is_active(pod)]
     waiting = ordinals.waiting()
-    # A surplus pod stays until it is its turn, even if it has finished, because its claims go only with it.
+    # A surplus pod that the scale-down has not reached is kept even if it has finished. Its claims can only
+    # be deleted together with it, and do not have it as their owner yet.
     kept = waiting.intersection(ordinals.surplus)
     finished = [
         pod for n, pod in ordinals.pods.items() if is_finished(pod) and not is_deleting(pod) and n not in kept
     ]
     actions = PodActions(
-        claimed,
+        ownership,
         create=tuple(new_pod(observed, ordinal) for ordinal in create),
         delete=tuple(ordinals.pods[ordinal] for ordinal in delete),
-        remove=tuple(finished[:BURST_MAX]),
-        reset_ready=ready_in_future(active, seconds, now_ns),
+        remove=tuple(finished[:PODS_PER_RECONCILE_MAX]),
+        reset_ready=ready_in_future(active, min_ready_seconds, now_ns),
     )
-    return SetPlan(actions, next_available_at(active, seconds, now_ns), waiting)
+    return StatefulSetPlan(actions, next_available_at(active, min_ready_seconds, now_ns), waiting)
 
 
 class _Ordinals:
     """Chooses the ordinals whose pods are created, scaled down or replaced. `pods` is keyed by ordinal."""
 
-    def __init__(self, observed: SetObserved, pods: Mapping[int, core.Pod], now_ns: int) -> None:
+    def __init__(self, observed: StatefulSetObserved, pods: Mapping[int, core.Pod], now_ns: int) -> None:
         spec = observed.owner.spec
         self.pods = pods
         self._observed = observed
         self._is_ordered = spec.podManagementPolicy != "Parallel"
+        # The range of ordinals that should have a pod.
         self._wanted = ordinals_of(observed.owner)
         self._available = {
             n for n, pod in pods.items() if is_active(pod) and is_available(pod, spec.minReadySeconds, now_ns)
         }
+        # How many of the desired ordinals have no available pod.
         self._unavailable_count = len(self._wanted) - sum(n in self._wanted for n in self._available)
         self.surplus = sorted((n for n in pods if n not in self._wanted), reverse=True)
 
     def waiting(self) -> set[int]:
-        """Returns the ordinals of the pods at which an ordered set has not arrived.
+        """Returns the ordinals of the pods that an ordered set has not reached yet.
 
-        It stops at the first wanted pod that is not available, and handles that one only while it is pending.
-        The surplus pods come after all wanted ones.
+        The set goes through its ordinals in order, and stops at the first one without an available pod. That
+        pod counts as reached only while it is pending. The surplus pods come after all desired ones.
         """
         if not self._is_ordered or not self._unavailable_count:
             return set()
@@ -135,17 +144,18 @@ class _Ordinals:
         return {n for n in self.pods if n not in reached}
 
     def to_create(self) -> list[int]:
+        """Returns the ordinals whose pods to create now, except those that wait for the back-off."""
         if self._is_ordered:
             first = islice((n for n in self._wanted if n not in self._available), 1)
             missing = [n for n in first if n not in self.pods]
         else:
-            missing = list(islice((n for n in self._wanted if n not in self.pods), BURST_MAX))
+            missing = list(islice((n for n in self._wanted if n not in self.pods), PODS_PER_RECONCILE_MAX))
         return missing[self._observed.held :]
 
     def to_scale_down(self) -> list[int]:
         """Returns the surplus ordinals to delete.
 
-        In an ordered set only the last pod goes, and only once all others are available.
+        An ordered set deletes only its last pod, and only once all others are available.
         """
         due = self.surplus
         if self._is_ordered:
@@ -164,14 +174,17 @@ class _Ordinals:
             return []
         update = self._observed.update.metadata.name
         current = self._observed.current.metadata.name
-        span = _updated_ordinals(owner)
-        pods = {n: self.pods[n] for n in sorted(self.pods, reverse=True) if n in span}
+        updated_ordinals = _updated_ordinals(owner)
+        pods = {n: self.pods[n] for n in sorted(self.pods, reverse=True) if n in updated_ordinals}
         outdated = [n for n, pod in pods.items() if is_active(pod) and revision_of(pod) != update]
+        # Unready pods of a revision that is neither the old nor the new one: their rollout was abandoned.
         if abandoned := [n for n in outdated if revision_of(pods[n]) != current and not is_ready(pods[n])]:
             return abandoned
-        share = owner.spec.updateStrategy.rollingUpdate.maxUnavailable
-        limit = max(1, intstr.resolve(share, len(self._wanted), round_up=False))
+        max_unavailable = owner.spec.updateStrategy.rollingUpdate.maxUnavailable
+        limit = max(1, intstr.resolve(max_unavailable, len(self._wanted), round_up=False))
+        # The replacements in progress: pods that are being created, or are terminating or starting.
         under_way = starting + len(pods.keys() - self._available - set(outdated))
+        # How many more ready pods may be taken down.
         budget = limit - self._unavailable_count
         if self._is_ordered and (self._unavailable_count or self.surplus):
             budget = 0
@@ -186,17 +199,20 @@ class _Ordinals:
 
 
 def _updated_ordinals(owner: apps.StatefulSet) -> range:
+    """Returns the ordinals at or above the rolling update's partition, which get the new template."""
     return ordinals_of(owner)[owner.spec.updateStrategy.rollingUpdate.partition :]
 
 
-def new_pod(observed: SetObserved, ordinal: int) -> core.Pod:
-    """The pod of an ordinal. Below the partition it has the old template."""
+def new_pod(observed: StatefulSetObserved, ordinal: int) -> core.Pod:
+    """Builds the pod for an ordinal. Below the rolling update's partition it gets the old template."""
     owner = observed.owner
     revision = observed.update
     template = observed.owner.spec.template
-    if ordinal not in _updated_ordinals(owner) and (old := template_in(observed.current)) is not None:
-        revision = observed.current
-        template = old
+    if ordinal not in _updated_ordinals(owner):
+        old_template = template_in(observed.current)
+        if old_template is not None:
+            revision = observed.current
+            template = old_template
     pod = pod_from_template(
         apps.StatefulSet(metadata=owner.metadata, spec=apps.StatefulSetSpec(template=template))
     )
@@ -211,9 +227,9 @@ def new_pod(observed: SetObserved, ordinal: int) -> core.Pod:
 
 
 def status(
-    observed: SetObserved, pods: Sequence[core.Pod], failure: ReplicaFailure | None, now_ns: int
+    observed: StatefulSetObserved, pods: Sequence[core.Pod], failure: ReplicaFailure | None, now_ns: int
 ) -> apps.StatefulSetStatus:
-    """Returns the set's new status at the wall time `now_ns`. `pods` are its own after the plan's actions."""
+    """Returns the set's new status at the wall time `now_ns`. `pods` are the set's pods after the actions."""
     owner = observed.owner
     current = observed.current.metadata.name
     update = observed.update.metadata.name

@@ -6,7 +6,7 @@ import pytest
 
 from orchestra.base.errors import DeadlineExceeded, Forbidden
 from orchestra.control.controllers.plans.pods import pod_from_template
-from orchestra.control.controllers.workloads.plans.backoff import NONE
+from orchestra.control.controllers.workloads.plans.backoff import NO_BACKOFF
 from orchestra.pb import core
 from tests.unit.control.controllers.workloads.parts import Parts
 
@@ -20,18 +20,18 @@ async def pod(parts: Parts) -> core.Pod:
 
 async def test_an_early_end_counts(parts: Parts, pod: core.Pod) -> None:
     await parts.delete(pod)
-    assert parts.backoff.of(parts.owner).free == 1
+    assert parts.backoff.state_of(parts.owner).immediate_replacements == 1
 
 
 async def test_a_deletion_by_the_controller_does_not_count(parts: Parts, pod: core.Pod) -> None:
-    with parts.backoff.deletion(pod):
+    with parts.backoff.intentional_deletion(pod):
         await parts.delete(pod)
-    assert parts.backoff.of(parts.owner) is NONE
+    assert parts.backoff.state_of(parts.owner) is NO_BACKOFF
     assert not parts.backoff._deleting
 
 
 async def delete_and_lose_answer(parts: Parts, pod: core.Pod, error: BaseException) -> None:
-    with parts.backoff.deletion(pod):
+    with parts.backoff.intentional_deletion(pod):
         await parts.delete(pod)
         raise error
 
@@ -42,7 +42,7 @@ async def test_a_lost_answer_after_the_end_of_the_pod_leaves_no_trace(
 ) -> None:
     with pytest.raises(type(error)):
         await delete_and_lose_answer(parts, pod, error)
-    assert parts.backoff.of(parts.owner) is NONE
+    assert parts.backoff.state_of(parts.owner) is NO_BACKOFF
     assert not parts.backoff._deleting
 
 
@@ -50,17 +50,17 @@ async def test_a_lost_answer_after_the_end_of_the_pod_leaves_no_trace(
 async def test_a_lost_answer_before_the_end_of_the_pod_leaves_no_trace(
     parts: Parts, pod: core.Pod, owner_is_deleted: bool
 ) -> None:
-    with pytest.raises(DeadlineExceeded), parts.backoff.deletion(pod):
+    with pytest.raises(DeadlineExceeded), parts.backoff.intentional_deletion(pod):
         raise DeadlineExceeded("no answer")
     if owner_is_deleted:
         await parts.delete(parts.owner)
     await parts.delete(pod)
-    assert parts.backoff.of(parts.owner) is NONE
+    assert parts.backoff.state_of(parts.owner) is NO_BACKOFF
     assert not parts.backoff._deleting
 
 
 async def test_an_end_after_a_refused_deletion_counts(parts: Parts, pod: core.Pod) -> None:
-    with pytest.raises(Forbidden), parts.backoff.deletion(pod):
+    with pytest.raises(Forbidden), parts.backoff.intentional_deletion(pod):
         raise Forbidden("refused")
     await parts.delete(pod)
-    assert parts.backoff.of(parts.owner).free == 1
+    assert parts.backoff.state_of(parts.owner).immediate_replacements == 1

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from orchestra.control.controllers.workloads.plans import replica_sets
 from orchestra.control.controllers.workloads.plans.replica_sets import ReplicasObserved
-from orchestra.control.controllers.workloads.pod_counts import PodCensus
+from orchestra.control.controllers.workloads.pod_counts import PodCounter
 from orchestra.store.cache import ObjectCache
 from orchestra.store.informer import BY_CONTROLLER, controller_uids
 from tests.unit.control.controllers.workloads.plans.test_replica_sets import S, owner, pod
@@ -14,14 +14,14 @@ from tests.unit.control.controllers.workloads.plans.test_replica_sets import S, 
 def outcome(observed):
     plan = replica_sets.plan(replace(observed, pods=sorted(observed.pods, key=str)), 105 * S)
     return replace(
-        plan, active=(), actions=replace(plan.actions, claim=replace(plan.actions.claim, owned=()))
+        plan, active=(), actions=replace(plan.actions, ownership=replace(plan.actions.ownership, owned=()))
     )
 
 
 def test_counts_give_the_same_plan_wherever_they_are_used():
     rng, cache, compared = random.Random(1), ObjectCache(), 0
     cache.add_index(BY_CONTROLLER, controller_uids)
-    census = PodCensus(cache)
+    counter = PodCounter(cache)
     for step in range(900):
         made = pod(
             name := rng.choice("abcde"),
@@ -35,7 +35,7 @@ def test_counts_give_the_same_plan_wherever_they_are_used():
             made.metadata.labels["tier"] = "front"
         cache.put(("default", name), made if rng.random() < 0.8 else None)
         wanted, held = owner(rng.randrange(6), min_ready=rng.choice((0, 0, 10))), rng.randrange(2)
-        if (counted := census.of("web-uid", 3)) and replica_sets.needs_only_counts(wanted, counted[0]):
+        if (counted := counter.count("web-uid", 3)) and replica_sets.needs_only_counts(wanted, counted[0]):
             compared += 1
             whole = ReplicasObserved(wanted, cache.by_index(BY_CONTROLLER, "web-uid"), None, held)
             assert outcome(ReplicasObserved(wanted, counted[1], None, held, counted[0])) == outcome(whole)

@@ -5,8 +5,13 @@ from typing import Any
 import pytest
 
 from orchestra.control.controllers.batch.plans import cron_jobs
-from orchestra.control.controllers.batch.plans.job_counts import STEP_MAX
-from orchestra.control.controllers.batch.plans.job_pods import Streak, earlier_failures, index_of, new_pod
+from orchestra.control.controllers.batch.plans.job_counts import PODS_PER_RECONCILE_MAX
+from orchestra.control.controllers.batch.plans.job_pods import (
+    FailureStreak,
+    earlier_failures,
+    index_of,
+    new_pod,
+)
 from orchestra.control.controllers.batch.plans.jobs import plan
 from orchestra.control.controllers.plans.job_tracking import remove_tracking_finalizer
 from orchestra.objects.kinds import CRON_JOB, JOB
@@ -45,42 +50,42 @@ def pods_of(job: batch.Job, *states: str, index: int | None = None, at: int = NO
         ({}, "Terminating", 1, 0, ""),
         ({"podReplacementPolicy": "Failed", "backoffLimit": 0}, "Terminating", 0, 0, ""),
         ({"template": {"metadata": {"annotations": {AT_MOST_ONE: "true"}}}}, "Terminating", 0, 0, ""),
-        ({**INDEXED, "completions": 2**31 - 1, "parallelism": 100_000}, "", STEP_MAX, 0, ""),
+        ({**INDEXED, "completions": 2**31 - 1, "parallelism": 100_000}, "", PODS_PER_RECONCILE_MAX, 0, ""),
     ],
 )
 def test_a_step(spec: dict[str, Any], states: str, created: int, stopped: int, reason: str) -> None:
     job = stored(JOB, **spec)
     job.status.startTime.seconds = NOW
-    step = plan(job, pods_of(job, *states.split()), Streak(), NOW + 20)
+    step = plan(job, pods_of(job, *states.split()), FailureStreak(), NOW + 20)
     said = next((each.reason for each in step.status.conditions), "")
     assert (len(step.create), len(step.stop), said) == (created, stopped, reason)
 
 
 def test_pods_are_counted_once_although_steps_are_cut_short() -> None:
-    job = stored(JOB, completions=STEP_MAX + 1)
-    pods = pods_of(job, "Failed", *["Succeeded"] * (STEP_MAX + 1))
-    for let_go in (0, 7, 0, STEP_MAX, 0):
+    job = stored(JOB, completions=PODS_PER_RECONCILE_MAX + 1)
+    pods = pods_of(job, "Failed", *["Succeeded"] * (PODS_PER_RECONCILE_MAX + 1))
+    for let_go in (0, 7, 0, PODS_PER_RECONCILE_MAX, 0):
         assert jobs.finished_condition(job) is None
-        step = plan(job, pods, Streak(), NOW)
-        assert len(step.untrack) <= STEP_MAX
+        step = plan(job, pods, FailureStreak(), NOW)
+        assert len(step.untrack) <= PODS_PER_RECONCILE_MAX
         job.status.CopyFrom(step.status)
         for pod in step.untrack[:let_go]:
             remove_tracking_finalizer(pod)
     assert (job.status.succeeded, job.status.failed, jobs.finished_condition(job).type) == (
-        STEP_MAX + 1,
+        PODS_PER_RECONCILE_MAX + 1,
         1,
         "Complete",
     )
 
 
 def test_the_wait_doubles_with_each_round_of_failures_until_a_success() -> None:
-    job, streak, now, waits = stored(JOB, completions=9, parallelism=2), Streak(), NOW, []
+    job, streak, now, waits = stored(JOB, completions=9, parallelism=2), FailureStreak(), NOW, []
     for _ in range(7):
         pods = pods_of(job, "Failed", "Failed", at=now)
         step = plan(job, pods, plan(job, pods, streak, now).streak, now)
         assert not step.create
-        waits.append(step.times[0] - now)
-        streak, now = step.streak, step.times[0]
+        waits.append(step.requeue_times[0] - now)
+        streak, now = step.streak, step.requeue_times[0]
     assert waits == [10, 20, 40, 80, 160, 320, 360]
     assert plan(job, pods_of(job, "Succeeded", at=now - 9), streak, now - 9).create
 
@@ -88,15 +93,15 @@ def test_the_wait_doubles_with_each_round_of_failures_until_a_success() -> None:
 def test_a_failed_pod_stays_until_its_successor_knows_the_failures_of_the_index() -> None:
     job = stored(JOB, **INDEXED, backoffLimitPerIndex=1)
     failed = pods_of(job, "Failed", index=0)
-    step = plan(job, failed, Streak(), NOW + 10)
+    step = plan(job, failed, FailureStreak(), NOW + 10)
     assert (list(map(earlier_failures, step.create)), step.untrack) == ([(1, 0)], [])
-    assert plan(job, failed + step.create, Streak(), NOW + 10).untrack == failed
+    assert plan(job, failed + step.create, FailureStreak(), NOW + 10).untrack == failed
 
 
 def test_second_pods_of_an_index_and_pods_of_none_are_stopped() -> None:
     job = stored(JOB, **INDEXED, parallelism=3)
     pods = pods_of(job, "Pending", "Running", index=1) + pods_of(job, "Running", index=3)
-    stopped = plan(job, pods, Streak(), NOW).stop
+    stopped = plan(job, pods, FailureStreak(), NOW).stop
     assert {(index_of(job, pod), pod.status.phase) for pod in stopped} == {(1, "Pending"), (None, "Running")}
 
 
@@ -146,7 +151,7 @@ def test_the_history_keeps_the_newest_of_each_outcome_and_all_that_run() -> None
         batch.Job(metadata={"name": str(age)}, status={"conditions": [{"type": end, "status": "True"}]})
         for age, end in enumerate(ends)
     ]
-    assert cron_jobs.beyond_history(cron, owned) == owned[1:3]
+    assert cron_jobs.jobs_beyond_history_limits(cron, owned) == owned[1:3]
 
 
 @pytest.mark.parametrize("spec", [{}, {**INDEXED, "backoffLimitPerIndex": 1}])
@@ -154,4 +159,4 @@ def test_a_node_whose_clock_is_hours_ahead_does_not_delay_a_retry(spec: dict[str
     job = stored(JOB, **spec)
     (pod,) = pods_of(job, "Failed", index=0)
     pod.status.containerStatuses.add().state.terminated.finishedAt.seconds = NOW + 10_000
-    assert plan(job, [pod], Streak(), NOW).times == [NOW + 10]
+    assert plan(job, [pod], FailureStreak(), NOW).requeue_times == [NOW + 10]

@@ -5,7 +5,7 @@ from itertools import pairwise
 import pytest
 
 from orchestra.control.controllers.workloads.plans import backoff
-from orchestra.control.controllers.workloads.plans.backoff import NONE, BackoffState
+from orchestra.control.controllers.workloads.plans.backoff import NO_BACKOFF, BackoffState
 from orchestra.pb import core
 
 S = 10**9
@@ -13,14 +13,14 @@ S = 10**9
 
 def _created_at(seconds: int, wanted: int = 1) -> list[float]:
     """When pods are created, in seconds, if each ends 10 ms after its creation."""
-    made, now_ns, state = [], 0, NONE
+    made, now_ns, state = [], 0, NO_BACKOFF
     while now_ns < seconds * S:
         made.append(now_ns / S)
         now_ns += S // 100
         state = backoff.after_early_end(state, wanted, "cause", now_ns)
         if state.held:
             now_ns = state.until_ns
-            assert backoff.at(state, now_ns).held == 0
+            assert backoff.state_at(state, now_ns).held == 0
     return made
 
 
@@ -32,24 +32,24 @@ def test_the_first_pods_are_replaced_at_once_and_later_ones_ever_later() -> None
 
 
 def test_each_replica_may_end_once_before_any_waits() -> None:
-    state = NONE
+    state = NO_BACKOFF
     for _ in range(100):
         state = backoff.after_early_end(state, 100, "cause", S)
         assert state.held == 0
     for held in range(1, 101):
         state = backoff.after_early_end(state, 100, "cause", 2 * S)
         assert (state.held, state.round, state.until_ns) == (held, 1, 3 * S)
-    assert backoff.at(state, 3 * S - 1).held == 100
-    assert backoff.at(state, 3 * S).held == 0
+    assert backoff.state_at(state, 3 * S - 1).held == 100
+    assert backoff.state_at(state, 3 * S).held == 0
 
 
 def test_the_state_is_reset_after_a_while() -> None:
     state = BackoffState(round=7, held=1, until_ns=64 * S, reset_ns=128 * S)
-    assert backoff.next_ns(state) == 64 * S
-    later = backoff.at(state, 64 * S)
-    assert (later.round, backoff.next_ns(later)) == (7, 128 * S)
-    assert backoff.at(later, 128 * S) is NONE
-    assert backoff.next_ns(NONE) is None
+    assert backoff.next_change_ns(state) == 64 * S
+    later = backoff.state_at(state, 64 * S)
+    assert (later.round, backoff.next_change_ns(later)) == (7, 128 * S)
+    assert backoff.state_at(later, 128 * S) is NO_BACKOFF
+    assert backoff.next_change_ns(NO_BACKOFF) is None
 
 
 @pytest.mark.parametrize(
@@ -58,7 +58,7 @@ def test_the_state_is_reset_after_a_while() -> None:
 def test_a_new_leader_replaces_at_once_and_then_waits_as_long_as_the_old_one(
     age_s: int, next_wait_s: int
 ) -> None:
-    state = backoff.restored(age_s * S, "cause", 5 * S)
+    state = backoff.restored_state(age_s * S, "cause", 5 * S)
     assert state.held == 0
     state = backoff.after_early_end(state, 1, "cause", 6 * S)
     assert (state.held, state.until_ns) == (1, (6 + next_wait_s) * S)
@@ -92,7 +92,7 @@ def _node(status: str, since_s: int) -> core.Node:
     ],
 )
 def test_early_ends(created_s: int, node: core.Node | None, counts: bool) -> None:
-    assert backoff.ended_early(_pod(created_s), node, 100 * S) is counts
+    assert backoff.has_ended_early(_pod(created_s), node, 100 * S) is counts
 
 
 def test_causes() -> None:
@@ -107,7 +107,7 @@ def test_causes() -> None:
 
 
 def test_a_daemon_pod_that_is_evicted_again_and_again_returns_less_and_less_often() -> None:
-    age_ns, created, now_ns, state = 15 * S, [], 0, NONE
+    age_ns, created, now_ns, state = 15 * S, [], 0, NO_BACKOFF
     for _ in range(16):
         created.append(now_ns // S)
         now_ns += age_ns
@@ -115,4 +115,4 @@ def test_a_daemon_pod_that_is_evicted_again_and_again_returns_less_and_less_ofte
         now_ns = max(now_ns, state.until_ns)
     gaps = [later - earlier for earlier, later in pairwise(created)]
     assert gaps == [15] * 7 + [16, 32, 64, 128, 256, 512, 900, 900]
-    assert backoff.at(state, now_ns + backoff.FAILURE_MEMORY_NS) is NONE
+    assert backoff.state_at(state, now_ns + backoff.FAILURE_MEMORY_NS) is NO_BACKOFF

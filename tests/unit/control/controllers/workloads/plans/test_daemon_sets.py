@@ -4,7 +4,7 @@ import pytest
 
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.workloads.plans.daemon_set_rollouts import DaemonRollout
-from orchestra.control.controllers.workloads.plans.daemon_sets import Daemon, node_of, plan
+from orchestra.control.controllers.workloads.plans.daemon_sets import DaemonSetGeneration, node_of, plan
 from orchestra.control.scheduling.algorithm import cycle as cycle_module
 from orchestra.control.scheduling.model.pod_shape import shape_of
 from orchestra.objects.times import time_from_ns
@@ -21,7 +21,7 @@ def pod(word, on="n"):
     revision, _, state = word.partition("-")
     owner = rolling(1, 0)
     owner.metadata.generation = 0 if revision == "new" else 7
-    made = Daemon(owner, revision).pod_for(on)
+    made = DaemonSetGeneration(owner, revision).pod_for(on)
     made.metadata.name = word
     made.status.phase = "Failed" if state == "failed" else "Running"
     made.status.conditions.add(type="Ready", status=str(not state), lastTransitionTime=time_from_ns(NOW))
@@ -35,7 +35,7 @@ def pod(word, on="n"):
 
 
 def planned(owner, on, pods, **options):
-    made = plan(Daemon(owner, "new"), on, [pod(word) for word in pods.split()], NOW, **options)
+    made = plan(DaemonSetGeneration(owner, "new"), on, [pod(word) for word in pods.split()], NOW, **options)
     said = [
         f"{verb} {p.metadata.name}" for verb in ("delete", "remove", "release") for p in getattr(made, verb)
     ]
@@ -95,7 +95,7 @@ def test_node_affinity_and_name():
     required.nodeSelectorTerms.add().matchExpressions.add(key="gpu", operator="Exists")
     assert planned(owner, node("n"), "new") == "delete new"
     assert planned(owner, node("n", labels={"gpu": ""}), "new") == ""
-    assert node_of(Daemon(owner, "new").pod_for("n")) == "n"
+    assert node_of(DaemonSetGeneration(owner, "new").pod_for("n")) == "n"
     owner.spec.template.spec.nodeName = "other"
     assert planned(owner, node("n", labels={"gpu": ""}), "new") == "delete new"
 
@@ -111,8 +111,8 @@ def test_a_node_in_back_off_keeps_its_failed_pod_and_its_turn():
 
 
 def rollout_of(owner, words):
-    made = DaemonRollout(Daemon(owner, "new"), map(str, range(len(words))))
-    for name in made.stale(0):
+    made = DaemonRollout(DaemonSetGeneration(owner, "new"), map(str, range(len(words))))
+    for name in made.stale_nodes(0):
         made.plan(name, node(name), [pod(words[int(name)], name)], 0, NOW)
     return made
 
@@ -128,8 +128,8 @@ def test_the_limit_counts_nodes_that_are_unavailable_already(unavailable, surge,
 
 def test_a_change_makes_one_plan_stale():
     rollout = rollout_of(IN_PLACE, ["new"] * 99 + ["old"])
-    rollout.changed("99")
-    assert rollout.stale(0) == ["99"]
+    rollout.mark_stale("99")
+    assert rollout.stale_nodes(0) == ["99"]
     rollout.plan("99", None, [], 0, NOW)
     status = rollout.status(apps.DaemonSetStatus(), None, NOW)
     assert (len(rollout), status.desiredNumberScheduled, dict(rollout.revisions)) == (99, 99, {"new": 99})
@@ -139,9 +139,13 @@ def test_a_plan_is_stale_when_its_pod_becomes_available():
     owner = rolling(1, 0)
     owner.spec.minReadySeconds = 5
     rollout, due = rollout_of(owner, ["new"]), 5 * NS_PER_SECOND
-    assert (rollout.next_ns(), rollout.stale(due - 1), rollout.stale(due)) == (due, [], ["0"])
+    assert (rollout.next_change_ns(), rollout.stale_nodes(due - 1), rollout.stale_nodes(due)) == (
+        due,
+        [],
+        ["0"],
+    )
     rollout.plan("0", node("0"), [pod("new", "0")], due, NOW + due)
-    assert (rollout.next_ns(), rollout.status(owner.status, None, NOW).numberAvailable) == (None, 1)
+    assert (rollout.next_change_ns(), rollout.status(owner.status, None, NOW).numberAvailable) == (None, 1)
 
 
 def test_the_scheduler_checks_only_the_pods_own_node(monkeypatch):
@@ -162,7 +166,7 @@ def test_the_scheduler_checks_only_the_pods_own_node(monkeypatch):
 def test_the_status_counts_a_terminating_pod_while_it_is_ready():
     stopping = pod("old-stopping")
     stopping.status.conditions[0].status = "True"
-    counted = plan(Daemon(IN_PLACE, "new"), node("n"), [stopping], NOW).counted
+    counted = plan(DaemonSetGeneration(IN_PLACE, "new"), node("n"), [stopping], NOW).status_counters
     assert {*counted} == {
         "desiredNumberScheduled",
         "currentNumberScheduled",

@@ -3,7 +3,7 @@
 import pytest
 
 from orchestra.control.controllers.workloads.plans import deployment_revisions, deployment_scaling
-from orchestra.control.controllers.workloads.plans.deployment_scaling import Draft
+from orchestra.control.controllers.workloads.plans.deployment_scaling import ReplicaSetDraft
 from orchestra.objects import intstr
 from orchestra.objects.workloads.templates import HASH_LABEL, same_template
 from orchestra.pb import apps, core
@@ -23,7 +23,7 @@ def deployment(
 
 
 def draft(size: int, *, available: int | None = None, was_max: int | None = None, desired: int | None = None,
-          born: int = 0, name: str = "s") -> Draft:  # fmt: skip
+          born: int = 0, name: str = "s") -> ReplicaSetDraft:  # fmt: skip
     made = apps.ReplicaSet()
     made.metadata.name = name
     made.metadata.creationTimestamp.seconds = born
@@ -34,7 +34,7 @@ def draft(size: int, *, available: int | None = None, was_max: int | None = None
         made.metadata.annotations[deployment_revisions.MAX_REPLICAS] = str(was_max)
     if desired is not None:
         made.metadata.annotations[deployment_revisions.DESIRED_REPLICAS] = str(desired)
-    return Draft.of(made)
+    return ReplicaSetDraft.of(made)
 
 
 @pytest.mark.parametrize(
@@ -160,7 +160,7 @@ def test_history(limit: int, busy: list[str], gone: list[str]) -> None:
         if found.metadata.name in busy:
             found.status.replicas = 1
         sets.append(found)
-    assert [found.metadata.name for found in deployment_revisions.to_clean_up(made, sets)] == gone
+    assert [found.metadata.name for found in deployment_revisions.replica_sets_to_delete(made, sets)] == gone
 
 
 def test_a_template_that_comes_back_gets_a_new_revision() -> None:

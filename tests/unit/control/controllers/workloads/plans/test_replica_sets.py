@@ -84,7 +84,7 @@ def test_plan(
     pods: list[core.Pod], create: int, delete: list[str], adopt: list[str], release: list[str]
 ) -> None:
     actions = plans.plan(ReplicasObserved(owner(), pods), 200 * S).actions
-    groups = (actions.delete, actions.claim.adopt, actions.claim.release)
+    groups = (actions.delete, actions.ownership.adopt, actions.ownership.release)
     names = [[p.metadata.name for p in group] for group in groups]
     assert (len(actions.create), *names) == (create, delete, adopt, release)
 
@@ -96,8 +96,8 @@ def test_a_deleted_owner_does_nothing() -> None:
 
 def test_a_plan_creates_a_bounded_number_of_pods() -> None:
     plan = plans.plan(ReplicasObserved(owner(9999), []), 0)
-    assert len(plan.actions.create) == plans.BURST_MAX
-    assert plan.is_burst
+    assert len(plan.actions.create) == plans.PODS_PER_RECONCILE_MAX
+    assert plan.is_at_limit
 
 
 def test_requeues_when_the_next_pod_becomes_available() -> None:
@@ -171,7 +171,7 @@ def test_the_condition_tells_the_newest_cause_of_the_back_off() -> None:
     second = status_of(old, [], [], back_off("node n2: OutOfcpu"), 200 * S)
     [condition] = second.conditions
     assert (condition.reason, condition.lastTransitionTime.seconds) == ("BackOff", 100)
-    assert backoff.cause_in(condition.message) == "node n2: OutOfcpu"
+    assert backoff.cause_from_message(condition.message) == "node n2: OutOfcpu"
 
 
 @pytest.mark.parametrize("wanted", [2, 20])
@@ -181,5 +181,5 @@ def test_a_plan_in_many_steps_is_the_same(monkeypatch: pytest.MonkeyPatch, wante
     observed = ReplicasObserved(owner(wanted, min_ready=10), found)
     at_once = plans.plan(observed, 106 * S)
     monkeypatch.setattr(plans, "PODS_A_STEP", 2)
-    assert len(list(plans.planning(observed, 106 * S))) >= 4
+    assert len(list(plans.plan_in_steps(observed, 106 * S))) >= 4
     assert plans.plan(observed, 106 * S) == at_once

@@ -10,7 +10,7 @@ from orchestra.control.controllers.workloads.plans import (
     stateful_set_claims,
     stateful_sets,
 )
-from orchestra.control.controllers.workloads.plans.stateful_sets import SetObserved
+from orchestra.control.controllers.workloads.plans.stateful_sets import StatefulSetObserved
 from orchestra.objects import intstr, volumes
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM, STATEFUL_SET
@@ -27,7 +27,7 @@ def rolling(most: int | str = 1, partition: int = 0) -> dict[str, Any]:
     return {"updateStrategy": {"rollingUpdate": {"maxUnavailable": intstr.of(most), "partition": partition}}}
 
 
-def observe(pods: str = "", **spec: Any) -> SetObserved:
+def observe(pods: str = "", **spec: Any) -> StatefulSetObserved:
     """A word for each ordinal: `-` for no pod, or its revision (old, bad, new).
 
     `?` after it: unready, `~`: terminating, `!`: failed.
@@ -39,19 +39,19 @@ def observe(pods: str = "", **spec: Any) -> SetObserved:
     revisions: list[apps.ControllerRevision] = []
     for name in ("old", "bad", "new"):
         owner.spec.template.spec.containers[0].image = name
-        revisions.append(controller_revisions.present(owner, revisions, lambda _: False))
+        revisions.append(controller_revisions.revision_for_template(owner, revisions, lambda _: False))
         revisions[-1].metadata.name = name
     owner.status.currentRevision = "old"
     made = []
     for ordinal, word in enumerate(pods.split()):
         if word != "-":
-            made.append(pod := stateful_sets.new_pod(SetObserved(owner, [], revisions), ordinal))
+            made.append(pod := stateful_sets.new_pod(StatefulSetObserved(owner, [], revisions), ordinal))
             pod.metadata.labels[REVISION_LABEL] = word[:3]
             pod.status.phase = "Failed" if "!" in word else "Running"
             set_ready(pod, word[-1] not in "?!", 100 * S)
             if "~" in word:
                 pod.metadata.deletionTimestamp.seconds = 100
-    return SetObserved(owner, made, revisions)
+    return StatefulSetObserved(owner, made, revisions)
 
 
 @pytest.mark.parametrize(
@@ -125,20 +125,23 @@ def test_a_rollback_renumbers_the_old_revision_however_it_is_formatted() -> None
     old = observed.history[0]
     old.data.raw = json.dumps(json.loads(old.data.raw), indent=2).encode()
     observed.owner.spec.template.CopyFrom(template_in(old))
-    found = controller_revisions.present(observed.owner, observed.history, lambda _: False)
+    found = controller_revisions.revision_for_template(observed.owner, observed.history, lambda _: False)
     assert (found.metadata.name, found.revision) == ("old", 4)
 
 
 def test_a_revision_avoids_a_taken_name() -> None:
     owner = observe().owner
-    taken = controller_revisions.present(owner, [], lambda _: False).metadata.name
-    assert controller_revisions.present(owner, [], lambda name: name == taken).metadata.name != taken
+    taken = controller_revisions.revision_for_template(owner, [], lambda _: False).metadata.name
+    assert (
+        controller_revisions.revision_for_template(owner, [], lambda name: name == taken).metadata.name
+        != taken
+    )
 
 
 def test_revisions_in_use_are_kept() -> None:
     revisions = observe().history
-    assert controller_revisions.surplus(revisions, {"old"}, 0) == [revisions[1]]
-    assert controller_revisions.surplus(revisions, set(), 1) == [revisions[0]]
+    assert controller_revisions.revisions_to_delete(revisions, {"old"}, 0) == [revisions[1]]
+    assert controller_revisions.revisions_to_delete(revisions, set(), 1) == [revisions[0]]
 
 
 @pytest.mark.parametrize(
@@ -198,7 +201,9 @@ def test_owners_of_a_claim(deletes: str, replicas: int, pod: str, before: str, a
     is_waiting = 0 in stateful_sets.plan(observed, 105 * S).waiting
     owners = stateful_set_claims.owners_of(observed.owner, claim, present, is_waiting=is_waiting)
     assert owners == [meta.OwnerReference(**references[each]) for each in after.split()]
-    assert stateful_set_claims.is_going(observed.owner, claim) == before.startswith(("pod", "earlier"))
+    assert stateful_set_claims.is_about_to_be_deleted(observed.owner, claim) == before.startswith(
+        ("pod", "earlier")
+    )
 
 
 def test_only_data_on_one_node_ties_a_pod() -> None:
