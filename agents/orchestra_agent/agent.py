@@ -66,7 +66,7 @@ class Agent:
         try:
             recovered = await runtime.recover()
             stored = await asyncio.to_thread(parts.store.load, boot_id())
-            parts.images.only_folders = runtime.isolation != NAMESPACES
+            parts.images.only_pushed_folders = runtime.isolation != NAMESPACES
             idle = not recovered.running
             await parts.images.open(user_ids.own.maps if idle and user_ids.machine_user() else None)
             address = NodeAddress(settings.address, settings.masters, stored.address, idle=idle)

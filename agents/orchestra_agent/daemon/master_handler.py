@@ -53,7 +53,7 @@ class MasterHandler:
         received = orders
         orders = self._shared.unpack(received)
         # The image tags that now point to another image in the masters' registry.
-        retagged = parts.images.follow_tags(orders)
+        retagged = parts.images.apply_tag_updates(orders)
         if retagged:
             # Containers that are waiting for one of these images retry at once.
             for worker in parts.registry.active_workers():

@@ -1,1 +1,6 @@
-"""The images of a node: fetches, unpacks, shares and removes them."""
+"""The container images of a node: pulling, unpacking, sharing with other nodes, and removal.
+
+Start with `contract.py`, the interface that pods use. `store.py` implements it, and `in_cluster.py` adds the
+parts that need the masters. Downloading and unpacking happen in a short-lived child process, the package
+`puller`. `layout.py` describes the files on disk.
+"""

@@ -1,6 +1,11 @@
-"""Serves the layers of the masters' images to other nodes, as GET /SECRET/DIGEST.
+"""Serves image layers to other nodes, so that not every node has to download them from the masters.
 
-Each connection has a thread and one request, so that neither the disk nor TLS holds up the event loop.
+Only images from the masters' built-in registry are shared this way. `in_cluster.py` starts the server, and
+reports its port and a random secret to the masters, which pass both on to the nodes that pull. The only
+request is `GET /SECRET/DIGEST`, optionally with a Range header.
+
+Each connection carries one request and has its own thread, so that neither disk reads nor TLS block the
+event loop.
 """
 
 import asyncio
@@ -23,13 +28,17 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
 
 log = get_logger("agent.images")
-# A node that is turned away asks the next one, and then the masters.
+# Further connections are closed at once. The client then tries another node, and finally the masters.
 CONNECTIONS_MAX: Final = 16
 _REQUEST_BYTES_MAX: Final = 8192
-_REQUEST_S: Final = 3.0
-_STALL_S: Final = 10.0
-_RESPONSE_S: Final = 3600.0
-_PAUSE_S: Final = 1.0
+# The time from accepting a connection until its request must have presented the secret.
+_REQUEST_TIMEOUT_S: Final = 3.0
+# The timeout of each single read or write on a connection.
+_SOCKET_TIMEOUT_S: Final = 10.0
+# The longest life of a connection.
+_RESPONSE_TIMEOUT_S: Final = 3600.0
+# How long the server stops accepting after an error, such as running out of file descriptors.
+_ACCEPT_RETRY_DELAY_S: Final = 1.0
 _TARGET: Final = re.compile(rb"/(\w+)/sha256:([0-9a-f]{64})")
 _RANGE: Final = re.compile(rb"bytes=(\d{1,18})-")
 
@@ -46,62 +55,69 @@ class BlobServer:
         family = socket.AF_INET6 if ":" in address else socket.AF_INET
         self._listener = socket.create_server((address, 0), family=family)
         self._listener.setblocking(False)
-        self.address, self.port, self.secret = address, self._listener.getsockname()[1], os.urandom(16).hex()
+        self.address = address
+        self.port: int = self._listener.getsockname()[1]
+        self.secret = os.urandom(16).hex()
         self._threads = ThreadPoolExecutor(CONNECTIONS_MAX, "blobs")
         self._connections: set[socket.socket] = set()
         self._loop = asyncio.get_running_loop()
-        self._resuming = self._loop.call_soon(self._resume)
+        self._accept_timer = self._loop.call_soon(self._start_accepting)
 
     def close(self) -> None:
-        """Ends all transfers."""
-        self._resuming.cancel()
+        """Stops listening, and aborts all transfers."""
+        self._accept_timer.cancel()
         self._loop.remove_reader(self._listener)
         self._listener.close()
         for connection in self._connections:
-            _hang_up(connection)
+            _shut_down(connection)
             connection.close()
         self._threads.shutdown(wait=False)
 
-    def _resume(self) -> None:
+    def _start_accepting(self) -> None:
         self._loop.add_reader(self._listener, self._accept)
 
     def _accept(self) -> None:
         try:
             with self._listener.accept()[0] as accepted:
                 if len(self._connections) < CONNECTIONS_MAX:
-                    self._begin(accepted.dup(), socket.socket(fileno=accepted.detach()))
+                    self._start_transfer(accepted.dup(), socket.socket(fileno=accepted.detach()))
         except (BlockingIOError, ConnectionAbortedError):
             return
         except OSError as error:
-            log.warning("cannot accept a node that asks for a layer", error=error)
+            log.warning("cannot accept a connection for an image layer", error=error)
             self._loop.remove_reader(self._listener)
-            self._resuming = self._loop.call_later(_PAUSE_S, self._resume)
+            self._accept_timer = self._loop.call_later(_ACCEPT_RETRY_DELAY_S, self._start_accepting)
 
-    def _begin(self, own: socket.socket, of_thread: socket.socket) -> None:
-        """Hands a connection to a thread, and starts the timers that cut it off.
+    def _start_transfer(self, loop_socket: socket.socket, thread_socket: socket.socket) -> None:
+        """Hands a connection to a thread, and starts the timers that enforce its timeouts.
 
-        `own` and `of_thread` are two descriptors of the same connection. The loop hangs up through `own`,
-        because TLS takes over the other.
+        `loop_socket` and `thread_socket` are two file descriptors of the same connection. The event loop
+        needs its own to shut the connection down, because wrapping `thread_socket` in TLS detaches that
+        socket.
         """
-        admitted = threading.Event()
+        authorized = threading.Event()
         timers = (
-            self._loop.call_later(_REQUEST_S, lambda: None if admitted.is_set() else _hang_up(own)),
-            self._loop.call_later(_RESPONSE_S, _hang_up, own),
+            self._loop.call_later(
+                _REQUEST_TIMEOUT_S, lambda: None if authorized.is_set() else _shut_down(loop_socket)
+            ),
+            self._loop.call_later(_RESPONSE_TIMEOUT_S, _shut_down, loop_socket),
         )
 
-        def ended(_: object) -> None:
+        def clean_up(_: object) -> None:
             for timer in timers:
                 timer.cancel()
-            self._connections.remove(own)
-            own.close()
+            self._connections.remove(loop_socket)
+            loop_socket.close()
 
-        self._connections.add(own)
-        serving = self._loop.run_in_executor(self._threads, self._serve, of_thread, self._tls(), admitted)
-        serving.add_done_callback(ended)
+        self._connections.add(loop_socket)
+        serving = self._loop.run_in_executor(
+            self._threads, self._serve, thread_socket, self._tls(), authorized
+        )
+        serving.add_done_callback(clean_up)
 
-    def _serve(self, connection: socket.socket, tls: Tls | None, admitted: threading.Event) -> None:
+    def _serve(self, connection: socket.socket, tls: Tls | None, authorized: threading.Event) -> None:
         try:
-            connection.settimeout(_STALL_S)
+            connection.settimeout(_SOCKET_TIMEOUT_S)
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if tls is not None:
                 from orchestra.aio.rpc.http2.certificates import server_context
@@ -109,37 +125,37 @@ class BlobServer:
                 context = server_context(replace(tls, requires_client=True))
                 context.set_alpn_protocols(["http/1.1"])
                 connection = context.wrap_socket(connection, server_side=True)
-            self._answer(connection, admitted)
+            self._handle_request(connection, authorized)
         except (OSError, OrchestraError, h11.ProtocolError) as error:
-            log.debug("a node has not got a layer", error=repr(error))
+            log.debug("cannot send a layer to another node", error=repr(error))
         finally:
             connection.close()
 
-    def _answer(self, connection: socket.socket, admitted: threading.Event) -> None:
+    def _handle_request(self, connection: socket.socket, authorized: threading.Event) -> None:
         http = h11.Connection(h11.SERVER, _REQUEST_BYTES_MAX)
         while (request := http.next_event()) is h11.NEED_DATA:
             http.receive_data(connection.recv(_REQUEST_BYTES_MAX))
         if not isinstance(request, h11.Request):
             return
 
-        def respond(status: int, length: int = 0, *more: tuple[str, str]) -> None:
-            headers = [("Content-Length", str(length)), ("Connection", "close"), *more]
+        def respond(status: int, length: int = 0, *extra_headers: tuple[str, str]) -> None:
+            headers = [("Content-Length", str(length)), ("Connection", "close"), *extra_headers]
             connection.sendall(http.send(h11.Response(status_code=status, headers=headers)))
 
-        asked = _TARGET.fullmatch(request.target)
-        if request.method != b"GET" or not asked or not hmac.compare_digest(asked[1], self.secret.encode()):
+        target = _TARGET.fullmatch(request.target)
+        if request.method != b"GET" or not target or not hmac.compare_digest(target[1], self.secret.encode()):
             respond(403)
             return
-        admitted.set()
+        authorized.set()
         try:
-            file = (self._folder / asked[2].decode()).open("rb")
+            file = (self._folder / target[2].decode()).open("rb")
         except FileNotFoundError:
             respond(404)
             return
         with file:
             size = os.fstat(file.fileno()).st_size
-            rest = _RANGE.fullmatch(dict(request.headers).get(b"range", b""))
-            offset = int(rest[1]) if rest else 0
+            byte_range = _RANGE.fullmatch(dict(request.headers).get(b"range", b""))
+            offset = int(byte_range[1]) if byte_range else 0
             if not offset:
                 respond(200, size)
             elif offset < size:
@@ -150,7 +166,7 @@ class BlobServer:
             connection.sendfile(file, offset)
 
 
-def _hang_up(connection: socket.socket) -> None:
-    # The other end may have hung up first.
+def _shut_down(connection: socket.socket) -> None:
+    # The client may have closed the connection already.
     with contextlib.suppress(OSError):
         connection.shutdown(socket.SHUT_RDWR)

@@ -1,4 +1,11 @@
-"""The interface through which a pod's worker and the rest of the agent use the node's images. Pure."""
+"""The interface through which pods and the rest of the agent use the node's container images.
+
+This module has only types and functions without I/O. `store.py` and `in_cluster.py` implement `Images`.
+
+The masters (the control plane) run a built-in registry, which holds the images of `orchestra push`. The names
+of these images have no registry host. A *pushed folder* is such an image without a base image: it contains
+only /app, and its containers get all other files from the node's own root file system.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field
@@ -8,35 +15,46 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
 from orchestra.images.oci import labels
 
-# Kubernetes' reasons for a container that waits.
+# Kubernetes' reasons for a container in the Waiting state.
 PULL_ERROR: Final = "ErrImagePull"
 NEVER_PULL: Final = "ErrImageNeverPull"
 INVALID_NAME: Final = "InvalidImageName"
-ONLY_FOLDERS: Final = (
+ONLY_PUSHED_FOLDERS_MESSAGE: Final = (
     "this node has no namespaces, so it runs only what `orchestra push` has stored without a base or a "
     "Dockerfile (other images need an agent that is root, without --runtime=host)"
 )
 
 
 class ImageFailure(OrchestraError):
-    """The node cannot get an image. The message says why, in the registry's own words if it gave any."""
+    """The node cannot get an image.
+
+    The message gives the cause, and includes the registry's error text if there is any. `reason` is the
+    reason for the container's Waiting state.
+    """
 
     def __init__(self, message: str, reason: str = PULL_ERROR) -> None:
         super().__init__(message)
         self.reason = reason
 
 
-class NoPushedFolder(ImageFailure):
-    """A node without namespaces cannot use an image. `unanswered` is the error if no master has told."""
+class NotAPushedFolder(ImageFailure):
+    """The node can run only pushed folders, since it has no Linux namespaces, and the image is not one.
 
-    def __init__(self, unanswered: str = "") -> None:
-        super().__init__(unanswered or ONLY_FOLDERS)
-        self.unanswered = unanswered
+    `masters_error` is the error text if the masters could not be asked, so that the image may still be a
+    pushed folder. It is empty if they have answered.
+    """
+
+    def __init__(self, masters_error: str = "") -> None:
+        super().__init__(masters_error or ONLY_PUSHED_FOLDERS_MESSAGE)
+        self.masters_error = masters_error
 
 
 @dataclass(frozen=True, slots=True)
 class ImageConfig:
-    """How an image wants to be run. Source: the OCI image specification, config.md."""
+    """An image's defaults for running a container. Source: the OCI image specification, config.md.
+
+    The field names are stored on disk, as keys in each image's facts.json.
+    """
 
     entrypoint: tuple[str, ...] = ()
     cmd: tuple[str, ...] = ()
@@ -52,7 +70,7 @@ class ImageConfig:
 
 
 @dataclass(frozen=True, slots=True)
-class Image:
+class UnpackedImage:
     """An image that is complete and unpacked on this node."""
 
     # The id has the form REPOSITORY@DIGEST.
@@ -64,16 +82,17 @@ class Image:
     size_bytes: int = 0
 
 
-def stands_on_node(image: Image) -> bool:
-    """Returns whether an image has only /app, and takes all other files from the node.
+def is_pushed_folder(image: UnpackedImage) -> bool:
+    """Returns whether an image is a pushed folder, which takes all files except /app from the node.
 
-    Only the masters' images can do that: a label must not give a stranger's image the node's files.
+    The label counts only on images from the masters' registry. Otherwise any third-party image could get
+    access to the node's files by setting it.
     """
-    return image.config.labels.get(labels.BASE) == labels.NODE and not names_host(image.id)
+    return image.config.labels.get(labels.BASE) == labels.NODE and not has_registry_host(image.id)
 
 
-def names_host(reference: str) -> bool:
-    """Returns whether an image's name begins with a registry, and so is none of the masters' images."""
+def has_registry_host(reference: str) -> bool:
+    """Returns whether an image name begins with a registry host. Names in the masters' registry never do."""
     first, slash, _ = reference.partition("@")[0].partition("/")
     return bool(slash) and ("." in first or ":" in first or first == "localhost")
 
@@ -86,67 +105,71 @@ class ListedImage:
     # The image's names, each with its tag.
     names: tuple[str, ...]
     size_bytes: int
-    # When the image was last pulled or held, by the wall clock.
+    # When the image was last pulled, held or released, in nanoseconds since the Unix epoch.
     used_ns: int
+    # Whether the image is in use, and so cannot be removed. See `Images`.
     is_held: bool
 
 
-# A callback that gets the bytes that have arrived and the bytes to fetch in all. A pull begins with a call of
-# (0, 0), and without a pull there is no call.
+# A callback for the progress of a pull: (bytes downloaded, total bytes to download). It is called with (0, 0)
+# when a pull begins, and not at all if no pull is needed.
 Progress = Callable[[int, int], None]
 
 
 class Images(Protocol):
     """The node's images.
 
-    A user of an image holds it under any name of its choice, the holder. An image is never removed while it
-    has a holder.
+    A caller that uses an image *holds* it, under a key of the caller's choice, the `holder`. Each holder
+    holds at most one image. An image is never removed while it is held.
     """
 
     async def ensure(
         self, reference: str, policy: str, secrets: Sequence[bytes], holder: str, progress: Progress
-    ) -> Image:
-        """Returns an image and holds it, after pulling it if the imagePullPolicy `policy` says so.
+    ) -> UnpackedImage:
+        """Returns an image and holds it, after pulling it if the imagePullPolicy `policy` requires that.
 
         The holder's former image is released. `secrets` has the contents of the pod's pull secrets
-        (.dockerconfigjson or .dockercfg). An image that is present costs no I/O. A pull ends when all its
-        callers are cancelled. Raises: ImageFailure.
+        (.dockerconfigjson or .dockercfg). An image that is present costs no I/O. A pull is aborted when all
+        the callers that wait for it are cancelled. Raises: ImageFailure.
         """
         ...
 
-    async def stands_on_node(self, reference: str) -> bool:
-        """Returns whether a name stands for a pushed folder. It may ask the masters, but fetches no layer."""
+    async def is_pushed_folder(self, reference: str) -> bool:
+        """Returns whether an image name refers to a pushed folder. May ask the masters, but pulls nothing."""
         ...
 
-    def hold(self, image_id: str, holder: str) -> Image | None:
-        """Holds an image for a container of the previous agent. Returns None if the image is not there."""
+    def hold(self, image_id: str, holder: str) -> UnpackedImage | None:
+        """Holds an image for a container that survived an agent restart. Returns None if it is missing."""
         ...
 
     def release(self, holder: str) -> None:
-        """Lets go of the holder's image, if it has one."""
+        """Releases the holder's image, if it has one."""
         ...
 
-    async def flattened(self, image: Image) -> str:
+    async def flatten(self, image: UnpackedImage) -> str:
         """Returns one read-only directory with all of the image's files, as hard links.
 
         Raises: ImageFailure.
         """
         ...
 
-    def listed(self) -> list[ListedImage]:
+    def list_images(self) -> list[ListedImage]:
         """Returns all images of the node."""
         ...
 
     def subscribe(self, changed: Callable[[], None]) -> None:
-        """Calls `changed` when an image or a name has come or gone."""
+        """Calls `changed` whenever an image or an image name is added or removed."""
         ...
 
     async def remove(self, reference: str) -> None:
-        """Removes a name, and the image with its last name. Raises: ImageFailure if it is held or unknown."""
+        """Removes an image name, and the image too if that was its last name.
+
+        Raises: ImageFailure if the image is held or unknown.
+        """
         ...
 
     async def prune(self, enough: Callable[[], bool] = lambda: False) -> list[ListedImage]:
-        """Removes images that have no holder, the longest unused first, until `enough` returns True.
+        """Removes images that are not held, least recently used first, until `enough` returns True.
 
         Returns the images that it has removed.
         """

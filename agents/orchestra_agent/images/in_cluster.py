@@ -1,4 +1,11 @@
-"""Connects the node's images with the cluster: reports them, shares them, and follows the masters' tags."""
+"""Adds the features that need the masters to the node's image store. `daemon/parts.py` creates it.
+
+The masters run a built-in registry for the images of `orchestra push`; these image names have no registry
+host. `ClusterImages` reports the node's images to the masters, shares the layers of that registry's images
+with other nodes (peers), and notices when a tag in that registry moves to another image.
+
+A *pushed folder* is an image of that registry that has no base image, and runs on the node's own files.
+"""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -12,7 +19,7 @@ from orchestra.images.oci.references import parse_reference
 from orchestra.objects.nodes.images import SHARED_MAX, largest_images
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.images.contract import ImageFailure, stands_on_node
+from orchestra_agent.images.contract import ImageFailure, is_pushed_folder
 from orchestra_agent.images.store import NodeImages
 from orchestra_agent.masters.identity.node_identity import NodeIdentity
 from orchestra_agent.masters.session.master_session import MasterSession
@@ -22,11 +29,11 @@ if TYPE_CHECKING:
     from orchestra_agent.images.blob_server import BlobServer
 
 log = get_logger("agent.images")
-_ASKING_S: Final = 20.0
+_RESOLVE_TIMEOUT_S: Final = 20.0
 
 
 class ClusterImages(NodeImages):
-    """The node's images, extended by what they need in a cluster: reports, peers and the masters' tags.
+    """The node's image store, with reports to the masters, sharing with peers, and tracking of moved tags.
 
     `changed` is called whenever the result of `report` may have changed.
     """
@@ -58,10 +65,10 @@ class ClusterImages(NodeImages):
     def report(self, address: str) -> wire.ImageReport:
         """Returns the report of the node's images for the masters.
 
-        It also starts, moves or stops the server that shares the masters' images at the node's `address`, so
-        that the report can say where they are.
+        It also starts, restarts or stops the `BlobServer` on the node's IP `address`, because the report
+        contains that server's port. The server runs only while the node has images of the masters' registry.
         """
-        listed = sorted(self.listed(), key=lambda each: -each.used_ns)
+        listed = sorted(self.list_images(), key=lambda each: -each.used_ns)
         report = wire.ImageReport(
             largest=largest_images(
                 core.ContainerImage(names=[each.id, *each.names], sizeBytes=each.size_bytes)
@@ -78,38 +85,37 @@ class ClusterImages(NodeImages):
             report.tls = self._identity.tls is not None
         return report
 
-    def follow_tags(self, orders: wire.Orders) -> set[str]:
-        """Forgets each tag that the masters have moved, so that new containers ask the masters for it.
+    def apply_tag_updates(self, orders: wire.Orders) -> set[str]:
+        """Marks the tags that have moved as outdated, so that new containers resolve them at the masters.
 
-        Returns the image names by which pods may refer to the tags in `orders`.
+        `orders` is a batch of updates from the master, of which only those with an image tag matter here.
+        Returns the image names by which pods may refer to these tags.
         """
         tags = [order.object.image_tag for order in orders.orders if order.object.HasField("image_tag")]
         if not tags:
             return set()
-        present = {(name, each.id.partition("@")[2]) for each in self.listed() for name in each.names}
+        present = {(name, each.id.partition("@")[2]) for each in self.list_images() for name in each.names}
         for tag in tags:
-            # A pull that is under way may be about to move the name to an older image.
+            # Even if the tag is current, a running pull may be about to point it at an older image.
             if (tag.name, tag.digest) not in present or self._pulls:
                 try:
-                    self.forget_tag(tag.name)
+                    self.mark_tag_outdated(tag.name)
                 except ImageFailure as error:
-                    log.debug("no pod can name a tag of the masters", error=error)
+                    log.debug("ignoring an invalid image tag from the masters", error=error)
         return {name for tag in tags for name in (tag.name, tag.name.removesuffix(":latest"))}
 
-    async def stands_on_node(self, reference: str) -> bool:
-        """Returns whether a name stands for a pushed folder. It may ask the masters, but fetches no layer."""
+    async def is_pushed_folder(self, reference: str) -> bool:
+        """Returns whether an image name refers to a pushed folder. May ask the masters, but pulls nothing."""
         try:
             wanted = parse_reference(reference)
             wanted = wanted._replace(tag="") if wanted.digest else wanted
             record = self._find(wanted)
-            if wanted.host or (
-                record and record.names.get(str(wanted), 0) >= self._forgotten.get(str(wanted), 0)
-            ):
-                return record is not None and stands_on_node(record.image)
+            if wanted.host or (record is not None and not self._is_outdated(record, wanted)):
+                return record is not None and is_pushed_folder(record.image)
             addresses, tls_files = self._masters()
             self._layout.create()
             async with (
-                asyncio.timeout(_ASKING_S),
+                asyncio.timeout(_RESOLVE_TIMEOUT_S),
                 self._puller.job(
                     pull=str(wanted),
                     masters=list(addresses),
@@ -118,13 +124,15 @@ class ClusterImages(NodeImages):
                     only_folders=False,
                 ) as job,
             ):
+                # The puller's first reply describes the image. Leaving the block cancels the download.
                 return bool((await job.receive()).get("base") == labels.NODE)
         except (OSError, FormatError, ImageFailure) as error:
-            # The pull will fail likewise, and tell the pod.
+            # The pull will fail in the same way, and that error appears in the pod's status.
             log.info("cannot ask the masters about an image", image=reference, error=repr(error))
             return False
 
     def _listen(self, address: str) -> None:
+        """Makes the blob server listen on an IP address, or stops it if `address` is empty."""
         if self._server is not None and self._server.address != address:
             self._server.close()
             self._server = None
@@ -137,6 +145,7 @@ class ClusterImages(NodeImages):
                 log.warning("cannot serve images to other nodes", address=address, error=error)
 
     async def _find_peers(self, image_id: str) -> Sequence[str]:
+        """Asks the master for the base URLs of other nodes that serve the layers of an image."""
         if self._session.stub is None:
             return ()
         try:

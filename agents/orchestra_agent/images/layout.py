@@ -1,7 +1,11 @@
-"""The folders below DATA_DIR/images, which the agent and its puller share.
+"""The directory layout of the node's image store, DATA_DIR/images, and its crash safety.
 
-A folder is built in staging/ and published by a rename, with the id of this boot in it. It is marked as
-synced later, so that no pod waits for the disk. After a reboot only the folders with that mark count.
+The agent (`store.py`) and its child process for pulls (`puller`) both use it.
+
+A folder, such as an unpacked layer, is built in staging/ and then *published*: it gets a file with the
+kernel's boot id, and is renamed into place. The data is synced to disk only later, so that no pod waits for
+the disk, and the folder then gets the marker file `synced`. After a reboot, folders without that marker may
+be damaged, and are discarded.
 """
 
 import contextlib
@@ -13,30 +17,35 @@ from typing import Final
 
 from orchestra_agent.node.tree_removal import remove_tree
 
-# A published folder holds a tree of files, and a file with what the puller knows about that tree.
-FILES: Final = "fs"
-FACTS: Final = "facts.json"
-_BOOT: Final = "boot"
-_SYNCED: Final = "synced"
-_ID_MAPS: Final = "id-maps"
+# In each published folder: the subfolder with the unpacked files, and a JSON file with metadata about them.
+FILES_FOLDER: Final = "fs"
+METADATA_FILE: Final = "facts.json"
+_BOOT_ID_FILE: Final = "boot"
+_SYNCED_MARKER: Final = "synced"
+# In the root: the uid and gid maps of the user namespace in which a rootless agent has unpacked the images.
+_ID_MAPS_FILE: Final = "id-maps"
 
 
-class Layout:
+class ImageStoreLayout:
     """The paths of the image store, and the steps by which a folder enters and leaves it safely."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
-        # `layers` has a folder for each diff id. `records` and `flat` have one for each image.
+        # A folder for each unpacked layer, named by its diff id (the digest of the uncompressed archive).
         self.layers = root / "layers"
+        # A folder for each image, with its config, its list of layers and its names.
         self.records = root / "records"
+        # A folder for each image that was flattened: all its layers merged into one tree of hard links.
         self.flat = root / "flat"
-        # `blobs` has the compressed layers that are served to other nodes. `partial` has unfinished
-        # downloads.
+        # The compressed layers that are served to other nodes.
         self.blobs = root / "blobs/sha256"
+        # Unfinished downloads.
         self.partial = root / "partial"
+        # Folders that are being built.
         self.staging = root / "staging"
+        # Discarded folders that are not deleted yet.
         self.trash = root / "trash"
-        self._boot = Path("/proc/sys/kernel/random/boot_id").read_bytes()
+        self._boot_id = Path("/proc/sys/kernel/random/boot_id").read_bytes()
 
     def create(self) -> None:
         """Creates the store's folders, which only the agent's user may enter. Raises: OSError."""
@@ -55,20 +64,22 @@ class Layout:
             each.mkdir(parents=True, exist_ok=True)
 
     @property
-    def has_unmarked_images(self) -> bool:
-        """Whether it has images that 0.4.0 has unpacked, which knew no maps of ids."""
-        return not (self.root / _ID_MAPS).exists() and any(self.records.glob("*"))
+    def has_images_without_id_maps(self) -> bool:
+        """Whether the store has images from release 0.4.0, which did not record uid and gid maps."""
+        return not (self.root / _ID_MAPS_FILE).exists() and any(self.records.glob("*"))
 
-    def use_ids(self, maps: str) -> bool:
-        """Discards what was unpacked under other maps of ids, and returns whether there was any.
+    def adopt_id_maps(self, maps: str) -> bool:
+        """Records the agent's uid and gid maps, and discards all images that were unpacked with other maps.
 
-        `maps` is "" for an agent that has no user namespace. Raises: OSError.
+        The files of such images would have the wrong owners. `maps` is "" for an agent without a user
+        namespace. Returns whether anything was discarded. Raises: OSError.
         """
-        file = self.root / _ID_MAPS
-        if self.has_unmarked_images or (file.is_file() and file.read_text(errors="replace") == maps):
+        file = self.root / _ID_MAPS_FILE
+        if self.has_images_without_id_maps or (file.is_file() and file.read_text(errors="replace") == maps):
             return False
         self.create()
-        self.discard(stale := entries(self.records, self.flat, self.layers))
+        stale = list_entries(self.records, self.flat, self.layers)
+        self.discard(stale)
         if file.is_dir():
             self.discard([file])
         file.write_text(maps)
@@ -82,24 +93,32 @@ class Layout:
 
     def publish(self, staged: Path, target: Path) -> None:
         """Marks a staged folder with this boot's id, and renames it into place. Raises: OSError."""
-        (staged / _BOOT).write_bytes(self._boot)
+        (staged / _BOOT_ID_FILE).write_bytes(self._boot_id)
         staged.rename(target)
 
     def unsynced(self) -> list[Path]:
-        """Returns the published folders that are not synced yet, and that a power cut may so damage."""
+        """Returns the published folders that are not synced yet, and which a power cut could damage."""
         return [
-            each for each in entries(self.layers, self.records, self.flat) if not (each / _SYNCED).exists()
+            each
+            for each in list_entries(self.layers, self.records, self.flat)
+            if not (each / _SYNCED_MARKER).exists()
         ]
 
     def recover(self) -> None:
         """Discards what the previous agent has left unfinished, and what a power cut may have damaged."""
-        self.discard(entries(self.staging))
+        self.discard(list_entries(self.staging))
         for folder in self.unsynced():
-            if not (folder / _BOOT).exists() or (folder / _BOOT).read_bytes() != self._boot:
+            if (
+                not (folder / _BOOT_ID_FILE).exists()
+                or (folder / _BOOT_ID_FILE).read_bytes() != self._boot_id
+            ):
                 self.discard([folder])
 
     def sync(self) -> None:
-        """Writes the published folders to the disk. None may be discarded meanwhile. Raises: OSError."""
+        """Syncs the published folders to disk, and marks them as synced.
+
+        The caller must ensure that no folder is discarded meanwhile. Raises: OSError.
+        """
         if not (folders := self.unsynced()):
             return
         fd = os.open(self.root, os.O_DIRECTORY)
@@ -109,23 +128,23 @@ class Layout:
         finally:
             os.close(fd)
         for folder in folders:
-            (folder / _SYNCED).touch()
+            (folder / _SYNCED_MARKER).touch()
 
     def discard(self, paths: Iterable[Path]) -> None:
-        """Takes files and folders out of use at once. A folder's space is freed later, by `empty_trash`."""
+        """Deletes files, and moves folders to the trash. `empty_trash` frees the folders' space later."""
         for path in paths:
             with contextlib.suppress(FileNotFoundError):
                 if not path.is_dir():
                     path.unlink()
                     continue
                 # Deleting this file first frees a block, which the rename may need on a full disk.
-                (path / _BOOT).unlink(missing_ok=True)
+                (path / _BOOT_ID_FILE).unlink(missing_ok=True)
                 self.trash.mkdir(exist_ok=True)
                 path.rename(self.trash / os.urandom(8).hex())
 
     def empty_trash(self) -> None:
-        """Deletes the discarded folders for good. Raises: OSError."""
-        if not (folders := entries(self.trash)):
+        """Deletes the discarded folders permanently. Raises: OSError."""
+        if not (folders := list_entries(self.trash)):
             return
         # The renames are synced first: a power cut must not bring back a folder that has lost some of its
         # files.
@@ -139,6 +158,6 @@ class Layout:
             remove_tree(folder)
 
 
-def entries(*folders: Path) -> list[Path]:
+def list_entries(*folders: Path) -> list[Path]:
     """Lists the entries of these folders, and skips the folders that do not exist."""
     return [each for folder in folders if folder.is_dir() for each in folder.iterdir()]

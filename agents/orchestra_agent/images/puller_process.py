@@ -1,7 +1,9 @@
-"""Starts the puller and talks to it, on the agent's side.
+"""The agent's side of the puller, the child process that downloads and unpacks images.
 
-The puller is a separate process that runs only while there is work, so that its memory goes back to the
-machine. The two exchange lines of JSON, each with the number of its job. puller/jobs.py is the other side.
+The puller runs only while there is work, so that its memory is returned to the operating system afterwards.
+`store.py` gives it jobs. The two processes exchange lines of JSON over the puller's standard input and
+output, and each line has the number of its job. `puller/jobs.py` is the other side, and describes the
+messages.
 """
 
 import asyncio
@@ -15,95 +17,104 @@ from typing import Any, Final
 
 from orchestra_agent.images.contract import ImageFailure
 
-Message = dict[str, Any]
+PullerMessage = dict[str, Any]
 LINE_BYTES_MAX: Final = 16 << 20
-_IDLE_S: Final = 5.0
+# How long the puller keeps running after its last job.
+_IDLE_TIMEOUT_S: Final = 5.0
 
 
-class DiskFull(ImageFailure):
+class NoSpaceForImage(ImageFailure):
     """The image does not fit on the node's disk."""
 
 
-class Job:
-    """One conversation with the puller."""
+class PullerJob:
+    """One request to the puller, with the messages that are exchanged about it."""
 
     def __init__(self, number: int, process: asyncio.subprocess.Process) -> None:
         self._number = number
         self.process = process
-        self.inbox: asyncio.Queue[Message] = asyncio.Queue()
+        self.inbox: asyncio.Queue[PullerMessage] = asyncio.Queue()
 
-    def send(self, **message: Any) -> None:
-        """Sends a message of this job. If the puller has ended, it does nothing, and `receive` says so."""
+    def send(self, **message: object) -> None:
+        """Sends a message for this job. Does nothing if the puller has exited; `receive` reports that."""
         pipe = self.process.stdin
         if pipe is not None and not pipe.is_closing():
             pipe.write(json.dumps({"job": self._number, **message}).encode() + b"\n")
 
-    async def receive(self) -> Message:
+    async def receive(self) -> PullerMessage:
         """Returns the puller's next message for this job. Raises: ImageFailure if it reports an error."""
         message = await self.inbox.get()
         if "error" in message:
-            raise (DiskFull if message.get("is_full") else ImageFailure)(message["error"])
+            error_type = NoSpaceForImage if message.get("is_full") else ImageFailure
+            raise error_type(message["error"])
         return message
 
 
 class PullerProcess:
-    """Starts the puller for the first job, and ends it some seconds after the last one.
+    """Starts the puller for the first job, and stops it some seconds after the last job.
 
-    `thresholds` returns those of the Room that jobs may take.
+    `root` is the image store's directory. `thresholds` returns the node's disk eviction thresholds as
+    [bytes, inodes]. The puller leaves more than that free, so that a pull never causes an eviction.
     """
 
     def __init__(self, root: Path, thresholds: Callable[[], Sequence[int]]) -> None:
         self._root = root
         self._thresholds = thresholds
         self._process: asyncio.subprocess.Process | None = None
-        self._starting = asyncio.Lock()
+        self._start_lock = asyncio.Lock()
         self._readers: set[asyncio.Task[None]] = set()
-        self._jobs: dict[int, Job] = {}
+        self._jobs: dict[int, PullerJob] = {}
         self._numbers = itertools.count()
-        self._idle: asyncio.TimerHandle | None = None
-        self._until = 0.0
+        # The timer that stops the puller. It runs only while there are no jobs.
+        self._idle_timer: asyncio.TimerHandle | None = None
+        # The earliest time at which the idle puller is stopped, on the event loop's clock.
+        self._keep_until = 0.0
 
     def linger(self, seconds: float) -> None:
         """Keeps the puller running for at least this long, because another job is likely."""
-        self._until = max(self._until, asyncio.get_running_loop().time() + seconds)
+        self._keep_until = max(self._keep_until, asyncio.get_running_loop().time() + seconds)
 
     @contextlib.asynccontextmanager
-    async def job(self, **order: Any) -> AsyncIterator[Job]:
-        """Sends an order to the puller, and yields its job. Leaving the block cancels it. Raises: OSError."""
-        async with self._starting:
+    async def job(self, **request: object) -> AsyncIterator[PullerJob]:
+        """Sends a request to the puller, and yields its job. Leaving the block cancels the job.
+
+        Raises: OSError.
+        """
+        async with self._start_lock:
             process = self._process or await self._start()
-        if self._idle is not None:
-            self._idle.cancel()
+        if self._idle_timer is not None:
+            self._idle_timer.cancel()
         number = next(self._numbers)
-        job = self._jobs[number] = Job(number, process)
+        job = self._jobs[number] = PullerJob(number, process)
         try:
-            job.send(**order, thresholds=self._thresholds())
+            job.send(**request, thresholds=self._thresholds())
             yield job
         finally:
             job.send(cancel=True)
             del self._jobs[number]
             if not self._jobs:
-                self.linger(_IDLE_S)
-                self._idle = asyncio.get_running_loop().call_at(self._until, self._end)
+                self.linger(_IDLE_TIMEOUT_S)
+                self._idle_timer = asyncio.get_running_loop().call_at(self._keep_until, self._stop)
 
     async def close(self) -> None:
-        """Ends the puller, and waits until it has exited."""
-        if self._idle is not None:
-            self._idle.cancel()
-        self._end()
+        """Stops the puller, and waits until it has exited."""
+        if self._idle_timer is not None:
+            self._idle_timer.cancel()
+        self._stop()
         await asyncio.gather(*self._readers)
 
-    def _end(self) -> None:
+    def _stop(self) -> None:
+        """Closes the puller's standard input, which makes it exit."""
         process, self._process = self._process, None
         if process is not None and process.stdin is not None:
             process.stdin.close()
 
     async def _start(self) -> asyncio.subprocess.Process:
-        words = [sys.executable, "-P", "-X", "utf8", "-m", "orchestra_agent.images.puller", str(self._root)]
+        command = [sys.executable, "-P", "-X", "utf8", "-m", "orchestra_agent.images.puller", str(self._root)]
         pipe = asyncio.subprocess.PIPE
-        # The puller gets a session of its own, so that Ctrl-C reaches only the agent.
+        # The puller gets its own process session (setsid), so that Ctrl-C reaches only the agent.
         self._process = await asyncio.create_subprocess_exec(
-            *words, stdin=pipe, stdout=pipe, limit=LINE_BYTES_MAX, start_new_session=True
+            *command, stdin=pipe, stdout=pipe, limit=LINE_BYTES_MAX, start_new_session=True
         )
         reader = asyncio.create_task(self._read(self._process))
         self._readers.add(reader)
@@ -111,15 +122,19 @@ class PullerProcess:
         return self._process
 
     async def _read(self, process: asyncio.subprocess.Process) -> None:
+        """Passes the puller's messages to their jobs. When the puller exits, fails its remaining jobs."""
         assert process.stdout is not None
         try:
-            while (line := await process.stdout.readline()).endswith(b"\n"):
+            while True:
+                line = await process.stdout.readline()
+                if not line.endswith(b"\n"):
+                    break
                 message = json.loads(line)
                 if job := self._jobs.get(message["job"]):
                     job.inbox.put_nowait(message)
         finally:
             if self._process is process:
-                self._end()
+                self._stop()
             code = await process.wait()
             how = (
                 f"was killed by signal {-code}"

@@ -1,4 +1,9 @@
-"""What the agent knows about one image, in memory and in its folder below records/."""
+"""The metadata of one image in the node's image store (`store.py`), in memory and on disk.
+
+Each image has a folder below DATA_DIR/images/records, with two JSON files. The process that pulls the image
+writes facts.json once: the image's id, config and layers. The agent writes use.json, and keeps updating it:
+the image's names, the time of its last use, and the pull secrets that give access to it.
+"""
 
 import json
 import os
@@ -6,14 +11,14 @@ from pathlib import Path
 from typing import Any, Final
 
 from orchestra.images.oci.references import parse_reference
-from orchestra_agent.images.contract import Image, ImageConfig
-from orchestra_agent.images.layout import FACTS
+from orchestra_agent.images.contract import ImageConfig, UnpackedImage
+from orchestra_agent.images.layout import METADATA_FILE
 
-_USE: Final = "use.json"
+_USAGE_FILE: Final = "use.json"
 _SECRETS_MAX: Final = 100
 
 
-class Record:
+class ImageRecord:
     """One image with its names, its last use and its pull secrets, as read from its folder.
 
     Raises: OSError, ValueError, KeyError or TypeError for a damaged folder.
@@ -21,42 +26,46 @@ class Record:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        facts = json.loads((folder / FACTS).read_bytes())
-        given = dict(facts["config"]).items()
-        config: dict[str, Any] = {key: tuple(each) if isinstance(each, list) else each for key, each in given}
-        layers = tuple(str(folder.parents[1] / each) for each in facts["layers"])
+        metadata = json.loads((folder / METADATA_FILE).read_bytes())
+        stored_config = dict(metadata["config"]).items()
+        config: dict[str, Any] = {
+            key: tuple(each) if isinstance(each, list) else each for key, each in stored_config
+        }
+        layers = tuple(str(folder.parents[1] / each) for each in metadata["layers"])
         if not all(map(os.path.isdir, layers)):
             raise FileNotFoundError("a layer is missing")
-        self.image = Image(facts["id"], layers, ImageConfig(**config), facts["size_bytes"])
-        # The names of the image's folders and blobs.
-        self.parts: list[str] = facts["parts"]
-        use = json.loads((folder / _USE).read_bytes()) if (folder / _USE).exists() else {}
-        # The image's names, each with the number of the pull that found this image under it. If several
-        # images claim a name, the highest number wins.
-        self.names: dict[str, int] = dict(use["names"]) if use else {}
-        self.used_ns = int(use["used_ns"]) if use else 0
-        # The digests of the pull secrets with which the registry gave this image out; "" if it needed none.
-        self.secrets: list[str] = list(use["secrets"]) if use else []
+        self.image = UnpackedImage(metadata["id"], layers, ImageConfig(**config), metadata["size_bytes"])
+        # The base names of all folders and files of this image in the store. Garbage collection keeps them.
+        self.parts: list[str] = metadata["parts"]
+        usage = json.loads((folder / _USAGE_FILE).read_bytes()) if (folder / _USAGE_FILE).exists() else {}
+        # Maps each name of the image to the sequence number of the pull that resolved the name to this image.
+        # If several images have the same name on disk, the highest number wins.
+        self.names: dict[str, int] = dict(usage["names"]) if usage else {}
+        # The time of the last use, in nanoseconds since the Unix epoch.
+        self.used_ns = int(usage["used_ns"]) if usage else 0
+        # The digests of the pull secrets that the registry has accepted for this image, newest first. The
+        # entry "" means that the image was pulled without a pod's secret, so every pod may use it.
+        self.secrets: list[str] = list(usage["secrets"]) if usage else []
 
-    def admit(self, secret: str) -> None:
-        """Records that the registry has given the image to a pod with this secret."""
+    def add_accepted_secret(self, secret: str) -> None:
+        """Records that the registry has accepted the pull secret with this digest; "" means no secret."""
         if secret not in self.secrets and "" not in self.secrets:
             self.secrets = [secret, *self.secrets[: _SECRETS_MAX - 1]]
 
     def full_name(self, name: str) -> str:
         """Returns a name in its full form, such as docker.io/library/nginx:1 for nginx:1.
 
-        The name of an image from the masters stays as it is.
+        The names of images from the masters' built-in registry have no host, and are returned unchanged.
         """
         return str(parse_reference(name).qualified()) if parse_reference(self.image.id).host else name
 
     def save(self) -> None:
         """Writes the names, the time of last use and the secrets to the folder. Raises: OSError."""
-        partial = self.folder / f"{_USE}.partial"
+        partial = self.folder / f"{_USAGE_FILE}.partial"
         with partial.open("w") as file:
             json.dump({"names": dict(self.names), "used_ns": self.used_ns, "secrets": self.secrets}, file)
             # The first version needs no fsync, because it is synced with its folder.
-            if (self.folder / _USE).exists():
+            if (self.folder / _USAGE_FILE).exists():
                 file.flush()
                 os.fsync(file.fileno())
-        partial.replace(self.folder / _USE)
+        partial.replace(self.folder / _USAGE_FILE)

@@ -1,4 +1,14 @@
-"""The node's images: which are there, under which names, and who holds them. The puller fetches them."""
+"""The node's image store: tracks which images are present, their names, and which of them are in use.
+
+It applies a container's imagePullPolicy, shares a pull between concurrent callers, and removes unused images.
+`in_cluster.py` extends it. The terms:
+
+- The *puller* is the child process that downloads and unpacks; `puller/jobs.py` describes its messages.
+- A caller that uses an image *holds* it, under its own key, the `holder`. A held image is not removed.
+- The *masters* run a built-in registry, which is asked first for names without a registry host. Other nodes
+  (*peers*) can supply the layers of its images.
+- A *pushed folder* is an image of that registry that has no base image, and runs on the node's own files.
+"""
 
 import asyncio
 import itertools
@@ -17,19 +27,19 @@ from orchestra.images.oci.references import Reference, parse_reference
 from orchestra_agent.images.contract import (
     INVALID_NAME,
     NEVER_PULL,
-    Image,
     ImageFailure,
     ListedImage,
-    NoPushedFolder,
+    NotAPushedFolder,
     Progress,
+    UnpackedImage,
 )
-from orchestra_agent.images.layout import FILES, Layout, entries
-from orchestra_agent.images.puller_process import DiskFull, Job, PullerProcess
-from orchestra_agent.images.records import Record
+from orchestra_agent.images.layout import FILES_FOLDER, ImageStoreLayout, list_entries
+from orchestra_agent.images.puller_process import NoSpaceForImage, PullerJob, PullerProcess
+from orchestra_agent.images.records import ImageRecord
 from orchestra_agent.node.pressure import Signal, disk_thresholds
 
 log = get_logger("agent.images")
-# After a pull from the masters the puller stays this long, because a user who pushes once soon pushes again.
+# How long the puller keeps running after a pull from the masters, because a user often pushes again soon.
 _LINGER_S: Final = 60.0
 # New images are synced to the disk after this delay, so that their pods start first.
 _SYNC_DELAY_S: Final = 2.0
@@ -39,18 +49,21 @@ _PEERS_TIMEOUT_S: Final = 1.0
 class _Pull:
     """A pull that is under way. Callers that want the same name with the same secrets share it."""
 
-    task: asyncio.Task[Record]
+    task: asyncio.Task[ImageRecord]
 
     def __init__(
-        self, number: int, reference: Reference, secrets: Sequence[bytes], known: Record | None
+        self, number: int, reference: Reference, secrets: Sequence[bytes], local: ImageRecord | None
     ) -> None:
+        # The pull's sequence number, from `NodeImages._sequence_numbers`.
         self.number = number
         self.reference = reference
         self.secrets = tuple(secrets)
-        self.known_id = known.image.id if known else ""
+        # The id of the local image that has this name already, or "". It may turn out to be up to date.
+        self.local_id = local.image.id if local else ""
+        # The progress callback of each caller that waits for this pull.
         self.callers: list[Progress] = []
-        # The files and folders that must not be removed while the pull runs.
-        self.parts = [known.folder.name] if known else []
+        # The base names of the store's files and folders that must not be removed while the pull runs.
+        self.parts = [local.folder.name] if local else []
 
 
 async def _no_peers(image_id: str) -> Sequence[str]:
@@ -60,50 +73,56 @@ async def _no_peers(image_id: str) -> Sequence[str]:
 class NodeImages:
     """The node's store of images, which implements `contract.Images`.
 
-    `masters` returns the masters' addresses, and the result of `NodeIdentity.tls_files`.
+    `registries` is the path of the node's file with registry mirrors and credentials. `masters` returns the
+    masters' addresses, and the TLS files for connecting to them (see `NodeIdentity.tls_files`).
     """
 
     def __init__(
         self, data_dir: Path, registries: Path, masters: Callable[[], tuple[Sequence[str], Sequence[str]]]
     ) -> None:
-        # Takes the id of an image of the masters, and returns the URLs below which other nodes serve its
-        # layers by digest.
+        # Takes the id of an image in the masters' registry, and returns the base URLs of the peers that serve
+        # its layers.
         self.peers: Callable[[str], Awaitable[Sequence[str]]] = _no_peers
-        self._layout = Layout(data_dir.resolve() / "images")
+        self._layout = ImageStoreLayout(data_dir.resolve() / "images")
         self.registries = registries
         self._masters = masters
-        # The node's eviction thresholds, of which images stay clear.
+        # The node's eviction thresholds. A pull fails rather than fill the disk up to them.
         self.eviction: Mapping[Signal, str] = {}
-        # Whether the node fetches only pushed folders, because it has no namespaces for other images.
-        self.only_folders = False
+        # Whether the node pulls only pushed folders, because it lacks the Linux namespaces for other images.
+        self.only_pushed_folders = False
         self._puller = PullerProcess(self._layout.root, lambda: disk_thresholds(data_dir, self.eviction))
         # The records by image id, by name, and by holder.
-        self._records: dict[str, Record] = {}
-        self._named: dict[str, Record] = {}
-        self._held: dict[str, Record] = {}
+        self._records: dict[str, ImageRecord] = {}
+        self._by_name: dict[str, ImageRecord] = {}
+        self._by_holder: dict[str, ImageRecord] = {}
         self._pulls: list[_Pull] = []
-        self._numbers = itertools.count(1)
-        # For each name whose tag has moved, a pull number. The results of pulls with lower numbers are out of
-        # date.
-        self._forgotten: dict[str, int] = {}
+        # Numbers the pulls and the moves of tags, in the order in which they happen.
+        self._sequence_numbers = itertools.count(1)
+        # Maps each name whose tag has moved to the sequence number of that move. The result of a pull with a
+        # lower number is outdated.
+        self._tag_moves: dict[str, int] = {}
         self._subscribers: list[Callable[[], None]] = []
-        self._unsaved: set[Record] = set()
-        self._saving = asyncio.Lock()
-        self._tidying = asyncio.Lock()
-        self._is_untidy = asyncio.Event()
-        self._tidier: asyncio.Task[None] | None = None
+        self._unsaved: set[ImageRecord] = set()
+        # Held while records are written.
+        self._save_lock = asyncio.Lock()
+        # Held while folders are synced, discarded or deleted. Take it before `_save_lock`.
+        self._folders_lock = asyncio.Lock()
+        # Wakes the background task that saves records, empties the trash and syncs new folders to disk.
+        self._needs_flush = asyncio.Event()
+        self._flush_task: asyncio.Task[None] | None = None
 
     async def open(self, id_maps: str | None = None) -> None:
-        """Finds the images of the previous agent. Raises: OSError.
+        """Loads the images that are on disk. Raises: OSError.
 
-        `id_maps` are an ordinary user's maps of ids. Pass None for root, and while containers use the images.
+        `id_maps` are the uid and gid maps of a rootless agent; images that were unpacked with other maps are
+        discarded. Pass None to skip that check: for an agent that is root, and while containers are running.
         """
-        if id_maps is not None and self._layout.use_ids(id_maps):
-            log.warning("images are pulled again, because their files get other owners now")
+        if id_maps is not None and self._layout.adopt_id_maps(id_maps):
+            log.warning("images will be pulled again, because the agent's uid and gid maps have changed")
         self._layout.recover()
-        for folder in entries(self._layout.records):
+        for folder in list_entries(self._layout.records):
             try:
-                record = Record(folder)
+                record = ImageRecord(folder)
             except (OSError, ValueError, KeyError, TypeError) as error:
                 log.warning("an image is damaged, and has to be pulled again", folder=folder, error=error)
                 self._layout.discard([folder])
@@ -111,66 +130,66 @@ class NodeImages:
             self._records[record.image.id] = record
             names, record.names = record.names, {}
             for name, number in names.items():
-                self._name(record, name, number)
-        last = max((record.names[name] for name, record in self._named.items()), default=0)
-        self._numbers = itertools.count(last + 1)
-        if self._layout.unsynced() or entries(self._layout.trash):
-            self._is_untidy.set()
-        self._tidier = asyncio.create_task(self._keep_tidy())
+                self._set_name(record, name, number)
+        last = max((record.names[name] for name, record in self._by_name.items()), default=0)
+        self._sequence_numbers = itertools.count(last + 1)
+        if self._layout.unsynced() or list_entries(self._layout.trash):
+            self._needs_flush.set()
+        self._flush_task = asyncio.create_task(self._flush_in_background())
 
     async def close(self) -> None:
-        """Ends all pulls. The next agent resumes them."""
-        tasks = [*(pull.task for pull in self._pulls), *filter(None, [self._tidier])]
+        """Cancels all pulls. Partial downloads stay on disk, and are resumed after a restart."""
+        tasks = [*(pull.task for pull in self._pulls), *filter(None, [self._flush_task])]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
         await self._puller.close()
         if self._records:
-            await self._tidy()
+            await self._flush()
 
     async def ensure(
         self, reference: str, policy: str, secrets: Sequence[bytes], holder: str, progress: Progress
-    ) -> Image:
-        """Returns an image and holds it, after pulling it if the policy says so or its tag has moved.
+    ) -> UnpackedImage:
+        """Returns an image and holds it, after pulling it if the policy requires that or its tag has moved.
 
         An image that was pulled with a secret counts as present only for callers that have such a secret.
         """
         wanted = _parse(reference)
         record = self._find(wanted) or (self._find(wanted.qualified()) if policy == "Never" else None)
-        lack = "is not present"
+        problem = "is not present"
         if record and "" not in record.secrets and not any(digest_of(s) in record.secrets for s in secrets):
             record = None
-            lack = "was pulled with a secret that this pod lacks, and cannot be used"
+            problem = "was pulled with a secret that this pod lacks, and cannot be used"
         if policy == "Never":
             if record is None:
                 raise ImageFailure(
-                    f'Container image "{reference}" {lack} with pull policy of Never', NEVER_PULL
+                    f'Container image "{reference}" {problem} with pull policy of Never', NEVER_PULL
                 )
         elif record is None or policy == "Always":
-            record = await self._join(wanted, secrets, progress, None)
-        elif record.names.get(str(wanted), 0) < self._forgotten.get(str(wanted), 0):
-            record = await self._join(wanted, secrets, progress, record)
+            record = await self._join_pull(wanted, secrets, progress, None)
+        elif self._is_outdated(record, wanted):
+            record = await self._join_pull(wanted, secrets, progress, record)
         return self._hold(record, holder)
 
-    def forget_tag(self, name: str) -> None:
+    def mark_tag_outdated(self, name: str) -> None:
         """Marks a tag as out of date, so that the next `ensure` asks the masters again.
 
         If they do not answer, the present image is kept.
         """
         wanted = _parse(name)
         if wanted.tag and (self._find(wanted) or any(pull.reference == wanted for pull in self._pulls)):
-            self._forgotten[str(wanted)] = next(self._numbers)
+            self._tag_moves[str(wanted)] = next(self._sequence_numbers)
 
-    def hold(self, image_id: str, holder: str) -> Image | None:
+    def hold(self, image_id: str, holder: str) -> UnpackedImage | None:
         """Holds an image by its id, without pulling. Returns None if the image is not there."""
         return self._hold(self._records[image_id], holder) if image_id in self._records else None
 
     def release(self, holder: str) -> None:
-        """Lets go of the holder's image, which counts as its last use."""
-        if record := self._held.pop(holder, None):
+        """Releases the holder's image, and records this as the image's last use."""
+        if record := self._by_holder.pop(holder, None):
             self._touch(record)
 
-    async def flattened(self, image: Image) -> str:
+    async def flatten(self, image: UnpackedImage) -> str:
         """Returns one directory with all of the image's files, which the puller builds on first use."""
         if image.id not in self._records:
             raise ImageFailure(f"the image {image.id} is not on this node")
@@ -181,16 +200,16 @@ class NodeImages:
                     await job.receive()
             except OSError as error:
                 raise ImageFailure(f"cannot start the process that unpacks images: {error}") from error
-            self._is_untidy.set()
-        return str(folder / FILES)
+            self._needs_flush.set()
+        return str(folder / FILES_FOLDER)
 
-    def listed(self) -> list[ListedImage]:
+    def list_images(self) -> list[ListedImage]:
         """Returns all images of the node."""
-        held = set(self._held.values())
-        return [_listed(record, record in held) for record in self._records.values()]
+        held = set(self._by_holder.values())
+        return [_to_listed_image(record, record in held) for record in self._records.values()]
 
     def subscribe(self, changed: Callable[[], None]) -> None:
-        """Calls `changed` whenever an image or a name has come or gone."""
+        """Calls `changed` whenever an image or an image name is added or removed."""
         self._subscribers.append(changed)
 
     async def remove(self, reference: str) -> None:
@@ -199,7 +218,7 @@ class NodeImages:
         Raises: ImageFailure if the image is unknown or in use.
         """
         wanted = _parse(reference)
-        async with self._tidying, self._saving:
+        async with self._folders_lock, self._save_lock:
             record = self._find(wanted) or self._find(wanted.qualified())
             if record is None:
                 raise ImageFailure(f"the image {reference} is not on this node")
@@ -207,50 +226,50 @@ class NodeImages:
                 raise ImageFailure(f"the image {reference} is in use: delete its pods first")
             for name in list(record.names):
                 if record.full_name(name) == record.full_name(str(wanted)):
-                    self._unname(name)
+                    self._remove_name(name)
             if wanted.digest or not record.names:
                 self._drop(record)
-        self._announce()
-        await self._sweep()
+        self._notify_subscribers()
+        await self._collect_garbage()
         await self._save()
 
     async def prune(self, enough: Callable[[], bool] = lambda: False) -> list[ListedImage]:
-        """Removes unused images, the longest unused first, until `enough` returns True, and returns them.
+        """Removes unused images, least recently used first, until `enough` returns True. Returns them.
 
-        What failed pulls have left behind is removed before any image.
+        The leftovers of failed pulls are removed before any image.
         """
         removed = []
         if not enough():
-            await self._sweep()
+            await self._collect_garbage()
         for record in sorted(self._records.values(), key=lambda each: each.used_ns):
             if enough():
                 break
-            async with self._tidying, self._saving:
+            async with self._folders_lock, self._save_lock:
                 if self._is_needed(record) or self._records.get(record.image.id) is not record:
                     continue
-                removed.append(_listed(record, False))
+                removed.append(_to_listed_image(record, False))
                 self._drop(record)
-            self._announce()
-            await self._sweep()
+            self._notify_subscribers()
+            await self._collect_garbage()
         return removed
 
     # Pulls.
 
-    async def _join(
-        self, wanted: Reference, secrets: Sequence[bytes], progress: Progress, present: Record | None
-    ) -> Record:
-        """Waits for the result of a pull, and starts one unless an equal one is under way.
+    async def _join_pull(
+        self, wanted: Reference, secrets: Sequence[bytes], progress: Progress, present: ImageRecord | None
+    ) -> ImageRecord:
+        """Starts a pull, or joins a running one with the same name and secrets, and waits for the result.
 
-        If `present` is given, only the masters are asked, and `present` is the result unless they have
-        another image.
+        `present` is the local image of a tag that has moved. If it is given, only the masters are asked, and
+        `present` is the result unless they have another image.
         """
-        since = self._forgotten.get(str(wanted), 0)
+        moved_at = self._tag_moves.get(str(wanted), 0)
         for pull in self._pulls:
             is_same = (pull.reference, pull.secrets) == (wanted, tuple(secrets))
-            if is_same and pull.number > since and not pull.task.done():
+            if is_same and pull.number > moved_at and not pull.task.done():
                 break
         else:
-            pull = _Pull(next(self._numbers), wanted, secrets, self._find(wanted))
+            pull = _Pull(next(self._sequence_numbers), wanted, secrets, self._find(wanted))
             pull.task = asyncio.create_task(self._pull(pull, present))
             self._pulls.append(pull)
         pull.callers.append(progress)
@@ -263,27 +282,36 @@ class NodeImages:
                 pull.task.cancel()
                 self._pulls.remove(pull)
 
-    async def _pull(self, pull: _Pull, present: Record | None) -> Record:
+    async def _pull(self, pull: _Pull, present: ImageRecord | None) -> ImageRecord:
         while True:
             try:
                 return await self._try_pull(pull, present)
-            except DiskFull:
-                if not await self._make_room():
+            except NoSpaceForImage:
+                if not await self._free_disk_space():
                     raise
 
-    async def _make_room(self) -> bool:
-        """Removes unused images if that doubles the room, and until it has. Returns whether any has gone."""
-        room = DiskBudget(self._layout.root, disk_thresholds(self._layout.root, self.eviction))
-        size, inodes = room.remaining()
+    async def _free_disk_space(self) -> bool:
+        """Removes unused images after a pull has filled the disk. Returns whether any image was removed.
+
+        The size that the pull needs is unknown, so the goal is to double the available space. Nothing is
+        removed if the unused images are too small for that, unless the disk has run out of inodes.
+        """
+        budget = DiskBudget(self._layout.root, disk_thresholds(self._layout.root, self.eviction))
+        bytes_before, inodes_before = budget.remaining()
         unused = sum(each.image.size_bytes for each in self._records.values() if not self._is_needed(each))
-        if inodes and unused < size:
+        if inodes_before and unused < bytes_before:
             return False
-        removed = await self.prune(lambda: room.remaining()[0] > 2 * size and room.remaining()[1] > inodes)
+
+        def has_doubled() -> bool:
+            bytes_now, inodes_now = budget.remaining()
+            return bytes_now > 2 * bytes_before and inodes_now > inodes_before
+
+        removed = await self.prune(has_doubled)
         for image in removed:
             log.warning("removed an unused image to make room for another", image=image.id)
         return bool(removed)
 
-    async def _try_pull(self, pull: _Pull, present: Record | None) -> Record:
+    async def _try_pull(self, pull: _Pull, present: ImageRecord | None) -> ImageRecord:
         addresses, tls_files = self._masters()
         try:
             self._layout.create()
@@ -293,22 +321,23 @@ class NodeImages:
                 registries=str(self.registries),
                 masters=list(addresses),
                 tls_files=list(tls_files),
-                known=pull.known_id,
+                known=pull.local_id,
                 only_masters=present is not None,
-                only_folders=self.only_folders,
+                only_folders=self.only_pushed_folders,
             ) as job:
-                return await self._converse(job, pull, present)
-        except DiskFull:
+                return await self._handle_replies(job, pull, present)
+        except NoSpaceForImage:
             # The layers that the pull has finished are removed, or they would keep the disk full.
             pull.parts = []
-            await self._sweep()
+            await self._collect_garbage()
             raise
         except (OSError, ValueError) as error:
             raise ImageFailure(f"cannot store images in {self._layout.root}: {error}") from error
         finally:
-            self._is_untidy.set()
+            self._needs_flush.set()
 
-    async def _converse(self, job: Job, pull: _Pull, present: Record | None) -> Record:
+    async def _handle_replies(self, job: PullerJob, pull: _Pull, present: ImageRecord | None) -> ImageRecord:
+        """Handles the puller's messages for one pull, and registers the resulting image."""
         try:
             found = await job.receive()
         except ImageFailure as error:
@@ -316,13 +345,15 @@ class NodeImages:
                 raise
             log.info("keeping the present image", image=pull.reference, error=error)
             return present
+        # The masters could not be asked. The tag stays outdated, so the next container asks again.
         if present is not None and "unanswered" in found:
             return present
+        # The masters have no usable image of this name, so the local image counts as current again.
         if present is not None and "id" not in found:
-            self._name(present, str(pull.reference), pull.number)
+            self._set_name(present, str(pull.reference), pull.number)
             return present
         if "id" not in found:
-            raise NoPushedFolder(found.get("unanswered", ""))
+            raise NotAPushedFolder(found.get("unanswered", ""))
         pull.parts += found["parts"]
         if found["from_masters"]:
             self._puller.linger(_LINGER_S)
@@ -331,14 +362,14 @@ class NodeImages:
             while arrived := (await job.receive()).get("progress"):
                 for progress in list(pull.callers):
                     progress(*arrived)
-        record = self._records.get(found["id"]) or Record(self._layout.records / found["key"])
+        record = self._records.get(found["id"]) or ImageRecord(self._layout.records / found["key"])
         self._records[found["id"]] = record
-        record.admit(found["secret"])
+        record.add_accepted_secret(found["secret"])
         if pull.reference.tag:
             for name in {str(pull.reference), record.full_name(str(pull.reference))}:
-                self._name(record, name, pull.number)
+                self._set_name(record, name, pull.number)
         self._touch(record)
-        self._announce()
+        self._notify_subscribers()
         await self._save(record)
         return record
 
@@ -352,65 +383,73 @@ class NodeImages:
 
     # Names and holders.
 
-    def _find(self, wanted: Reference) -> Record | None:
+    def _find(self, wanted: Reference) -> ImageRecord | None:
         if wanted.digest:
             return self._records.get(str(wanted)) or self._records.get(str(wanted.qualified()))
-        return self._named.get(str(wanted))
+        return self._by_name.get(str(wanted))
 
-    def _name(self, record: Record, name: str, number: int) -> None:
-        if former := self._named.get(name):
+    def _is_outdated(self, record: ImageRecord, wanted: Reference) -> bool:
+        """Returns whether the tag `wanted` has moved since a pull resolved it to this image."""
+        return record.names.get(str(wanted), 0) < self._tag_moves.get(str(wanted), 0)
+
+    def _set_name(self, record: ImageRecord, name: str, number: int) -> None:
+        """Points a name at an image, unless a pull with a higher sequence number has set the name."""
+        if former := self._by_name.get(name):
             if former.names[name] > number:
                 return
             del former.names[name]
             self._unsaved.add(former)
         record.names[name] = number
-        self._named[name] = record
+        self._by_name[name] = record
 
-    def _unname(self, name: str) -> None:
-        record = self._named.pop(name)
+    def _remove_name(self, name: str) -> None:
+        record = self._by_name.pop(name)
         del record.names[name]
-        self._forgotten.pop(name, None)
+        self._tag_moves.pop(name, None)
         self._unsaved.add(record)
 
-    def _hold(self, record: Record, holder: str) -> Image:
+    def _hold(self, record: ImageRecord, holder: str) -> UnpackedImage:
         self.release(holder)
-        self._held[holder] = record
+        self._by_holder[holder] = record
         self._touch(record)
         return record.image
 
-    def _touch(self, record: Record) -> None:
+    def _touch(self, record: ImageRecord) -> None:
         record.used_ns = time.time_ns()
         self._unsaved.add(record)
 
-    def _is_needed(self, record: Record) -> bool:
-        return record in self._held.values() or any(record.folder.name in pull.parts for pull in self._pulls)
+    def _is_needed(self, record: ImageRecord) -> bool:
+        return record in self._by_holder.values() or any(
+            record.folder.name in pull.parts for pull in self._pulls
+        )
 
-    def _announce(self) -> None:
+    def _notify_subscribers(self) -> None:
         for changed in self._subscribers:
             changed()
 
     # The disk.
 
-    def _drop(self, record: Record) -> None:
+    def _drop(self, record: ImageRecord) -> None:
         self._layout.discard([record.folder])
         for name in list(record.names):
-            self._unname(name)
+            self._remove_name(name)
         del self._records[record.image.id]
         self._unsaved.discard(record)
 
-    async def _sweep(self) -> None:
-        """Removes all that no image and no pull needs."""
+    async def _collect_garbage(self) -> None:
+        """Deletes the files and folders that belong to no image and to no running pull."""
         layout = self._layout
-        async with self._tidying:
+        async with self._folders_lock:
             needed = {part for record in self._records.values() for part in record.parts}
             needed.update(*(pull.parts for pull in self._pulls))
-            found = entries(layout.partial, layout.blobs, layout.records, layout.flat, layout.layers)
+            found = list_entries(layout.partial, layout.blobs, layout.records, layout.flat, layout.layers)
             layout.discard(path for path in found if path.name not in needed)
-            if entries(layout.trash):
+            if list_entries(layout.trash):
                 await in_thread(layout.empty_trash)
 
-    async def _save(self, *only: Record) -> None:
-        async with self._saving:
+    async def _save(self, *only: ImageRecord) -> None:
+        """Writes the given records to disk. Without arguments, writes all unsaved records."""
+        async with self._save_lock:
             for record in only or list(self._unsaved):
                 self._unsaved.discard(record)
                 try:
@@ -419,16 +458,16 @@ class NodeImages:
                     self._unsaved.add(record)
                     log.warning("cannot save the names of an image", image=record.image.id, error=error)
 
-    async def _keep_tidy(self) -> None:
-        while await self._is_untidy.wait():
+    async def _flush_in_background(self) -> None:
+        while await self._needs_flush.wait():
             await asyncio.sleep(_SYNC_DELAY_S)
-            self._is_untidy.clear()
-            await self._tidy()
+            self._needs_flush.clear()
+            await self._flush()
 
-    async def _tidy(self) -> None:
+    async def _flush(self) -> None:
         await self._save()
         try:
-            async with self._tidying:
+            async with self._folders_lock:
                 await in_thread(self._layout.empty_trash)
                 await in_thread(self._layout.sync)
         except OSError as error:
@@ -436,6 +475,7 @@ class NodeImages:
 
 
 def _parse(reference: str) -> Reference:
+    """Parses an image name, and drops its tag if it also has a digest. Raises: ImageFailure."""
     try:
         parsed = parse_reference(reference)
     except FormatError as error:
@@ -443,6 +483,6 @@ def _parse(reference: str) -> Reference:
     return parsed._replace(tag="") if parsed.digest else parsed
 
 
-def _listed(record: Record, is_held: bool) -> ListedImage:
+def _to_listed_image(record: ImageRecord, is_held: bool) -> ListedImage:
     names = tuple(sorted(set(map(record.full_name, record.names))))
     return ListedImage(record.image.id, names, record.image.size_bytes, record.used_ns, is_held)

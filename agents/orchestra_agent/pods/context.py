@@ -14,7 +14,7 @@ from orchestra.base.records import dataclass
 from orchestra.objects.pods.isolation import NAMESPACES
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.images.contract import ONLY_FOLDERS, Images
+from orchestra_agent.images.contract import ONLY_PUSHED_FOLDERS_MESSAGE, Images
 from orchestra_agent.network.pod_network.host_ports import PortReservations
 from orchestra_agent.network.pod_network.links import PodLinks
 from orchestra_agent.pod_model.lifecycle import instructions
@@ -127,7 +127,7 @@ class WorkerContext:
         """Why this node runs containers on its own files instead of their images, or "" if it runs images."""
         if self.settings.ignores_images:
             return "this node's agent runs with --images=ignore"
-        return "" if self.runtime.isolation == NAMESPACES else ONLY_FOLDERS
+        return "" if self.runtime.isolation == NAMESPACES else ONLY_PUSHED_FOLDERS_MESSAGE
 
     def record(self, pod: core.Pod, event_type: str, reason: str, message: str) -> None:
         """Sends a Kubernetes Event about a pod as a whole. `event_type` is Normal or Warning."""

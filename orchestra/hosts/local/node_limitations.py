@@ -81,9 +81,9 @@ def _is_pending(node: core.Node, condition: core.NodeCondition, data_dir: Path |
         # This message says that images which version 0.4.0 has unpacked prevent the use of subordinate ids.
         # It is outdated if those images are gone.
         if data_dir is not None and f"images {rootless.PREDATE_IDS_MESSAGE}" in message_text:
-            from orchestra_agent.images.layout import Layout
+            from orchestra_agent.images.layout import ImageStoreLayout
 
-            return not Layout(data_dir / node.metadata.name / "images").has_unmarked_images
+            return not ImageStoreLayout(data_dir / node.metadata.name / "images").has_images_without_id_maps
         # Only version 0.4.0 reported NOT_ROOT. The other case is a problem of the machine that has been
         # fixed.
         return message_text.endswith(NOT_ROOT) or rootless.is_problem_fixed(message_text)

@@ -5,7 +5,7 @@ import os
 import random
 from pathlib import Path
 
-from orchestra_agent.images.layout import entries
+from orchestra_agent.images.layout import list_entries
 from orchestra_agent.images.store import NodeImages
 from tests.images import layer
 from tests.waiting import until
@@ -45,7 +45,7 @@ class Node:
         )
 
     def stored(self, *folders):
-        return entries(*(self.folder / "images" / each for each in folders))
+        return list_entries(*(self.folder / "images" / each for each in folders))
 
     async def until_half(self):
         """Half of BASE has arrived, and is being unpacked."""

@@ -100,7 +100,7 @@ async def test_layers_of_every_shape(node, registry, ctr, tmp_path):
             theirs = listing(at)
         image = await node.ensure(reference)
         assert shown(image, at) == theirs, name
-        assert listing(await node.images.flattened(image)) == theirs, name
+        assert listing(await node.images.flatten(image)) == theirs, name
     for name, layers in REFUSED.items():
         registry.push(f"{name}:1", layers)
         assert "failed to extract" in await ctr(

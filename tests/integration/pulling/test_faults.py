@@ -43,7 +43,7 @@ async def test_a_killed_agent_takes_its_puller_along_and_the_next_one_resumes(no
         await agent.wait()
     await until(stalling.hung_up.is_set)
     await node.restart()
-    assert node.images.listed() == node.stored("layers", "staging") == []
+    assert node.images.list_images() == node.stored("layers", "staging") == []
     stalling.go_on.set()
     assert files(await node.ensure(NAME)) == {"base": TEXT}
     assert stalling.offsets(BASE) == [0, HALF]
@@ -71,7 +71,7 @@ async def test_the_registry_goes_away_half_way(node):
         await node.until_half()
     with pytest.raises(ImageFailure, match=f"cannot connect to {registry.address}: Connection refused"):
         await pulling
-    assert node.images.listed() == node.stored("layers", "staging") == []
+    assert node.images.list_images() == node.stored("layers", "staging") == []
     registry.go_on.set()
     async with registry.serving():
         assert files(await node.ensure(NAME)) == {"base": TEXT}
@@ -143,7 +143,7 @@ async def test_an_unused_image_makes_room_for_a_new_one(small_disk, node, regist
     await node.ensure(NAME)
     await node.restart()
     image = await node.ensure("r.test/b:1")
-    assert [each.id for each in node.images.listed()] == [image.id]
+    assert [each.id for each in node.images.list_images()] == [image.id]
 
 
 async def test_after_a_reboot_only_synced_layers_count(node, registry):
@@ -157,5 +157,5 @@ async def test_after_a_reboot_only_synced_layers_count(node, registry):
     Path(new.layers[1]).with_name("synced").unlink()
     Path(new.layers[1], "b").write_text("")
     await node.restart()
-    assert [each.id for each in node.images.listed()] == [old.id]
+    assert [each.id for each in node.images.list_images()] == [old.id]
     assert files(await node.ensure("r.test/b:1")) == {"base": TEXT, "b": "b"}

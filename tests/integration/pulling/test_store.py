@@ -55,11 +55,11 @@ async def test_removal_spares_what_is_held_shared_or_being_pulled(node, registry
     for name, layers in {"a:1": [ONE], "a:2": [ONE], "b:1": [ONE, TWO], "c:1": []}.items():
         registry.push(name, layers)
         image = await node.ensure(f"r.test/{name}")
-        assert os.listdir(await node.images.flattened(image)) == list(files(image))
+        assert os.listdir(await node.images.flatten(image)) == list(files(image))
     with pytest.raises(ImageFailure, match="in use"):
         await node.images.remove("r.test/c:1")
     await node.images.remove("r.test/a:2")
-    (oldest,) = await node.images.prune(lambda: len(node.images.listed()) < 3)
+    (oldest,) = await node.images.prune(lambda: len(node.images.list_images()) < 3)
     assert oldest.names == ("r.test/a:1",)
     assert len(node.stored("layers")) == 2
 
@@ -89,7 +89,7 @@ async def test_the_masters_come_first_and_only_their_404_leads_elsewhere(node, r
 
     other.guard = down
     other.push("web:1", [BASE])
-    node.images.forget_tag("web:1")
+    node.images.mark_tag_outdated("web:1")
     assert await node.ensure("web:1") == found[1]
     with pytest.raises(ImageFailure, match=r"no leader.*write docker.io/library/third:1"):
         await node.ensure("third:1")
@@ -106,7 +106,7 @@ async def test_a_slow_pull_does_not_take_the_name_from_a_later_push(node, other)
     slow = asyncio.create_task(node.ensure("web:1"))
     await node.until_half()
     other.push("web:1", [TWO])
-    node.images.forget_tag("web:1")
+    node.images.mark_tag_outdated("web:1")
     assert files(await node.ensure("web:1")) == {"v": "2"}
     other.go_on.set()
     await slow

@@ -25,8 +25,8 @@ from orchestra.images.oci.platforms import platform_of
 from orchestra.images.oci.references import parse_reference
 from orchestra.images.workplace import Workplace
 from orchestra_agent.images.contract import ImageFailure
-from orchestra_agent.images.puller.limits import Refused
-from orchestra_agent.images.puller.plans import check_manifest, plan_of
+from orchestra_agent.images.puller.limits import LayerRejected
+from orchestra_agent.images.puller.plans import check_manifest, make_pull_plan
 from tests.unit.agents.images.archives import (
     archive,
     directory,
@@ -84,7 +84,7 @@ def image_documents(data):
         found = parse_manifest(data)
         found.choose(platform) if isinstance(found, Index) else check_manifest(found)
     with suppress(FormatError):
-        plan_of("a", parse_manifest(_MANIFEST), data, platform)
+        make_pull_plan("a", parse_manifest(_MANIFEST), data, platform)
     with suppress(FormatError):
         logins_in(data, "r.test", "a")
     with suppress(FormatError):
@@ -116,7 +116,7 @@ def _mended(data):
 
 def image_layers(data):
     with tempfile.TemporaryDirectory(dir="/dev/shm") as folder:
-        with suppress(Refused, ImageFailure):
+        with suppress(LayerRejected, ImageFailure):
             unpacked(Path(folder, "l"), _mended(data))
         assert os.listdir(folder) == ["l"]
         assert set(os.listdir(f"{folder}/l")) <= {"fs", "facts.json"}

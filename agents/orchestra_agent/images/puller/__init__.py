@@ -1,1 +1,5 @@
-"""The process that fetches and unpacks images. The agent imports nothing of it."""
+"""The puller: a short-lived child process of the agent that downloads and unpacks container images.
+
+The agent never imports this package; `images/puller_process.py` runs it as a program. Start with `jobs.py`,
+which has the main loop and the protocol. `layers.py` downloads layers, and `unpacking.py` unpacks them.
+"""

@@ -1,4 +1,7 @@
-"""Starts the puller. Its argument is DATA_DIR/images."""
+"""The entry point of the puller, the agent's child process that downloads and unpacks images.
+
+`images/puller_process.py` starts it. The only argument is the image store's directory, DATA_DIR/images.
+"""
 
 import asyncio
 import fcntl
@@ -11,23 +14,23 @@ from pathlib import Path
 def main() -> None:
     """Runs until the agent closes standard input, or dies."""
     root = Path(sys.argv[1])
+    # Garbage collection during the imports would only slow down the start.
     gc.disable()
-    # Importing aiohttp loads the machine's certificate authorities, which takes 50 ms. That is avoided here,
-    # since sessions load their own.
-    authorities = os.environ.get("SSL_CERT_FILE")
+    # Importing aiohttp loads the system's CA certificates, which takes 50 ms. An empty file avoids that. Our
+    # registry client loads the certificates itself when it needs them.
+    ca_file = os.environ.get("SSL_CERT_FILE")
     os.environ["SSL_CERT_FILE"] = os.devnull
-    from orchestra_agent.images.puller.jobs import Jobs
+    from orchestra_agent.images.puller.jobs import JobRunner
 
     del os.environ["SSL_CERT_FILE"]
-    if authorities is not None:
-        os.environ["SSL_CERT_FILE"] = authorities
+    if ca_file is not None:
+        os.environ["SSL_CERT_FILE"] = ca_file
     gc.freeze()
     gc.enable()
-    # The previous puller may still be ending.
+    # The lock on the directory waits for the previous puller, which may still be exiting.
     fcntl.flock(os.open(root, os.O_DIRECTORY), fcntl.LOCK_EX)
-    asyncio.new_event_loop().run_until_complete(Jobs(root).serve())
-    # The process exits without waiting for its threads, because all that is on the disk is made to survive a
-    # kill.
+    asyncio.new_event_loop().run_until_complete(JobRunner(root).serve())
+    # Exit without waiting for the threads. The image store is designed to survive a kill at any moment.
     os._exit(0)
 
 

@@ -1,4 +1,8 @@
-"""The extended attributes that files of a layer may have: ACLs, capabilities, labels and those of users."""
+"""Reads and writes the extended attributes (xattrs) of the files in an image layer.
+
+These are ACLs, file capabilities, security labels and `user.*` attributes. `tree.py` uses this module while
+it unpacks a layer, and `stacks.py` when it copies the metadata of a directory.
+"""
 
 import errno
 import os
@@ -7,31 +11,41 @@ from typing import Final
 
 from orchestra_agent.images.puller import overlay
 
-# With the marks of overlayfs a layer could show files that are not its own.
-_FORBIDDEN: Final = (b"trusted.", b"user.overlay.")
-# These decide what a program may do. Programs run without any other.
-_RIGHTS: Final = (b"security.capability", b"system.posix_acl_access", b"system.posix_acl_default")
-_NOT_HERE: Final = (errno.EPERM, errno.EACCES, errno.EINVAL, errno.ENOSPC, errno.E2BIG, errno.ERANGE)
+# These prefixes include overlayfs' own attributes, with which a layer could expose files outside itself.
+_FORBIDDEN_PREFIXES: Final = (b"trusted.", b"user.overlay.")
+# These attributes grant permissions, so a failure to set them is an error. All others are best effort.
+_PERMISSION_ATTRIBUTES: Final = (
+    b"security.capability",
+    b"system.posix_acl_access",
+    b"system.posix_acl_default",
+)
+# The errors that are ignored for a best-effort attribute: it is not permitted, not valid, or too large.
+_IGNORED_ERRNOS: Final = (errno.EPERM, errno.EACCES, errno.EINVAL, errno.ENOSPC, errno.E2BIG, errno.ERANGE)
 
 
 def write_attributes(file: int | bytes, attributes: Mapping[bytes, bytes]) -> None:
-    """Sets the attributes that are allowed and that the file system has a place for. It follows no link.
+    """Sets extended attributes on a file descriptor or a path, without following a symbolic link.
+
+    It skips forbidden attributes, and attributes that the file system does not support. A process that may
+    not change the owners of files sets only `user.*` attributes.
 
     Raises: OSError.
     """
     for name, value in attributes.items():
-        if name.startswith(_FORBIDDEN) or b"\0" in name:
+        if name.startswith(_FORBIDDEN_PREFIXES) or b"\0" in name:
             continue
-        if not name.startswith(b"user.") and not overlay.keeps_owners():
+        if not name.startswith(b"user.") and not overlay.can_change_owners():
             continue
         try:
             os.setxattr(file, name, value, follow_symlinks=isinstance(file, int))
         except OSError as error:
-            if error.errno != errno.EOPNOTSUPP and (name in _RIGHTS or error.errno not in _NOT_HERE):
+            if error.errno != errno.EOPNOTSUPP and (
+                name in _PERMISSION_ATTRIBUTES or error.errno not in _IGNORED_ERRNOS
+            ):
                 raise
 
 
 def read_attributes(directory: bytes) -> dict[bytes, bytes]:
-    """Returns the attributes of a directory, without the marks of overlayfs. Raises: OSError."""
+    """Returns the extended attributes of a directory, except the forbidden ones. Raises: OSError."""
     names = map(os.fsencode, os.listxattr(directory))
-    return {name: os.getxattr(directory, name) for name in names if not name.startswith(_FORBIDDEN)}
+    return {name: os.getxattr(directory, name) for name in names if not name.startswith(_FORBIDDEN_PREFIXES)}

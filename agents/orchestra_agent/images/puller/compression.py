@@ -1,6 +1,6 @@
-"""Decompresses a layer in pieces of bounded size.
+"""Decompresses an image layer as a stream, in pieces of bounded size. `unpacking.py` calls it.
 
-The format is recognized by the first bytes, because media types are often wrong.
+The compression format is detected from the first bytes, because the media types in manifests are often wrong.
 """
 
 import itertools
@@ -9,7 +9,7 @@ import zlib
 from collections.abc import Iterator
 from typing import Final
 
-from orchestra_agent.images.puller.limits import Refused
+from orchestra_agent.images.puller.limits import LayerRejected
 
 PIECE_BYTES: Final = 1 << 18
 
@@ -17,10 +17,14 @@ PIECE_BYTES: Final = 1 << 18
 def decompressed(chunks: Iterator[bytes]) -> Iterator[bytes]:
     """Returns the uncompressed pieces of a gzip, zstd or plain stream.
 
-    A stream that is cut short is not noticed here, but by the check of the diff id. Raises: Refused.
+    A truncated stream is not detected here. The caller detects it by the digest of the uncompressed bytes
+    (the layer's diff id). Raises: LayerRejected.
     """
     start = b""
-    while len(start) < 4 and (chunk := next(chunks, b"")):
+    while len(start) < 4:
+        chunk = next(chunks, b"")
+        if not chunk:
+            break
         start += chunk
     chunks = itertools.chain([start], chunks)
     if start.startswith(b"\x1f\x8b\x08"):
@@ -32,6 +36,7 @@ def decompressed(chunks: Iterator[bytes]) -> Iterator[bytes]:
 
 
 def _gzip(chunks: Iterator[bytes]) -> Iterator[bytes]:
+    # Adding 16 selects the gzip format. A gzip stream may consist of several concatenated members.
     member = zlib.decompressobj(16 + zlib.MAX_WBITS)
     try:
         for data in chunks:
@@ -41,7 +46,7 @@ def _gzip(chunks: Iterator[bytes]) -> Iterator[bytes]:
                 yield member.decompress(data, PIECE_BYTES)
                 data = member.unused_data if member.eof else member.unconsumed_tail
     except zlib.error as error:
-        raise Refused(f"its gzip data is damaged ({error})") from None
+        raise LayerRejected(f"its gzip data is damaged ({error})") from None
 
 
 def _zstd(chunks: Iterator[bytes]) -> Iterator[bytes]:
@@ -60,4 +65,4 @@ def _zstd(chunks: Iterator[bytes]) -> Iterator[bytes]:
                 yield frame.decompress(data, PIECE_BYTES)
                 data = frame.unused_data
     except zstd.ZstdError as error:
-        raise Refused(f"its zstd data is damaged ({error})") from None
+        raise LayerRejected(f"its zstd data is damaged ({error})") from None

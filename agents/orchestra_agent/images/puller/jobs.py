@@ -1,7 +1,26 @@
-"""The puller's main loop, which carries out the orders that the agent sends to its standard input.
+"""The main loop of the puller, the agent's child process that downloads and unpacks images.
 
-A pull has two steps. The puller says which image the reference names, and what it consists of. If the agent
-lacks the image, it protects these parts from removal and answers with peers; then the puller fetches them.
+The agent (`images/puller_process.py`) sends requests to standard input and reads replies from standard
+output. Each is a line of JSON, whose key `job` has the number of the job. There are two kinds of job.
+
+A *pull* takes these steps:
+
+1. The agent sends `pull` (the image name), `masters` and `tls_files` (how to reach the masters' built-in
+   registry, which is asked first for a name without a host), `registries` (the path of the file with
+   mirrors), `secrets` (pull secrets by digest), `local_id` (the id of the local image of that name), and two
+   flags. `only_masters` forbids other registries. `only_folders` also accepts only a *pushed folder*: an
+   image of `orchestra push` without a base image, which runs on the node's own files.
+2. The puller resolves the name, and replies with the image's `id` and its `parts`: the names of its files
+   and folders in the store. If the flags leave no image, there is no `id`; `unanswered` then has the error if
+   the masters could not be asked.
+3. If the agent lacks the image, it protects the parts from garbage collection, and sends `peers`: the URLs of
+   other nodes that have the layers. The puller downloads the layers, and sends `progress` meanwhile.
+
+A *flatten* job merges the layer directories in `flatten` into one tree, in the folder named `key`.
+
+Each request also has the node's disk eviction `thresholds`. A job's last reply is empty on success. On
+failure it has `error`, and `is_full` if the disk is full. The agent ends every job with `cancel`, even a
+finished one.
 """
 
 import asyncio
@@ -17,7 +36,7 @@ from contextlib import suppress
 from dataclasses import asdict
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import OrchestraError
@@ -29,121 +48,132 @@ from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.platforms import platform_of
 from orchestra.images.oci.references import parse_reference
 from orchestra_agent.images.contract import ImageFailure
-from orchestra_agent.images.layout import FACTS, FILES, Layout, entries
+from orchestra_agent.images.layout import FILES_FOLDER, METADATA_FILE, ImageStoreLayout, list_entries
 from orchestra_agent.images.puller import stacks
-from orchestra_agent.images.puller.layers import LAYERS_AT_ONCE, Layers
+from orchestra_agent.images.puller.layers import CONCURRENT_LAYERS_MAX, LayerFetcher
 from orchestra_agent.images.puller.limits import MOUNTED_LAYERS_MAX
-from orchestra_agent.images.puller.plans import Plan, check_manifest, plan_of
-from orchestra_agent.images.puller.sources import Source, masters_source, registry_sources
-from orchestra_agent.images.puller_process import LINE_BYTES_MAX, Message
+from orchestra_agent.images.puller.plans import PullPlan, check_manifest, make_pull_plan
+from orchestra_agent.images.puller.sources import PullSource, masters_source, registry_sources
+from orchestra_agent.images.puller_process import LINE_BYTES_MAX, PullerMessage
 from orchestra_agent.node.program_platform import own_target
 from orchestra_agent.node.tree_removal import remove_tree
 
-# The folder of a record that stands for the lowest layers of an image that has too many to mount.
-_LOWEST: Final = "lowest"
-_PROGRESS_S: Final = 0.25
+# If an image has too many layers to mount, its lowest layers are flattened into this subfolder of its record.
+_LOWEST_LAYERS_FOLDER: Final = "lowest"
+_PROGRESS_INTERVAL_S: Final = 0.25
 _RESOLVE_TIMEOUT_S: Final = 120
 
 
-def _say(job: int, **message: Any) -> None:
-    # If the agent has gone, the input ends too, and that ends this process.
+def _reply(job: int, **message: object) -> None:
+    # If the agent has exited, standard input is closed too, and that ends this process.
     with suppress(BrokenPipeError):
         print(json.dumps({"job": job, **message}), flush=True)
 
 
-class Jobs:
-    """Runs each order of the agent, a pull or a flattening, as a task of its own."""
+class JobRunner:
+    """Runs each request of the agent, a pull or a flatten job, in its own task."""
 
     def __init__(self, root: Path) -> None:
-        self._layout = Layout(root)
-        self._room = DiskBudget(root)
-        self._layers = Layers(self._layout, self._room)
+        self._layout = ImageStoreLayout(root)
+        self._disk_budget = DiskBudget(root)
+        self._layers = LayerFetcher(self._layout, self._disk_budget)
+        # Both by job number. A future in `_peers` gets its result when the agent sends `peers`.
         self._tasks: dict[int, asyncio.Task[None]] = {}
         self._peers: dict[int, asyncio.Future[list[str]]] = {}
-        self._building: defaultdict[Path, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._build_locks: defaultdict[Path, asyncio.Lock] = defaultdict(asyncio.Lock)
 
     async def serve(self) -> None:
-        """Reads and carries out orders until standard input ends."""
-        self._layout.discard(entries(self._layout.staging))
+        """Reads and runs requests until standard input is closed."""
+        self._layout.discard(list_entries(self._layout.staging))
         loop = asyncio.get_running_loop()
-        orders = asyncio.StreamReader(LINE_BYTES_MAX)
-        # Threads that wait for a download must leave some for the name look-ups of that download.
-        loop.set_default_executor(ThreadPoolExecutor(LAYERS_AT_ONCE + 8))
-        await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(orders), sys.stdin)
-        while (line := await orders.readline()).endswith(b"\n"):
-            order = json.loads(line)
-            job = order["job"]
-            if "cancel" in order:
+        requests = asyncio.StreamReader(LINE_BYTES_MAX)
+        # Each layer blocks a thread while it waits for its download. The downloads need more threads for DNS.
+        loop.set_default_executor(ThreadPoolExecutor(CONCURRENT_LAYERS_MAX + 8))
+        await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(requests), sys.stdin)
+        while True:
+            line = await requests.readline()
+            if not line.endswith(b"\n"):
+                break
+            request = json.loads(line)
+            job = request["job"]
+            if "cancel" in request:
                 self._tasks.pop(job).cancel()
                 del self._peers[job]
-            elif "peers" in order:
-                self._peers[job].set_result(order["peers"])
+            elif "peers" in request:
+                self._peers[job].set_result(request["peers"])
             else:
                 self._peers[job] = loop.create_future()
-                self._tasks[job] = loop.create_task(self._run(job, order))
+                self._tasks[job] = loop.create_task(self._run(job, request))
 
-    async def _run(self, job: int, order: Message) -> None:
-        self._room.thresholds = order["thresholds"]
+    async def _run(self, job: int, request: PullerMessage) -> None:
+        self._disk_budget.thresholds = request["thresholds"]
         try:
-            if "pull" in order:
-                await self._pull(job, order)
+            if "pull" in request:
+                await self._pull(job, request)
             else:
-                flatten = partial(stacks.flatten, order["flatten"], check=self._room.check)
-                await self._build(self._layout.flat / order["key"], flatten)
-            _say(job)
+                flatten = partial(stacks.flatten, request["flatten"], check=self._disk_budget.check)
+                await self._build(self._layout.flat / request["key"], flatten)
+            _reply(job)
         except OrchestraError as error:
-            _say(job, error=str(error)[:2000])
+            _reply(job, error=str(error)[:2000])
         except OSError as error:
             is_full = error.errno in (errno.ENOSPC, errno.EDQUOT)
             why = f"{error.strerror}; `orchestra image prune` removes unused images" if is_full else error
-            _say(job, error=f"cannot store the image in {self._layout.root}: {why}", is_full=is_full)
+            _reply(job, error=f"cannot store the image in {self._layout.root}: {why}", is_full=is_full)
         except Exception as error:  # noqa: BLE001 - The agent waits for an answer.
             traceback.print_exc()
-            _say(job, error=f"pulling has failed unexpectedly, see the agent's log: {error!r:.300}")
+            _reply(job, error=f"pulling has failed unexpectedly, see the agent's log: {error!r:.300}")
 
-    async def _pull(self, job: int, order: Message) -> None:
-        reference = parse_reference(order["pull"])
+    async def _pull(self, job: int, request: PullerMessage) -> None:
+        """Pulls an image from the masters, or else from the first mirror or registry that supplies it."""
+        reference = parse_reference(request["pull"])
         errors: list[str] = []
-        if not reference.host and order["masters"]:
-            source = masters_source(reference, order["masters"], order["tls_files"])
+        if not reference.host and request["masters"]:
+            source = masters_source(reference, request["masters"], request["tls_files"])
             async with Registry(source.endpoints) as registry:
                 try:
                     plan = await _ask_masters(registry, source)
                 except ImageFailure as error:
-                    if not order["only_folders"]:
+                    if not request["only_folders"]:
                         raise
-                    _say(job, unanswered=str(error))
+                    _reply(job, unanswered=str(error))
                     return
-                if plan and (not order["only_folders"] or plan.config.labels.get(labels.BASE) == labels.NODE):
-                    _offer(job, plan, source)
+                if plan and (
+                    not request["only_folders"] or plan.config.labels.get(labels.BASE) == labels.NODE
+                ):
+                    _report_resolved(job, plan, source)
                     await self._fetch(job, plan, registry, source)
                     return
             errors.append(f"the masters have no {reference}")
-        if order["only_masters"] or order["only_folders"]:
+        if request["only_masters"] or request["only_folders"]:
             return
         plan = None
         for sources in registry_sources(
-            reference.qualified(), Path(order["registries"]), order["secrets"], errors
+            reference.qualified(), Path(request["registries"]), request["secrets"], errors
         ):
             async for source in sources:
                 try:
                     async with Registry(source.endpoints) as registry:
-                        if plan is None and await _is_unchanged(registry, source, order["known"]):
-                            _say(job, id=order["known"], parts=[], secret=source.secret, from_masters=False)
+                        if plan is None and await _is_unchanged(registry, source, request["known"]):
+                            _reply(
+                                job, id=request["known"], parts=[], secret=source.secret, from_masters=False
+                            )
                             return
                         # If a mirror fails half way, the next one supplies the rest of the same image.
                         if plan is None:
                             plan = await _resolve(registry, source)
-                            _offer(job, plan, source)
+                            _report_resolved(job, plan, source)
                         await self._fetch(job, plan, registry, source)
                         return
                 except (RegistryError, FormatError) as error:
                     errors.append(source.explain(error))
+                    # Another login would not help with these errors, so go on to the next mirror.
                     if not isinstance(error, RegistryError) or error.is_transient:
                         break
         raise ImageFailure("; ".join(dict.fromkeys(errors)))
 
-    async def _fetch(self, job: int, plan: Plan, registry: Registry, source: Source) -> None:
+    async def _fetch(self, job: int, plan: PullPlan, registry: Registry, source: PullSource) -> None:
+        """Waits for the agent's list of peers, fetches the missing layers, and writes the image's record."""
         peers = await self._peers[job]
         missing = [layer for layer in plan.layers if not self._layers.has(layer)]
         total = sum(layer.blob.size for layer in missing)
@@ -153,67 +183,79 @@ class Jobs:
             reported = -1
             while pending:
                 done, pending = await asyncio.wait(
-                    pending, timeout=_PROGRESS_S, return_when="FIRST_EXCEPTION"
+                    pending, timeout=_PROGRESS_INTERVAL_S, return_when="FIRST_EXCEPTION"
                 )
                 for task in done:
                     task.result()
-                if (arrived := sum(map(self._layers.arrived, missing))) > reported:
+                if (arrived := sum(map(self._layers.downloaded_bytes, missing))) > reported:
                     reported = arrived
-                    _say(job, progress=(arrived, total))
+                    _reply(job, progress=(arrived, total))
         finally:
             for task in tasks:
                 task.cancel()
             # The wait is shielded, because a second cancellation would leave the tasks' threads running.
             await asyncio.shield(asyncio.gather(*tasks, return_exceptions=True))
-        await self._build(self._layout.records / plan.key, partial(self._describe, plan))
+        await self._build(self._layout.records / plan.key, partial(self._write_record, plan))
 
-    def _describe(self, plan: Plan, top: Path) -> None:
+    def _write_record(self, plan: PullPlan, top: Path) -> None:
+        """Fills the staged record folder of an image, which is the parent of `top`.
+
+        It writes the image's metadata file. `top` is created only if the image needs an extra top layer that
+        corrects the metadata of directories.
+        """
         stack = [stacks.read_layer(self._layout.layers / layer.key) for layer in plan.layers]
         layers = [layer.files for layer in stack]
         record = self._layout.records / plan.key
         if len(layers) > MOUNTED_LAYERS_MAX:
             lowest = len(layers) - MOUNTED_LAYERS_MAX + 1
-            stacks.flatten(list(map(str, layers[:lowest])), top.with_name(_LOWEST), self._room.check)
-            layers[:lowest] = [record / _LOWEST]
-        if stacks.restore_parents(stack, top):
-            layers.append(record / FILES)
-        facts = {
+            stacks.flatten(
+                list(map(str, layers[:lowest])), top.with_name(_LOWEST_LAYERS_FOLDER), self._disk_budget.check
+            )
+            layers[:lowest] = [record / _LOWEST_LAYERS_FOLDER]
+        if stacks.make_directory_fixup_layer(stack, top):
+            layers.append(record / FILES_FOLDER)
+        metadata = {
             "id": plan.id,
             "parts": plan.parts,
             "config": asdict(plan.config),
             "layers": [str(each.relative_to(self._layout.root)) for each in layers],
             "size_bytes": sum(layer.size_bytes for layer in stack),
         }
-        top.with_name(FACTS).write_text(json.dumps(facts))
+        top.with_name(METADATA_FILE).write_text(json.dumps(metadata))
 
     async def _build(self, target: Path, fill: Callable[[Path], None]) -> None:
-        async with self._building[target]:
+        """Builds the folder `target` in the staging area and renames it into place, unless it exists.
+
+        `fill` runs in a thread, and gets the path of the staged folder's subfolder for files.
+        """
+        async with self._build_locks[target]:
             if target.exists():
                 return
             staged = self._layout.stage()
             try:
-                await in_thread(fill, staged / FILES)
+                await in_thread(fill, staged / FILES_FOLDER)
                 self._layout.publish(staged, target)
             finally:
                 await in_thread(remove_tree, staged)
 
 
-def _offer(job: int, plan: Plan, source: Source) -> None:
-    _say(
+def _report_resolved(job: int, plan: PullPlan, source: PullSource) -> None:
+    """Reports to the agent which image the name has resolved to: step 2 of a pull."""
+    _reply(
         job,
         id=plan.id,
         key=plan.key,
         parts=plan.parts,
         secret=source.secret,
-        from_masters=source.is_masters,
+        from_masters=source.is_masters_registry,
         base=plan.config.labels.get(labels.BASE),
     )
 
 
-async def _ask_masters(registry: Registry, source: Source) -> Plan | None:
-    """Resolves a reference at the masters. Returns None only if they say that they lack the image.
+async def _ask_masters(registry: Registry, source: PullSource) -> PullPlan | None:
+    """Resolves an image name at the masters' registry. Returns None only if it answers that there is none.
 
-    Any other failure ends the pull, because a stranger's image may have the same name at docker.io.
+    Any other failure ends the pull. Falling back to docker.io could run an unrelated image of the same name.
     """
     try:
         return await _resolve(registry, source)
@@ -226,24 +268,24 @@ async def _ask_masters(registry: Registry, source: Source) -> Plan | None:
         ) from error
 
 
-async def _is_unchanged(registry: Registry, source: Source, known: str) -> bool:
-    """Returns whether the reference still names the image whose id is `known`.
+async def _is_unchanged(registry: Registry, source: PullSource, local_id: str) -> bool:
+    """Returns whether the reference still names the image whose id is `local_id`.
 
-    It asks only for the manifest's digest, which spares the registry's rate limit.
+    It asks only for the manifest's digest, with a HEAD request, to save the registry's rate limit.
     """
-    if not known:
+    if not local_id:
         return False
     try:
         digest = await registry.manifest_digest(source.repository, source.reference.version)
     except RegistryError as error:
         if error.is_transient:
             raise
-        # The caller goes on with a GET, whose answer also says what is wrong.
+        # The caller goes on with a GET request, whose response has a body that explains the error.
         return False
-    return known == f"{source.reference.name}@{digest}"
+    return local_id == f"{source.reference.name}@{digest}"
 
 
-async def _resolve(registry: Registry, source: Source) -> Plan:
+async def _resolve(registry: Registry, source: PullSource) -> PullPlan:
     platform = platform_of(os.uname().machine)
     try:
         async with asyncio.timeout(_RESOLVE_TIMEOUT_S):
@@ -256,4 +298,4 @@ async def _resolve(registry: Registry, source: Source) -> Plan:
         raise RegistryError(
             f"{source.endpoints[0].url} sends no manifest in {_RESOLVE_TIMEOUT_S} s"
         ) from None
-    return plan_of(f"{source.reference.name}@{digest}", manifest, config, platform)
+    return make_pull_plan(f"{source.reference.name}@{digest}", manifest, config, platform)

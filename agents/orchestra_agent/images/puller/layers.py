@@ -1,6 +1,8 @@
-"""Fetches and unpacks layers, each only once even if several pulls need it.
+"""Downloads and unpacks image layers for `jobs.py`, each only once even if several pulls need it.
 
-A download goes to a file, which a thread unpacks while it grows.
+A layer is downloaded to a file, so that an interrupted download can be resumed. A thread unpacks that file
+while it grows. For images from the masters' built-in registry, other nodes (peers) are tried before the
+registry, and the compressed layer is kept afterwards so that this node can serve it too.
 """
 
 import asyncio
@@ -21,31 +23,31 @@ from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.distribution.session import Session
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.manifests import Descriptor
-from orchestra_agent.images.layout import Layout
-from orchestra_agent.images.puller.limits import Refused
-from orchestra_agent.images.puller.plans import Layer, hex_of
-from orchestra_agent.images.puller.sources import Source
+from orchestra_agent.images.layout import ImageStoreLayout
+from orchestra_agent.images.puller.limits import LayerRejected
+from orchestra_agent.images.puller.plans import ImageLayer, hex_of
+from orchestra_agent.images.puller.sources import PullSource
 from orchestra_agent.images.puller.unpacking import unpack
 from orchestra_agent.node.tree_removal import remove_tree
 
 log = get_logger("agent.images")
-LAYERS_AT_ONCE: Final = 8
+CONCURRENT_LAYERS_MAX: Final = 8
 # One registry gets only some of the slots, so that a slow one leaves room for the others.
 _LAYERS_PER_REGISTRY: Final = 4
 _CHUNK_BYTES: Final = 1 << 16
 _PEERS_MAX: Final = 3
-# A peer has this long to answer, and then has to keep up this speed.
-_PEER_PATIENCE_S: Final = 0.5
-_PEER_BYTES_PER_S: Final = 1 << 20
+# A peer is dropped if it takes longer than this to answer, or then falls below this average speed.
+_PEER_RESPONSE_TIMEOUT_S: Final = 0.5
+_PEER_BYTES_PER_S_MIN: Final = 1 << 20
 
 
 class _Download:
     """A file that the event loop appends to, and that a thread reads."""
 
-    def __init__(self, path: Path, size: int, room: DiskBudget) -> None:
+    def __init__(self, path: Path, size: int, disk_budget: DiskBudget) -> None:
         self._path = path
         self._size = size
-        self._room = room
+        self._disk_budget = disk_budget
         self._changed = threading.Event()
         self._is_abandoned = False
 
@@ -53,7 +55,7 @@ class _Download:
         async with aclosing(chunks):
             with self._path.open("ab") as file:
                 async for chunk in chunks:
-                    self._room.check(len(chunk))
+                    self._disk_budget.check(len(chunk))
                     file.write(chunk)
                     file.flush()
                     self._changed.set()
@@ -62,10 +64,10 @@ class _Download:
         self._is_abandoned = True
         self._changed.set()
 
-    def unpack(self, layer: Layer, folder: Path) -> None:
+    def unpack(self, layer: ImageLayer, folder: Path) -> None:
         # The generator is closed here, or an error's traceback would keep the file open and its space in use.
         with closing(self._chunks()) as chunks:
-            unpack(chunks, layer, folder, self._room.thresholds)
+            unpack(chunks, layer, folder, self._disk_budget.thresholds)
 
     def _chunks(self) -> Generator[bytes, None, None]:
         left = self._size
@@ -81,45 +83,49 @@ class _Download:
                     self._changed.wait()
 
 
-class Layers:
+class LayerFetcher:
     """Fetches the layers for all pulls, and limits how many are fetched at once."""
 
-    def __init__(self, layout: Layout, room: DiskBudget) -> None:
+    def __init__(self, layout: ImageStoreLayout, disk_budget: DiskBudget) -> None:
         self._layout = layout
-        self._room = room
-        self._fetching: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
-        self._slots = asyncio.Semaphore(LAYERS_AT_ONCE)
-        self._slots_of: dict[str, asyncio.Semaphore] = defaultdict(
+        self._disk_budget = disk_budget
+        self._layer_locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._slots = asyncio.Semaphore(CONCURRENT_LAYERS_MAX)
+        self._slots_by_registry: dict[str, asyncio.Semaphore] = defaultdict(
             lambda: asyncio.Semaphore(_LAYERS_PER_REGISTRY)
         )
 
-    def has(self, layer: Layer) -> bool:
+    def has(self, layer: ImageLayer) -> bool:
         """Returns whether a layer is already unpacked on this node."""
         return (self._layout.layers / layer.key).exists()
 
-    def arrived(self, layer: Layer) -> int:
+    def downloaded_bytes(self, layer: ImageLayer) -> int:
         """Returns how many bytes of a layer's blob need no more fetching."""
         try:
             return (
-                layer.blob.size if self.has(layer) else (self._layout.partial / layer.download).stat().st_size
+                layer.blob.size
+                if self.has(layer)
+                else (self._layout.partial / layer.download_name).stat().st_size
             )
         except FileNotFoundError:
             return 0
 
-    async def ensure(self, layer: Layer, registry: Registry, source: Source, peers: Sequence[str]) -> None:
+    async def ensure(
+        self, layer: ImageLayer, registry: Registry, source: PullSource, peers: Sequence[str]
+    ) -> None:
         """Fetches and unpacks a layer, unless it is there.
 
         If another pull is fetching the same layer, it waits for that one, and takes over if that one fails.
         Raises: RegistryError, FormatError, ImageFailure, OSError.
         """
-        path = self._layout.partial / layer.download
-        async with self._fetching[layer.key]:
+        path = self._layout.partial / layer.download_name
+        async with self._layer_locks[layer.key]:
             while not self.has(layer):
-                offset = self.arrived(layer)
+                offset = self.downloaded_bytes(layer)
                 try:
-                    async with self._slots_of[source.reference.host], self._slots:
+                    async with self._slots_by_registry[source.reference.host], self._slots:
                         await self._fetch(layer, path, _chunks(layer.blob, offset, registry, source, peers))
-                except Refused as error:
+                except LayerRejected as error:
                     path.unlink()
                     if not offset and not peers:
                         raise FormatError(f"the layer {layer.blob.digest[:19]} is refused: {error}") from None
@@ -131,15 +137,15 @@ class Layers:
                         path.unlink(missing_ok=True)
                     raise
                 else:
-                    if source.is_masters and layer.blob.digest.startswith("sha256:"):
+                    if source.is_masters_registry and layer.blob.digest.startswith("sha256:"):
                         path.rename(self._layout.blobs / hex_of(layer.blob.digest))
                     else:
                         path.unlink()
 
-    async def _fetch(self, layer: Layer, path: Path, chunks: AsyncGenerator[bytes, None]) -> None:
+    async def _fetch(self, layer: ImageLayer, path: Path, chunks: AsyncGenerator[bytes, None]) -> None:
         path.touch()
         staged = self._layout.stage()
-        file = _Download(path, layer.blob.size, self._room)
+        file = _Download(path, layer.blob.size, self._disk_budget)
         fetching = asyncio.create_task(file.append(chunks))
         unpacking = asyncio.create_task(in_thread(file.unpack, layer, staged))
 
@@ -159,15 +165,16 @@ class Layers:
             try:
                 await asyncio.shield(clearing)
             finally:
-                # The failure of another layer cancels this task. The space has to be free all the same.
+                # This task may be cancelled here because another layer has failed. The cleanup must finish
+                # anyway, so that the disk space is free when the pull reports its error.
                 await clearing
             raise
 
 
 async def _chunks(
-    blob: Descriptor, offset: int, registry: Registry, source: Source, peers: Sequence[str]
+    blob: Descriptor, offset: int, registry: Registry, source: PullSource, peers: Sequence[str]
 ) -> AsyncGenerator[bytes, None]:
-    """Yields a blob from `offset` on: first as much as peers give, then the rest from the registry."""
+    """Yields a blob from `offset` on: as much as the peers supply, and the rest from the registry."""
     for peer in peers[:_PEERS_MAX]:
         if offset >= blob.size:
             return
@@ -183,12 +190,14 @@ async def _chunks(
             yield chunk
 
 
-async def _from_peer(url: str, source: Source, blob: Descriptor, offset: int) -> AsyncGenerator[bytes, None]:
-    # The peer checks this node's certificate. The peer's own is not a server certificate and is not verified:
-    # the digest vouches for the bytes.
+async def _from_peer(
+    url: str, source: PullSource, blob: Descriptor, offset: int
+) -> AsyncGenerator[bytes, None]:
+    # The peer verifies this node's client certificate. The peer's certificate is not a server certificate,
+    # and is not verified. That is safe because the blob's digest is checked.
     tls = source.endpoints[0].tls if url.startswith("https:") else None
     session = Session(Endpoint(url, tls=tls, verifies=False, in_cluster=True, redirects=False))
-    deadline = asyncio.get_running_loop().time() + _PEER_PATIENCE_S
+    deadline = asyncio.get_running_loop().time() + _PEER_RESPONSE_TIMEOUT_S
     try:
         async with aclosing(download(session, session.url(blob.digest), "", blob, offset)) as chunks:
             while True:
@@ -196,7 +205,7 @@ async def _from_peer(url: str, source: Source, blob: Descriptor, offset: int) ->
                     chunk = await anext(chunks, b"")
                 if not chunk:
                     return
-                deadline += len(chunk) / _PEER_BYTES_PER_S
+                deadline += len(chunk) / _PEER_BYTES_PER_S_MIN
                 yield chunk
     finally:
         await session.close()

@@ -1,51 +1,61 @@
-"""The limits on what a layer may unpack to, which protect the node from hostile archives.
+"""The limits on unpacking an image layer, which protect the node from hostile archives such as tar bombs.
 
-The limits that grow with the compressed size stop a small hostile archive long before the absolute ones.
+The size and the number of entries each have an absolute limit, and a limit that grows with the compressed
+size. The second stops a small hostile archive early. The modules of this package enforce the limits.
 """
 
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
 
-# overlayfs stacks no more, so neither does containerd. Docker builds at most 127.
+# The limit of overlayfs, and therefore of containerd. Docker builds images of at most 127 layers.
 LAYERS_MAX: Final = 500
-# The mount options of an overlay, which name all layers, must fit into one page. Lower layers are flattened.
+# The mount options of an overlay name all layers, and must fit into one memory page. In an image with more
+# layers, the lowest layers are merged into one directory.
 MOUNTED_LAYERS_MAX: Final = 200
 LAYER_BYTES_MAX: Final = 128 << 30
-_BYTES_FREE: Final = 1 << 30
-# Programs compress to a third, and zeros to a thousandth.
+# A layer may unpack to this many bytes, plus `_EXPANSION_MAX` times its compressed size.
+_BASE_BYTES_ALLOWANCE: Final = 1 << 30
+# For comparison: programs compress to about a third, and zeros to a thousandth.
 _EXPANSION_MAX: Final = 100
 _ENTRIES_MAX: Final = 800_000
-_ENTRIES_FREE: Final = 50_000
-# An empty file compresses to about 10 bytes.
+# A layer may have this many entries, plus one for each `_COMPRESSED_BYTES_PER_ENTRY` of its compressed size.
+_BASE_ENTRIES_ALLOWANCE: Final = 50_000
+# For comparison: the entry of an empty file compresses to about 10 bytes.
 _COMPRESSED_BYTES_PER_ENTRY: Final = 64
+# The limits for one path in an archive: its directory levels, and its length.
 DEPTH_MAX: Final = 200
 PATH_BYTES_MAX: Final = 3500
 # The most bytes that the long names, extended attributes and sparse map of one entry may take.
 HEADER_BYTES_MAX: Final = 2 << 20
-# The unpacker keeps each directory of a layer in memory, and may use this much for it.
+# The unpacker keeps a table of a layer's directories in memory. This is the limit of its size, in bytes.
 DIRECTORY_MEMORY_MAX: Final = 64 << 20
 
 
-class Refused(OrchestraError):
+class LayerRejected(OrchestraError):
     """An archive is damaged or hostile, or exceeds a limit."""
 
 
 def check_bytes(unpacked: int, compressed: int) -> None:
-    """Raises Refused if so few compressed bytes have unpacked to too many bytes."""
-    if unpacked > (limit := min(LAYER_BYTES_MAX, _BYTES_FREE + _EXPANSION_MAX * compressed)):
-        raise Refused(
+    """Raises LayerRejected if the unpacked size is too large for the compressed size. Both are in bytes."""
+    limit = min(LAYER_BYTES_MAX, _BASE_BYTES_ALLOWANCE + _EXPANSION_MAX * compressed)
+    if unpacked > limit:
+        raise LayerRejected(
             f"it unpacks to more than {limit >> 20} MiB, the limit for {compressed} compressed bytes"
         )
 
 
 def check_length(length: int) -> None:
-    """Raises Refused if a layer's files are too long in all, with their holes, which a copy may fill."""
+    """Raises LayerRejected if the total length of a layer's files, including sparse holes, is too large.
+
+    The holes take no space now, but a later copy of a file may fill them.
+    """
     if length > LAYER_BYTES_MAX:
-        raise Refused(f"its sparse files are longer than {LAYER_BYTES_MAX >> 30} GiB")
+        raise LayerRejected(f"its sparse files are longer than {LAYER_BYTES_MAX >> 30} GiB")
 
 
 def check_entries(count: int, compressed: int) -> None:
-    """Raises Refused if so few compressed bytes have held too many entries."""
-    if count > (limit := min(_ENTRIES_MAX, _ENTRIES_FREE + compressed // _COMPRESSED_BYTES_PER_ENTRY)):
-        raise Refused(f"it has more than {limit} entries, the limit for {compressed} compressed bytes")
+    """Raises LayerRejected if the number of entries is too large for the compressed size in bytes."""
+    limit = min(_ENTRIES_MAX, _BASE_ENTRIES_ALLOWANCE + compressed // _COMPRESSED_BYTES_PER_ENTRY)
+    if count > limit:
+        raise LayerRejected(f"it has more than {limit} entries, the limit for {compressed} compressed bytes")

@@ -1,4 +1,6 @@
-"""Writes and reads the marks by which an overlayfs layer deletes files of the layers below it.
+"""Writes and detects overlayfs whiteouts and opaque directories in unpacked image layers.
+
+A layer uses them to delete files of the layers below it. `tree.py` writes them, and `stacks.py` reads them.
 
 Source: Linux, Documentation/filesystems/overlayfs.rst.
 """
@@ -12,13 +14,13 @@ from typing import Final
 
 from orchestra_agent.images.contract import ImageFailure
 
-_TRUSTED: Final = "trusted.overlay.opaque"
-_USER: Final = "user.overlay.opaque"
+_TRUSTED_OPAQUE_XATTR: Final = "trusted.overlay.opaque"
+_USER_OPAQUE_XATTR: Final = "user.overlay.opaque"
 
 
 @cache
-def keeps_owners() -> bool:
-    """Returns whether this process can chown files: root can, unless it is its namespace's only user."""
+def can_change_owners() -> bool:
+    """Returns whether this process can chown files: it is root, and its user namespace has other uids."""
     ids = Path("/proc/self/uid_map")
     return os.geteuid() == 0 and (not ids.exists() or ids.read_text().split()[2:] != ["1"])
 
@@ -28,22 +30,23 @@ def make_whiteout(path: bytes) -> None:
     try:
         os.mknod(path, stat.S_IFCHR, 0)
     except OSError as error:
-        raise _explained(error) from None
+        raise _with_advice(error) from None
 
 
 def make_opaque(path: bytes) -> None:
-    """Hides what the lower layers have in a directory. Raises: OSError, ImageFailure."""
+    """Makes a directory opaque, which hides its contents in lower layers. Raises: OSError, ImageFailure."""
     try:
         try:
-            os.setxattr(path, _TRUSTED, b"y")
+            os.setxattr(path, _TRUSTED_OPAQUE_XATTR, b"y")
         except PermissionError:
             # An agent that may not set trusted attributes mounts its overlays with the option userxattr.
-            os.setxattr(path, _USER, b"y")
+            os.setxattr(path, _USER_OPAQUE_XATTR, b"y")
     except OSError as error:
-        raise _explained(error) from None
+        raise _with_advice(error) from None
 
 
-def _explained(error: OSError) -> Exception:
+def _with_advice(error: OSError) -> Exception:
+    """Returns an error with advice if the file system does not support whiteouts, or else `error` itself."""
     if error.errno not in (errno.EPERM, errno.EOPNOTSUPP):
         return error
     return ImageFailure(
@@ -59,5 +62,5 @@ def is_whiteout(status: os.stat_result) -> bool:
 
 
 def is_opaque(path: str) -> bool:
-    """Returns whether a directory hides what the lower layers have in it. Raises: OSError."""
-    return not {_TRUSTED, _USER}.isdisjoint(os.listxattr(path))
+    """Returns whether a directory hides its contents in lower layers. Raises: OSError."""
+    return not {_TRUSTED_OPAQUE_XATTR, _USER_OPAQUE_XATTR}.isdisjoint(os.listxattr(path))

@@ -1,4 +1,8 @@
-"""Works out what an image consists of, from its manifest and its config. Pure."""
+"""Validates an OCI image's manifest and config, and derives from them the `PullPlan`: what to download.
+
+`jobs.py` calls it after it has fetched both documents. There is no I/O here. The config is parsed as
+leniently as by Go's encoding/json, so that every image that containerd accepts is accepted.
+"""
 
 import re
 from collections.abc import Mapping
@@ -13,12 +17,12 @@ from orchestra.images.oci.platforms import Platform
 from orchestra_agent.images.contract import ImageConfig
 from orchestra_agent.images.puller.limits import LAYER_BYTES_MAX, LAYERS_MAX
 
-# The config is limited, because the agent keeps it in memory.
+# The limit for the parts of the config that the agent keeps in memory.
 _CONFIG_BYTES_MAX: Final = 1 << 20
-_MEMBERS: Final = (
+_CONFIG_KEYS: Final = (
     "os rootfs diff_ids config Entrypoint Cmd Env WorkingDir User StopSignal Volumes ExposedPorts Labels"
 )
-_NAMES: Final = {name.lower(): name for name in _MEMBERS.split()}
+_CONFIG_KEYS_BY_LOWERCASE: Final = {name.lower(): name for name in _CONFIG_KEYS.split()}
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 
 
@@ -27,7 +31,7 @@ def hex_of(digest: str) -> str:
     return digest.partition(":")[2]
 
 
-class Layer(NamedTuple):
+class ImageLayer(NamedTuple):
     """One layer of an image."""
 
     # The compressed archive, as the manifest describes it.
@@ -41,7 +45,7 @@ class Layer(NamedTuple):
         return hex_of(self.diff_id)
 
     @property
-    def download(self) -> str:
+    def download_name(self) -> str:
         """The file name of the layer's unfinished download.
 
         It depends on both digests and the size, so an image that lies about one of them gets another file.
@@ -49,12 +53,13 @@ class Layer(NamedTuple):
         return hex_of(digest_of(f"{self.diff_id} {self.blob.digest} {self.blob.size}".encode()))
 
 
-class Plan(NamedTuple):
+class PullPlan(NamedTuple):
     """An image that is to be pulled: its id, its layers and how to run it."""
 
+    # The id has the form REPOSITORY@DIGEST.
     id: str
     # The layers, the base first.
-    layers: tuple[Layer, ...]
+    layers: tuple[ImageLayer, ...]
     config: ImageConfig
 
     @property
@@ -64,30 +69,30 @@ class Plan(NamedTuple):
 
     @property
     def parts(self) -> list[str]:
-        """The names of all files and folders that the image may have on the disk."""
-        names = ((each.key, each.download, hex_of(each.blob.digest)) for each in self.layers)
+        """The base names of all files and folders that the image may have in the image store."""
+        names = ((each.key, each.download_name, hex_of(each.blob.digest)) for each in self.layers)
         return [self.key, *(name for each in names for name in each)]
 
 
 def _layers_of(manifest: Manifest) -> list[Descriptor]:
-    """As containerd does, it passes over what a manifest lists among its layers and is none."""
+    """Returns the manifest's layers. Like containerd, it skips entries whose media type is not a layer's."""
     return [each for each in manifest.layers if each.media_type.startswith(media_types.LAYER_FAMILIES)]
 
 
-def _folded(document: Mapping[str, Any]) -> dict[str, Any]:
-    """Spells the names of a config's members as the specification does. Go reads them in any case."""
-    return {_NAMES.get(name.lower(), name): value for name, value in document.items()}
+def _normalize_keys(document: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns a JSON object with its keys in the specification's case. Go matches keys case-insensitively."""
+    return {_CONFIG_KEYS_BY_LOWERCASE.get(name.lower(), name): value for name, value in document.items()}
 
 
-def _text(value: str) -> str:
-    """Replaces each half of a surrogate pair, as Go does."""
+def _replace_surrogates(value: str) -> str:
+    """Replaces unpaired UTF-16 surrogates with U+FFFD, as Go does."""
     return _SURROGATE.sub("\ufffd", value)
 
 
-def _texts(document: Mapping[str, Any], key: str) -> tuple[str, ...]:
-    """Returns a list of strings, in which Go reads null as an empty one."""
+def _string_list(document: Mapping[str, Any], key: str) -> tuple[str, ...]:
+    """Returns the list of strings at `key`. As in Go, a null item becomes an empty string."""
     items = ["" if each is None else each for each in member(document, key, list)]
-    return tuple(map(_text, members({key: items}, key, str)))
+    return tuple(map(_replace_surrogates, members({key: items}, key, str)))
 
 
 def check_manifest(manifest: Manifest) -> None:
@@ -104,39 +109,48 @@ def check_manifest(manifest: Manifest) -> None:
             raise FormatError(f"a layer is larger than {LAYER_BYTES_MAX >> 30} GiB")
 
 
-def plan_of(image_id: str, manifest: Manifest, config: bytes, platform: Platform) -> Plan:
+def make_pull_plan(image_id: str, manifest: Manifest, config: bytes, platform: Platform) -> PullPlan:
     """Checks an image's config against its manifest, and returns the plan for it. Raises: FormatError."""
-    valid = config.decode(errors="replace").encode()
-    document = _folded(load_object(valid, "the image's config", MANIFEST_BYTES_MAX))
+    valid_utf8 = config.decode(errors="replace").encode()
+    document = _normalize_keys(load_object(valid_utf8, "the image's config", MANIFEST_BYTES_MAX))
     # Only the operating system is checked: many images name a wrong architecture, and a node may emulate
     # others.
     if member(document, "os", str).lower() not in ("", platform.os):
         raise FormatError(f"the image is built for {document['os']!r:.50}, and not for {platform.os}")
-    rootfs = _folded(member(document, "rootfs", dict))
+    rootfs = _normalize_keys(member(document, "rootfs", dict))
     blobs = _layers_of(manifest)
     diff_ids = [check_digest(each) for each in member(rootfs, "diff_ids", list)]
     if len(diff_ids) != len(blobs):
         others = {each.media_type for each in manifest.layers} - {each.media_type for each in blobs}
         hint = f": {min(others)!r:.100} is no type of a layer" if others else ""
         raise FormatError(f"the image has {len(blobs)} layers, but {len(diff_ids)} diff ids{hint}")
-    # overlayfs takes no directory twice. The upper occurrence of a layer hides the lower one.
-    layers = map(Layer, blobs, diff_ids)
+    # overlayfs rejects the same directory twice. Keep only a layer's highest occurrence, which hides the
+    # others.
+    layers = map(ImageLayer, blobs, diff_ids)
     distinct = tuple(each for at, each in enumerate(layers) if each.diff_id not in diff_ids[at + 1 :])
-    given = _folded(member(document, "config", dict))
-    run = ImageConfig(
-        entrypoint=_texts(given, "Entrypoint"),
-        cmd=_texts(given, "Cmd"),
-        env=_texts(given, "Env"),
-        working_dir=_text(member(given, "WorkingDir", str)),
-        user=_text(member(given, "User", str)),
-        stop_signal=_text(member(given, "StopSignal", str)),
-        volumes=tuple(map(_text, member(given, "Volumes", dict))),
-        exposed_ports=tuple(member(given, "ExposedPorts", dict)),
-        labels=string_map(given, "Labels"),
+    section = _normalize_keys(member(document, "config", dict))
+    image_config = ImageConfig(
+        entrypoint=_string_list(section, "Entrypoint"),
+        cmd=_string_list(section, "Cmd"),
+        env=_string_list(section, "Env"),
+        working_dir=_replace_surrogates(member(section, "WorkingDir", str)),
+        user=_replace_surrogates(member(section, "User", str)),
+        stop_signal=_replace_surrogates(member(section, "StopSignal", str)),
+        volumes=tuple(map(_replace_surrogates, member(section, "Volumes", dict))),
+        exposed_ports=tuple(member(section, "ExposedPorts", dict)),
+        labels=string_map(section, "Labels"),
     )
-    if len(repr(run)) > _CONFIG_BYTES_MAX:
+    if len(repr(image_config)) > _CONFIG_BYTES_MAX:
         raise FormatError(f"the image's command, variables and labels exceed {_CONFIG_BYTES_MAX} bytes")
-    texts = (*run.entrypoint, *run.cmd, *run.env, *run.volumes, run.working_dir, run.user, run.stop_signal)
+    texts = (
+        *image_config.entrypoint,
+        *image_config.cmd,
+        *image_config.env,
+        *image_config.volumes,
+        image_config.working_dir,
+        image_config.user,
+        image_config.stop_signal,
+    )
     if any("\0" in each for each in texts):
         raise FormatError("the image's config has a NUL")
-    return Plan(image_id, distinct, run)
+    return PullPlan(image_id, distinct, image_config)

@@ -1,4 +1,8 @@
-"""Lists where to ask for an image, and with which credentials, in the order in which to try."""
+"""Lists the registries to ask for an image, and the credentials for each, in the order in which to try them.
+
+`jobs.py` calls it for each pull. An image name without a host is first looked up in the built-in registry of
+the masters. Mirrors and the node's own credentials come from the node's registries file.
+"""
 
 from collections.abc import AsyncGenerator, Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -15,19 +19,19 @@ from orchestra.images.oci.references import Reference
 from orchestra_agent.images.contract import ImageFailure
 
 
-class Source(NamedTuple):
-    """One place to ask for an image, with one login or none."""
+class PullSource(NamedTuple):
+    """One registry or mirror to ask for an image, with one login or anonymously."""
 
     reference: Reference
-    # The name of the repository at this place.
+    # The name of the repository at this registry or mirror.
     repository: str
     endpoints: Sequence[Endpoint]
-    # The digest of the pod's pull secret that the login came from; "" if it came from none.
+    # The digest of the pod's pull secret that has the login; "" for the node's own login, or without a login.
     secret: str = ""
 
     @property
-    def is_masters(self) -> bool:
-        """Whether the source is the cluster's own registry."""
+    def is_masters_registry(self) -> bool:
+        """Whether the source is the masters' built-in registry."""
         return not self.reference.host
 
     def explain(self, error: Exception) -> str:
@@ -43,11 +47,11 @@ class Source(NamedTuple):
         return str(error)
 
 
-def masters_source(reference: Reference, addresses: Sequence[str], tls_files: Sequence[str]) -> Source:
+def masters_source(reference: Reference, addresses: Sequence[str], tls_files: Sequence[str]) -> PullSource:
     """Returns the source for the masters' registry.
 
-    `tls_files` is empty without TLS. Otherwise it has the server name, and then the paths of the authorities,
-    the node's certificate and its key. Raises: ImageFailure.
+    `tls_files` is empty without TLS. Otherwise it has the server name, and then the paths of the CA
+    certificates, the node's certificate and its key. Raises: ImageFailure.
     """
     tls = None
     if tls_files:
@@ -56,25 +60,26 @@ def masters_source(reference: Reference, addresses: Sequence[str], tls_files: Se
         except OSError as error:
             raise ImageFailure(f"cannot read the node's certificate: {error}") from error
         tls = Tls(authorities, certificate, key, server_name=tls_files[0])
-    return Source(reference, reference.repository, [master_endpoint(each, tls) for each in addresses])
+    return PullSource(reference, reference.repository, [master_endpoint(each, tls) for each in addresses])
 
 
 def registry_sources(
     reference: Reference, registries: Path, secrets: Mapping[str, str], problems: list[str]
-) -> Iterator[AsyncGenerator[Source, None]]:
-    """Yields the sources of each mirror, and then those of the registry itself.
+) -> Iterator[AsyncGenerator[PullSource, None]]:
+    """Yields a group of sources for each mirror, and then a group for the registry itself.
 
-    Each has a source for each login, and last one without a login. `secrets` maps digests to the pod's pull
-    secrets. Faults in credentials are appended to `problems`, since they matter only if the pull fails.
+    A group has a source for each login, and finally an anonymous source. `secrets` maps digests to the
+    contents of the pod's pull secrets. Errors in credentials are not raised but appended to `problems`, since
+    they matter only if the pull fails.
     """
-    # The imports are late, because pulls from the masters need no YAML.
+    # Imported lazily, because these modules load YAML, which a pull from the masters does not need.
     from orchestra.images.distribution.helpers import saved_logins
     from orchestra.images.distribution.registries import Place, load_registries
 
-    async def sources_at(place: Place) -> AsyncGenerator[Source, None]:
-        def source(login: Login | None, secret: str = "") -> Source:
+    async def sources_at(place: Place) -> AsyncGenerator[PullSource, None]:
+        def source(login: Login | None, secret: str = "") -> PullSource:
             endpoints = [replace(each, login=login) for each in place.endpoints]
-            return Source(reference, place.repository, endpoints, secret)
+            return PullSource(reference, place.repository, endpoints, secret)
 
         logins: dict[Login, str] = {}
         for digest, text in secrets.items():
@@ -86,7 +91,7 @@ def registry_sources(
             logins[place.endpoints[0].login] = ""
         for login, secret in logins.items():
             yield source(login, secret)
-        # A credential helper runs only once those have failed.
+        # This may run a Docker credential helper, so it happens only after the logins above have failed.
         for login in dict.fromkeys(await saved_logins(place.host, place.repository, problems.append)):
             if login not in logins:
                 yield source(login)

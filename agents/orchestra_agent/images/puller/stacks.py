@@ -1,4 +1,11 @@
-"""Combines an image's layers as overlayfs does, in order to repair directories' modes or to flatten them."""
+"""Computes how overlayfs merges the unpacked layers of an image. `jobs.py` calls it.
+
+`make_directory_fixup_layer` corrects the owners and modes of merged directories, and `flatten` merges layers
+into one directory without a mount.
+
+A *stack* is an image's list of layers, the base first. A layer *implies* a directory if its tar archive has
+entries inside the directory, but no entry for the directory itself.
+"""
 
 import itertools
 import json
@@ -8,98 +15,110 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from orchestra_agent.images.layout import FACTS, FILES
+from orchestra_agent.images.layout import FILES_FOLDER, METADATA_FILE
 from orchestra_agent.images.puller import overlay
 from orchestra_agent.images.puller.attributes import read_attributes, write_attributes
-from orchestra_agent.images.puller.limits import Refused
-from orchestra_agent.images.puller.paths import follow
+from orchestra_agent.images.puller.limits import LayerRejected
+from orchestra_agent.images.puller.paths import resolve_links
 
 
-class Unpacked(NamedTuple):
+class UnpackedLayer(NamedTuple):
     """A layer that is unpacked on the disk."""
 
+    # The root directory of the layer's files.
     files: Path
     size_bytes: int
-    # The directories that the layer's archive has files in, but does not list itself.
+    # The directories that the layer implies, relative to `files`.
     implied: frozenset[str]
+    # The directories that directly contain a whiteout.
     with_whiteouts: frozenset[str]
 
 
-def read_layer(folder: Path) -> Unpacked:
-    """Reads what is known about the layer in this folder, which 0.4.0 may have unpacked. Raises: OSError."""
-    facts = json.loads((folder / FACTS).read_bytes())
-    directories = (frozenset(facts.get(key, ())) for key in ("implied", "with_whiteouts"))
-    return Unpacked(folder / FILES, facts["size_bytes"], *directories)
+def read_layer(folder: Path) -> UnpackedLayer:
+    """Reads the metadata of the layer in this folder. Raises: OSError.
+
+    A layer that release 0.4.0 has unpacked may lack the lists of directories.
+    """
+    metadata = json.loads((folder / METADATA_FILE).read_bytes())
+    directories = (frozenset(metadata.get(key, ())) for key in ("implied", "with_whiteouts"))
+    return UnpackedLayer(folder / FILES_FOLDER, metadata["size_bytes"], *directories)
 
 
-class _Found(NamedTuple):
-    """What one layer has at a path, if its own links are followed."""
+class _LayerEntry(NamedTuple):
+    """The file or directory that one layer has at a path, after following that layer's symbolic links."""
 
-    layer: Unpacked
-    # The path without links.
+    layer: UnpackedLayer
+    # The resolved path, relative to the layer's root.
     path: str
     is_directory: bool
 
     @property
-    def full(self) -> str:
+    def absolute_path(self) -> str:
         return f"{self.layer.files}/{self.path}"
 
 
-def restore_parents(stack: Sequence[Unpacked], top: Path) -> bool:
-    """Makes an extra layer at `top` that makes directories look as under containerd, if one is needed.
+def make_directory_fixup_layer(stack: Sequence[UnpackedLayer], top: Path) -> bool:
+    """Makes an extra top layer at `top`, if directories would otherwise look different than under containerd.
 
-    overlayfs shows a directory's owner, mode and attributes from the highest layer, even if that layer only
-    implies the directory: a layer with just tmp/x would close /tmp. It also lists the whiteouts of a
-    directory that only one layer has. The layer itself cannot be mended, since images share it. Returns
-    whether the extra layer was made.
+    There are two causes. First, overlayfs takes a directory's owner, mode and attributes from the highest
+    layer, even if that layer only implies the directory: a layer with just tmp/x would make /tmp read-only
+    for other users. Second, overlayfs shows whiteouts in the listing of a directory that exists in only one
+    layer. The layers themselves cannot be corrected, since images share them.
+
+    Returns whether the extra layer was made. An image without layers always gets one.
     """
-    # For each directory, `found` has what any layer has there and `merged` the layers whose files it shows,
-    # both the highest first. `models` has the directory that it should look like.
+    # All three are keyed by a directory's path. `merged` has the layers whose files the directory shows, and
+    # `found` the entry of each layer at that path, both with the highest layer first. `metadata_sources` has
+    # the absolute path of the directory whose metadata containerd would show.
     merged = {"": list(reversed(stack))}
-    found = {"": [_Found(layer, "", True) for layer in merged[""]]}
-    models: dict[str, str] = {}
-    spoiled = []
-    doubtful = itertools.chain(
+    found = {"": [_LayerEntry(layer, "", True) for layer in merged[""]]}
+    metadata_sources: dict[str, str] = {}
+    to_fix = []
+    candidates = itertools.chain(
         *(each.implied for each in stack[1:]), *(each.with_whiteouts for each in stack)
     )
-    for path in sorted(_with_parents(doubtful)):
+    for path in sorted(_with_parents(candidates)):
         parent, name = os.path.split(path)
-        found[path] = [each for above in found[parent] if (each := _look_up(above, name))]
-        layers = merged[path] = _merging(merged[parent], path)
+        found[path] = [each for parent_entry in found[parent] if (each := _look_up(parent_entry, name))]
+        layers = merged[path] = _merged_layers(merged[parent], path)
         if layers:
             shown = f"{layers[0].files}/{path}"
-            models[path] = _model(found[path], layers[0])
+            metadata_sources[path] = _metadata_source(found[path], layers[0])
             lists_whiteouts = len(layers) == 1 and path in layers[0].with_whiteouts
-            if lists_whiteouts or (models[path] != shown and _access(models[path]) != _access(shown)):
-                spoiled.append(path)
-    if stack and not spoiled:
+            if lists_whiteouts or (
+                metadata_sources[path] != shown
+                and _permissions(metadata_sources[path]) != _permissions(shown)
+            ):
+                to_fix.append(path)
+    if stack and not to_fix:
         return False
     top.mkdir()
     top.chmod(0o755)
-    paths = sorted(_with_parents(spoiled))
+    paths = sorted(_with_parents(to_fix))
     for path in paths:
         (top / path).mkdir()
     for path in reversed(paths):
-        _copy_status(models[path], top / path)
+        _copy_metadata(metadata_sources[path], top / path)
     return True
 
 
-def _look_up(above: _Found, name: str) -> _Found | None:
-    if not above.is_directory:
+def _look_up(parent_entry: _LayerEntry, name: str) -> _LayerEntry | None:
+    if not parent_entry.is_directory:
         return None
-    root = f"{above.layer.files}/"
-    path = os.path.join(above.path, name)
+    root = f"{parent_entry.layer.files}/"
+    path = os.path.join(parent_entry.path, name)
     try:
-        if stat.S_ISLNK(mode := os.lstat(root + path).st_mode):
-            path = os.fsdecode(follow(os.fsencode(root), os.fsencode(path), (), lambda: None))
+        mode = os.lstat(root + path).st_mode
+        if stat.S_ISLNK(mode):
+            path = os.fsdecode(resolve_links(os.fsencode(root), os.fsencode(path), (), lambda: None))
             mode = os.lstat(root + path).st_mode
-    except (FileNotFoundError, NotADirectoryError, Refused):
+    except (FileNotFoundError, NotADirectoryError, LayerRejected):
         return None
-    return _Found(above.layer, path, stat.S_ISDIR(mode))
+    return _LayerEntry(parent_entry.layer, path, stat.S_ISDIR(mode))
 
 
-def _merging(layers: Sequence[Unpacked], path: str) -> list[Unpacked]:
-    """Returns the layers whose files a directory shows, given those of its parent."""
+def _merged_layers(layers: Sequence[UnpackedLayer], path: str) -> list[UnpackedLayer]:
+    """Returns the layers that overlayfs merges for a directory, given those for its parent, highest first."""
     merged = []
     for layer in layers:
         try:
@@ -113,20 +132,23 @@ def _merging(layers: Sequence[Unpacked], path: str) -> list[Unpacked]:
     return merged
 
 
-def _model(found: Sequence[_Found], highest: Unpacked) -> str:
-    """Returns the directory from which containerd takes the status: the nearest one that a layer lists."""
-    model, *lower = itertools.dropwhile(lambda each: each.layer is not highest, found)
+def _metadata_source(found: Sequence[_LayerEntry], highest: UnpackedLayer) -> str:
+    """Returns the directory whose metadata containerd would show.
+
+    That is the first one, from the layer `highest` downwards, that has its own entry in its layer's archive.
+    """
+    source, *lower = itertools.dropwhile(lambda each: each.layer is not highest, found)
     for each in lower:
-        if model.path not in model.layer.implied or not each.is_directory:
+        if source.path not in source.layer.implied or not each.is_directory:
             break
-        model = each
-    return model.full
+        source = each
+    return source.absolute_path
 
 
 def flatten(layers: Sequence[str], target: Path, check: Callable[[], None] = lambda: None) -> None:
-    """Makes a directory of hard links to what an overlay of the layers shows. The base is first.
+    """Makes a directory of hard links to the files that an overlay of the layers shows. The base is first.
 
-    `check` is called before each directory is made.
+    `check` is called before each directory is made, and may raise an error if the disk is full.
     """
     check()
     target.mkdir()
@@ -141,12 +163,12 @@ def flatten(layers: Sequence[str], target: Path, check: Callable[[], None] = lam
                     shown[entry.name] = [*kept, entry.path]
                 elif not overlay.is_whiteout(entry.stat(follow_symlinks=False)):
                     shown[entry.name] = entry.path
-    for name, what in shown.items():
-        if isinstance(what, list):
-            flatten(what, target / name, check)
+    for name, origin in shown.items():
+        if isinstance(origin, list):
+            flatten(origin, target / name, check)
         else:
-            os.link(what, f"{target}/{name}", follow_symlinks=False)
-    _copy_status(layers[-1], target)
+            os.link(origin, f"{target}/{name}", follow_symlinks=False)
+    _copy_metadata(layers[-1], target)
 
 
 def _with_parents(paths: Iterable[str]) -> set[str]:
@@ -159,15 +181,15 @@ def _with_parents(paths: Iterable[str]) -> set[str]:
     return found
 
 
-def _access(directory: str) -> tuple[int, int, int, dict[bytes, bytes]]:
+def _permissions(directory: str) -> tuple[int, int, int, dict[bytes, bytes]]:
     status = os.lstat(directory)
     return status.st_mode, status.st_uid, status.st_gid, read_attributes(os.fsencode(directory))
 
 
-def _copy_status(model: str, directory: Path) -> None:
-    status = os.lstat(model)
-    if overlay.keeps_owners():
+def _copy_metadata(source: str, directory: Path) -> None:
+    status = os.lstat(source)
+    if overlay.can_change_owners():
         os.chown(directory, status.st_uid, status.st_gid)
-    write_attributes(os.fsencode(directory), read_attributes(os.fsencode(model)))
+    write_attributes(os.fsencode(directory), read_attributes(os.fsencode(source)))
     directory.chmod(stat.S_IMODE(status.st_mode))
     os.utime(directory, ns=(status.st_mtime_ns, status.st_mtime_ns))

@@ -1,8 +1,11 @@
-"""Writes the entries of a layer into a new directory as containerd does for overlayfs, and nowhere else.
+"""Writes the tar entries of an image layer into a new directory, as containerd does for overlayfs.
 
-Nobody else writes there. So the tree knows which paths are real directories, and it creates an entry only
-in one of them, with calls that follow no link. It resolves the links in a path itself. As under containerd,
-those are the links of this layer alone: a directory of the same name hides the link of a lower layer.
+`unpacking.py` calls it for each entry. A hostile archive must not be able to write outside that directory.
+No other process writes there, so `LayerTree` knows which paths are real directories. It creates entries only
+in those, with system calls that follow no symbolic link, and resolves the links in a path itself. As under
+containerd, only the links of this layer count: a directory hides a lower layer's link of the same name.
+
+A directory is *implied* if the archive has entries inside it, but no entry for the directory itself.
 """
 
 import contextlib
@@ -16,84 +19,93 @@ from typing import Final
 from orchestra_agent.images.puller import overlay, tar
 from orchestra_agent.images.puller.attributes import write_attributes
 from orchestra_agent.images.puller.compression import PIECE_BYTES
-from orchestra_agent.images.puller.limits import DIRECTORY_MEMORY_MAX, Refused
-from orchestra_agent.images.puller.paths import clean, follow
-from orchestra_agent.images.puller.tar import Entry
+from orchestra_agent.images.puller.limits import DIRECTORY_MEMORY_MAX, LayerRejected
+from orchestra_agent.images.puller.paths import clean_path, resolve_links
+from orchestra_agent.images.puller.tar import TarEntry
 
+# A file's contents, as pairs of an offset in the file and the bytes at that offset.
 Contents = Iterator[tuple[int, memoryview]]
 # Source: the OCI image specification, layer.md.
 _WHITEOUT: Final = b".wh."
 _OPAQUE: Final = b".wh..wh..opq"
 _ZEROS: Final = bytes(PIECE_BYTES)
 _HOLE_BYTES_MIN: Final = 1 << 14
-_NODES: Final = {tar.FIFO: stat.S_IFIFO, tar.CHARACTER_DEVICE: stat.S_IFCHR, tar.BLOCK_DEVICE: stat.S_IFBLK}
-# About what a path takes in memory, beside its bytes.
+_NODE_FILE_TYPES: Final = {
+    tar.FIFO: stat.S_IFIFO,
+    tar.CHARACTER_DEVICE: stat.S_IFCHR,
+    tar.BLOCK_DEVICE: stat.S_IFBLK,
+}
+# The approximate memory that a path takes in a table, in addition to its own bytes.
 _PATH_OVERHEAD_BYTES: Final = 300
-_IMPLIED: Final = Entry(b"", tar.DIRECTORY, 0o755, 0, 0, 0, 0, b"", {})
-_ARCHIVES_FAULT: Final = (errno.ENAMETOOLONG, errno.EINVAL, errno.EMLINK, errno.ERANGE, errno.E2BIG)
+# The metadata of every implied directory. It is compared by identity.
+_IMPLIED: Final = TarEntry(b"", tar.DIRECTORY, 0o755, 0, 0, 0, 0, b"", {})
+# The errors that are caused by the archive's contents, and not by the node.
+_BAD_ARCHIVE_ERRNOS: Final = (errno.ENAMETOOLONG, errno.EINVAL, errno.EMLINK, errno.ERANGE, errno.E2BIG)
 
 
-class Tree:
+class LayerTree:
     """The directory into which one layer is unpacked.
 
-    `count` is called for each directory that the archive implies and does not list, and for each link that a
-    path leads through.
+    `count_work` lets the caller limit the work. It is called for each implied directory, and for each
+    symbolic link that a path leads through.
     """
 
-    def __init__(self, root: Path, count: Callable[[], None]) -> None:
+    def __init__(self, root: Path, count_work: Callable[[], None]) -> None:
         root.mkdir()
         self._root = os.fsencode(root) + b"/"
-        self._count = count
-        self._keeps_owners = overlay.keeps_owners()
-        # Parents come before their children.
+        self._count_work = count_work
+        self._can_change_owners = overlay.can_change_owners()
+        # The entry of each directory by its path, with parents before their children.
         self._directories = {b"": _IMPLIED}
+        # The directories that directly contain a whiteout.
         self._with_whiteouts: set[bytes] = set()
-        # The devices that this process may not make. Hard links to them are left out too.
-        self._left_out: set[bytes] = set()
-        self._memory = 0
+        # The devices that this process is not permitted to create. Hard links to them are skipped too.
+        self._skipped_devices: set[bytes] = set()
+        # The estimated size of `_directories` and `_skipped_devices`.
+        self._memory_bytes = 0
 
-    def add(self, entry: Entry, contents: Contents) -> None:
-        """Writes one entry of the archive into the tree. Raises: Refused, OSError, ImageFailure."""
+    def add(self, entry: TarEntry, contents: Contents) -> None:
+        """Writes one entry of the archive into the tree. Raises: LayerRejected, OSError, ImageFailure."""
         try:
             try:
-                self._add(clean(entry.path), entry, contents)
+                self._add(clean_path(entry.path), entry, contents)
             except OSError as error:
-                if error.errno not in _ARCHIVES_FAULT:
+                if error.errno not in _BAD_ARCHIVE_ERRNOS:
                     raise
-                raise Refused(error.strerror) from None
-        except Refused as error:
-            raise Refused(f"{_shown(entry.path)}: {error}") from None
+                raise LayerRejected(error.strerror) from None
+        except LayerRejected as error:
+            raise LayerRejected(f"{_quote_path(entry.path)}: {error}") from None
 
     def finish(self) -> dict[str, list[str]]:
-        """Gives the directories their times and modes, last of all because a mode may forbid writing.
+        """Sets the directories' times and modes. This comes last, because a mode may forbid writing.
 
-        Returns the facts that `stacks.Unpacked` has about directories.
+        Returns the lists of directories for the layer's metadata file; see `stacks.UnpackedLayer`.
         """
         for path, entry in reversed(self._directories.items()):
-            # An ordinary user has to read them for a flattened copy.
-            os.chmod(self._root + path, entry.mode if self._keeps_owners else entry.mode | 0o500)
+            # An unprivileged agent must still be able to read the directories, to flatten the image later.
+            os.chmod(self._root + path, entry.mode if self._can_change_owners else entry.mode | 0o500)
             os.utime(self._root + path, ns=_times(entry))
         return {
             "implied": [os.fsdecode(path) for path, entry in self._directories.items() if entry is _IMPLIED],
             "with_whiteouts": list(map(os.fsdecode, self._with_whiteouts)),
         }
 
-    def _add(self, given: bytes, entry: Entry, contents: Contents) -> None:
-        # As under containerd, a layer says nothing about the root itself.
-        if not given:
+    def _add(self, archive_path: bytes, entry: TarEntry, contents: Contents) -> None:
+        # As under containerd, an entry for the root directory is ignored.
+        if not archive_path:
             return
-        path = self._resolve(given)
+        path = self._resolve(archive_path)
         parent, _, name = path.rpartition(b"/")
-        # umoci also lists the deleted files of a directory that the layer has replaced or deleted.
+        # The image builder umoci also writes whiteouts inside a directory that the layer replaces or deletes.
         if name.startswith(_WHITEOUT) and self._is_replaced(parent):
             return
-        self._imply(parent)
+        self._ensure_directory(parent)
         if name == _OPAQUE:
-            # overlayfs ignores the mark on a root.
+            # overlayfs ignores the opaque attribute on a layer's root.
             if parent:
                 overlay.make_opaque(self._root + parent)
         elif name.startswith(_WHITEOUT):
-            self._white_out(parent, name.removeprefix(_WHITEOUT), is_direct=path == given)
+            self._white_out(parent, name.removeprefix(_WHITEOUT), is_direct=path == archive_path)
         else:
             try:
                 self._create(path, entry, contents)
@@ -103,46 +115,49 @@ class Tree:
                 self._create(path, entry, contents)
 
     def _resolve(self, path: bytes) -> bytes:
-        """Follows the links in all but the last part of a clean path."""
+        """Resolves the symbolic links in all but the last component of a normalized path."""
         parent, _, name = path.rpartition(b"/")
         if parent in self._directories:
             return path
-        return clean(follow(self._root, parent, self._directories, self._count) + b"/" + name)
+        return clean_path(
+            resolve_links(self._root, parent, self._directories, self._count_work) + b"/" + name
+        )
 
     def _is_replaced(self, path: bytes) -> bool:
-        """Whether the layer has something else than a directory at this path, or above it."""
+        """Returns whether the layer has a non-directory at this path, or at one of its parents."""
         if path in self._directories:
             return False
         while (parent := path.rpartition(b"/")[0]) not in self._directories:
             path = parent
         return os.path.lexists(self._root + path)
 
-    def _imply(self, path: bytes) -> None:
+    def _ensure_directory(self, path: bytes) -> None:
+        """Creates a directory and its parents as implied directories, unless they exist."""
         if path in self._directories:
             return
-        self._imply(path.rpartition(b"/")[0])
-        self._count()
-        full = self._root + path
+        self._ensure_directory(path.rpartition(b"/")[0])
+        self._count_work()
+        absolute_path = self._root + path
         try:
             self._make_directory(path)
         except FileExistsError:
-            if not overlay.is_whiteout(os.lstat(full)):
-                raise Refused(f"it leads through {_shown(path)}, which is no directory") from None
-            os.unlink(full)
+            if not overlay.is_whiteout(os.lstat(absolute_path)):
+                raise LayerRejected(f"it leads through {_quote_path(path)}, which is no directory") from None
+            os.unlink(absolute_path)
             self._make_directory(path)
-            overlay.make_opaque(full)
-        # It passes on no set-gid bit that it has inherited.
-        os.chmod(full, _IMPLIED.mode)
+            overlay.make_opaque(absolute_path)
+        # This clears an inherited set-gid bit, so that the directory's children do not inherit it.
+        os.chmod(absolute_path, _IMPLIED.mode)
 
     def _make_directory(self, path: bytes) -> None:
         os.mkdir(self._root + path, 0o700)
-        self._charge(path)
+        self._account_memory(path)
         self._directories[path] = _IMPLIED
 
-    def _charge(self, path: bytes) -> None:
-        self._memory += _PATH_OVERHEAD_BYTES + len(path)
-        if self._memory > DIRECTORY_MEMORY_MAX:
-            raise Refused("the layer has too many directories or devices")
+    def _account_memory(self, path: bytes) -> None:
+        self._memory_bytes += _PATH_OVERHEAD_BYTES + len(path)
+        if self._memory_bytes > DIRECTORY_MEMORY_MAX:
+            raise LayerRejected("the layer has too many directories or devices")
 
     def _remove(self, path: bytes) -> None:
         if self._directories.pop(path, None) is None:
@@ -154,62 +169,71 @@ class Tree:
         os.rmdir(self._root + path)
 
     def _white_out(self, parent: bytes, name: bytes, *, is_direct: bool) -> None:
-        """Hides a name of the lower layers. What this layer itself has under the name stays."""
+        """Hides a name in the lower layers. This layer's own file or directory of that name stays.
+
+        `is_direct` is whether the whiteout's path in the archive leads through no symbolic link.
+        """
         if name in (b"", b".", b".."):
-            raise Refused("the whiteout names no file")
+            raise LayerRejected("the whiteout names no file")
         path = os.path.join(parent, name)
         if not os.path.lexists(self._root + path):
             overlay.make_whiteout(self._root + path)
             self._with_whiteouts.add(parent)
-        # Behind a link, umoci means the directory that the link has replaced.
+        # If the path leads through a link, umoci means the old directory that the link has replaced. The
+        # directory at the link's target must then not become opaque.
         elif is_direct and path in self._directories:
             overlay.make_opaque(self._root + path)
 
-    def _create(self, path: bytes, entry: Entry, contents: Contents) -> None:
-        """Raises FileExistsError, before it reads any contents, if something is in the way."""
-        full = self._root + path
+    def _create(self, path: bytes, entry: TarEntry, contents: Contents) -> None:
+        """Creates an entry. If the path exists, raises FileExistsError before reading any contents."""
+        absolute_path = self._root + path
         if entry.kind == tar.FILE:
-            fd = os.open(full, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+            fd = os.open(absolute_path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
             try:
                 _write(fd, contents, entry.size)
-                self._describe(fd, entry)
+                self._apply_metadata(fd, entry)
             finally:
                 os.close(fd)
         elif entry.kind == tar.DIRECTORY:
             if path not in self._directories:
                 self._make_directory(path)
-            # What is made in it inherits its default ACL, as under containerd.
-            self._describe(full, entry._replace(mode=entry.mode | 0o700))
+            # The attributes are set now, so that its children inherit its default ACL, as under containerd.
+            self._apply_metadata(absolute_path, entry._replace(mode=entry.mode | 0o700))
             self._directories[path] = entry._replace(path=b"", target=b"", xattrs=_IMPLIED.xattrs)
         elif entry.kind == tar.SYMLINK:
             if not entry.target or b"\0" in entry.target:
-                raise Refused("the link has no valid target")
-            os.symlink(entry.target, full)
-            self._describe(full, entry)
+                raise LayerRejected("the link has no valid target")
+            os.symlink(entry.target, absolute_path)
+            self._apply_metadata(absolute_path, entry)
         elif entry.kind == tar.HARD_LINK:
             self._link(path, entry)
-        elif entry.kind in _NODES:
+        elif entry.kind in _NODE_FILE_TYPES:
             self._make_node(path, entry)
         else:
-            raise Refused(f"entries of type {chr(entry.kind)!r} are not supported")
+            raise LayerRejected(f"entries of type {chr(entry.kind)!r} are not supported")
 
-    def _make_node(self, path: bytes, entry: Entry) -> None:
-        """Makes a FIFO or a device. The spawner sees to it that a container opens no device of the node."""
+    def _make_node(self, path: bytes, entry: TarEntry) -> None:
+        """Creates a FIFO or a device node.
+
+        That is safe because the container runtime keeps containers from opening the host's devices.
+        """
         major, minor = entry.device
         try:
             # Linux has 12 bits for the major number, and 20 for the minor one.
-            os.mknod(self._root + path, _NODES[entry.kind], os.makedev(major & 0xFFF, minor & 0xFFFFF))
+            os.mknod(
+                self._root + path, _NODE_FILE_TYPES[entry.kind], os.makedev(major & 0xFFF, minor & 0xFFFFF)
+            )
         except PermissionError:
             if entry.kind == tar.FIFO:
                 raise
-            # containerd leaves devices out too when it runs in a user namespace.
-            self._charge(path)
-            self._left_out.add(path)
+            # containerd also skips devices when it runs in a user namespace.
+            self._account_memory(path)
+            self._skipped_devices.add(path)
         else:
-            self._describe(self._root + path, entry)
+            self._apply_metadata(self._root + path, entry)
 
-    def _link(self, path: bytes, entry: Entry) -> None:
-        target = self._resolve(clean(entry.target))
+    def _link(self, path: bytes, entry: TarEntry) -> None:
+        target = self._resolve(clean_path(entry.target))
         kind = 0
         if target.rpartition(b"/")[0] in self._directories and target not in self._directories:
             with contextlib.suppress(FileNotFoundError):
@@ -217,17 +241,19 @@ class Tree:
         if kind:
             if path != target:
                 os.link(self._root + target, self._root + path, follow_symlinks=False)
-            self._describe(
+            self._apply_metadata(
                 self._root + path, entry._replace(kind=tar.SYMLINK) if stat.S_ISLNK(kind) else entry
             )
-        elif target not in self._left_out:
-            raise Refused(f"it is a hard link to {_shown(entry.target)}, which is no file of this layer")
+        elif target not in self._skipped_devices:
+            raise LayerRejected(
+                f"it is a hard link to {_quote_path(entry.target)}, which is no file of this layer"
+            )
 
-    def _describe(self, file: int | bytes, entry: Entry) -> None:
-        """Gives a file the entry's owner, attributes, mode and times. It follows no link."""
+    def _apply_metadata(self, file: int | bytes, entry: TarEntry) -> None:
+        """Sets the owner, attributes, mode and times of a file descriptor or path. Follows no link."""
         is_open = isinstance(file, int)
         # The owner is set first, because a change of owner clears setuid bits and capabilities.
-        if self._keeps_owners:
+        if self._can_change_owners:
             entry = _set_owner(file, entry)
         write_attributes(file, entry.xattrs)
         if entry.kind != tar.SYMLINK:
@@ -235,13 +261,14 @@ class Tree:
         os.utime(file, ns=_times(entry), follow_symlinks=is_open)
 
 
-def _set_owner(file: int | bytes, entry: Entry) -> Entry:
-    """Gives a file the entry's owner, and returns the entry as it holds then.
+def _set_owner(file: int | bytes, entry: TarEntry) -> TarEntry:
+    """Sets a file's owner from the entry. Returns the entry whose mode is to be applied afterwards.
 
-    An ordinary user's namespace may lack that owner. The file then stays root's, without set-ID bits.
+    The user namespace of a rootless agent may not map that owner. The file then stays owned by root, and the
+    returned entry has no set-uid and set-gid bits.
     """
     try:
-        os.chown(file, _id(entry.uid), _id(entry.gid), follow_symlinks=isinstance(file, int))
+        os.chown(file, _kernel_id(entry.uid), _kernel_id(entry.gid), follow_symlinks=isinstance(file, int))
     except OSError as error:
         if error.errno != errno.EINVAL:
             raise
@@ -249,13 +276,13 @@ def _set_owner(file: int | bytes, entry: Entry) -> Entry:
     return entry
 
 
-def _id(number: int) -> int:
-    """Cuts a user's or a group's number to the kernel's 32 bits, of which the highest value means none."""
+def _kernel_id(number: int) -> int:
+    """Truncates a uid or gid to the kernel's 32 bits. The highest value becomes -1, which chown ignores."""
     return (number + 1) % (1 << 32) - 1
 
 
-def _times(entry: Entry) -> tuple[int, int]:
-    """Returns the times of access and of modification. One that the kernel cannot hold becomes 1970."""
+def _times(entry: TarEntry) -> tuple[int, int]:
+    """Returns the access and modification times in nanoseconds. A time that is out of range becomes 0."""
     accessed = max(entry.atime_ns, entry.mtime_ns)
     modified = entry.mtime_ns
     return accessed if 0 <= accessed < 1 << 63 else 0, modified if 0 <= modified < 1 << 63 else 0
@@ -275,5 +302,5 @@ def _write(fd: int, contents: Contents, size: int) -> None:
         os.ftruncate(fd, size)
 
 
-def _shown(path: bytes) -> str:
+def _quote_path(path: bytes) -> str:
     return repr(path[:200].decode(errors="replace"))

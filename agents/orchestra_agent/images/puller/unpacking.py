@@ -1,4 +1,8 @@
-"""Turns the bytes of a blob into a layer's folder, in one pass."""
+"""Decompresses, verifies and unpacks one image layer, in a single pass over its bytes.
+
+`layers.py` runs it in a thread while the layer is being downloaded. The result is a folder with the layer's
+files and a JSON file of metadata.
+"""
 
 import json
 from collections.abc import Callable, Iterator, Sequence
@@ -6,53 +10,59 @@ from pathlib import Path
 
 from orchestra.base.system.disk_space import DiskBudget
 from orchestra.images.oci.digests import Digester
-from orchestra_agent.images.layout import FACTS, FILES
+from orchestra_agent.images.layout import FILES_FOLDER, METADATA_FILE
 from orchestra_agent.images.puller.compression import decompressed
-from orchestra_agent.images.puller.limits import Refused, check_bytes, check_entries, check_length
-from orchestra_agent.images.puller.plans import Layer
+from orchestra_agent.images.puller.limits import LayerRejected, check_bytes, check_entries, check_length
+from orchestra_agent.images.puller.plans import ImageLayer
 from orchestra_agent.images.puller.tar import TarReader
-from orchestra_agent.images.puller.tree import Tree
+from orchestra_agent.images.puller.tree import LayerTree
 
 
-class _Meter:
-    """Counts and digests the bytes that pass."""
+class _StreamDigester:
+    """Computes the size and the digest of a stream of bytes. `digest` only selects the hash algorithm."""
 
     def __init__(self, digest: str) -> None:
         self.digester = Digester(digest)
-        self.count = 0
+        self.byte_count = 0
 
-    def over(self, pieces: Iterator[bytes], check: Callable[[], None] = lambda: None) -> Iterator[bytes]:
+    def pass_through(
+        self, pieces: Iterator[bytes], check: Callable[[], None] = lambda: None
+    ) -> Iterator[bytes]:
+        """Yields the pieces unchanged, and calls `check` after counting each."""
         for piece in pieces:
-            self.count += len(piece)
+            self.byte_count += len(piece)
             check()
             self.digester.update(piece)
             yield piece
 
 
-def unpack(chunks: Iterator[bytes], layer: Layer, folder: Path, thresholds: Sequence[int] = ()) -> None:
-    """Unpacks a blob into `folder`, and checks its digest and its diff id.
+def unpack(chunks: Iterator[bytes], layer: ImageLayer, folder: Path, thresholds: Sequence[int] = ()) -> None:
+    """Unpacks a blob into `folder`, and verifies its digest and its diff id (the digest of the plain tar).
 
-    The folder may be used only if this returns. `thresholds` are those of a Room.
-    Raises: Refused, OSError, ImageFailure.
+    The folder may be used only if this returns. `thresholds` are the node's disk eviction thresholds, as for
+    `DiskBudget`. Raises: LayerRejected, OSError, ImageFailure.
     """
-    blob = _Meter(layer.blob.digest)
-    archive = _Meter(layer.diff_id)
-    entries = size_bytes = length = 0
-    room = DiskBudget(folder, thresholds)
+    blob = _StreamDigester(layer.blob.digest)
+    archive = _StreamDigester(layer.diff_id)
+    entries = 0
+    # The disk space of the files so far, and their total length including sparse holes.
+    size_bytes = 0
+    length = 0
+    disk_budget = DiskBudget(folder, thresholds)
 
-    def count() -> None:
+    def count_work() -> None:
         nonlocal entries
         entries += 1
-        check_entries(entries, blob.count)
-        room.check()
+        check_entries(entries, blob.byte_count)
+        disk_budget.check()
 
     def check() -> None:
-        check_bytes(archive.count, blob.count)
-        room.check()
+        check_bytes(archive.byte_count, blob.byte_count)
+        disk_budget.check()
 
-    pieces = archive.over(decompressed(blob.over(chunks)), check)
-    reader = TarReader(pieces, count)
-    tree = Tree(folder / FILES, count)
+    pieces = archive.pass_through(decompressed(blob.pass_through(chunks)), check)
+    reader = TarReader(pieces, count_work)
+    tree = LayerTree(folder / FILES_FOLDER, count_work)
     for entry in reader:
         size_bytes += entry.disk_bytes
         length += entry.size
@@ -63,9 +73,9 @@ def unpack(chunks: Iterator[bytes], layer: Layer, folder: Path, thresholds: Sequ
     for _ in pieces:
         pass
     if blob.digester.digest() != layer.blob.digest:
-        raise Refused("it does not match its digest")
+        raise LayerRejected("it does not match its digest")
     if archive.digester.digest() != layer.diff_id:
-        raise Refused("it does not match the diff id in the image's config")
-    with (folder / FACTS).open("w") as file:
-        # An agent of 0.4.0 that finds the layer after a downgrade needs `is_opaque`.
+        raise LayerRejected("it does not match the diff id in the image's config")
+    with (folder / METADATA_FILE).open("w") as file:
+        # Release 0.4.0 requires the key `is_opaque`, and may find this layer after a downgrade.
         json.dump({"size_bytes": size_bytes, "is_opaque": False, **tree.finish()}, file)

@@ -18,7 +18,7 @@ from typing import Final
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system import rootless
-from orchestra_agent.images.layout import Layout
+from orchestra_agent.images.layout import ImageStoreLayout
 from orchestra_agent.node.user_ids import own
 from orchestra_agent.runtime.launcher import SpawnerFiles
 from orchestra_agent.runtime.spawner.isolation import namespaces
@@ -39,7 +39,7 @@ def open_spawner_namespace(data_dir: Path) -> int | None:
     Raises: UserNamespaceUnavailable if the agent has to stay without subordinate ids, because its spawner or
     its images date from a time when it had none.
     """
-    if Layout(data_dir / "images").has_unmarked_images:
+    if ImageStoreLayout(data_dir / "images").has_images_without_id_maps:
         # Version 0.4.0 has unpacked these images with a single owner. With subordinate ids, the node would
         # have to pull them again, and their containers could no longer write to their volumes.
         raise UserNamespaceUnavailable(

@@ -14,12 +14,12 @@ from typing import Final
 from orchestra.images.oci import labels
 from orchestra.objects.pods.signals import SIGNALS
 from orchestra.pb import core
-from orchestra_agent.images.contract import Image, ImageConfig, stands_on_node
+from orchestra_agent.images.contract import ImageConfig, UnpackedImage, is_pushed_folder
 
 _SIGNAL_MAX: Final = 64
 
 
-def image_variables(image: Image, node_variables: Mapping[str, str]) -> dict[str, str]:
+def image_variables(image: UnpackedImage, node_variables: Mapping[str, str]) -> dict[str, str]:
     """Returns the environment that a container of this image starts from, before the manifest's is added.
 
     `node_variables` is the environment of containers without an image. It applies if the image stands on the
@@ -29,16 +29,16 @@ def image_variables(image: Image, node_variables: Mapping[str, str]) -> dict[str
     from_image = dict(
         entry.split("=", 1) for entry in image.config.env if "=" in entry[1:] and "\0" not in entry
     )
-    defaults = node_variables if stands_on_node(image) else {"PATH": labels.DEFAULT_PATH}
+    defaults = node_variables if is_pushed_folder(image) else {"PATH": labels.DEFAULT_PATH}
     return {**defaults, **from_image}
 
 
-def kept_variables(image: Image, variables: Mapping[str, str]) -> Mapping[str, str]:
+def kept_variables(image: UnpackedImage, variables: Mapping[str, str]) -> Mapping[str, str]:
     """Returns the image's variables that the node must not override, such as Next.js's HOSTNAME=0.0.0.0.
 
     An image that `orchestra push` has built expects the node's values, whatever its base image sets.
     """
-    is_pushed = stands_on_node(image) or image.config.labels.get(labels.BUILT_BY) == labels.PUSH
+    is_pushed = is_pushed_folder(image) or image.config.labels.get(labels.BUILT_BY) == labels.PUSH
     return {} if is_pushed else variables
 
 

@@ -21,7 +21,7 @@ from orchestra.base.records import dataclass
 from orchestra.objects.pods.isolation import DEVICES, NODE_FILES, is_confined
 from orchestra.objects.pods.static_pods import is_proxy
 from orchestra.pb import core
-from orchestra_agent.images.contract import ONLY_FOLDERS, ImageConfig, stands_on_node
+from orchestra_agent.images.contract import ONLY_PUSHED_FOLDERS_MESSAGE, ImageConfig, is_pushed_folder
 from orchestra_agent.node import user_ids
 from orchestra_agent.pod_model.spec import image_settings
 from orchestra_agent.pod_model.spec.environment import (
@@ -80,7 +80,7 @@ def _with_base_variables(pod: core.Pod, context: StartContext, security: Securit
 
 def _root(pod: core.Pod, images: ContainerImages) -> Root:
     """Chooses the container's root file system."""
-    if images.image is not None and not stands_on_node(images.image):
+    if images.image is not None and not is_pushed_folder(images.image):
         return Root("image", images.layers, images.image.config.volumes)
     if is_confined(pod) or is_proxy(pod):
         # A pod under Pod Security, and the node's ingress proxy, see only the node's programs and libraries.
@@ -138,7 +138,7 @@ def container_spec(
         node = replace(node, base=variables, kept_image_variables=variables)
     # The environment is computed twice: subPathExpr needs it, and it includes the volumes' paths.
     environment_without_volumes = environment_of(pod, container, node, ports, {}, context.variable_sources)
-    in_image = image is not None and not stands_on_node(image)
+    in_image = image is not None and not is_pushed_folder(image)
     mounts = mounts_of(
         pod,
         container,
@@ -172,7 +172,7 @@ def container_spec(
     argv = image_settings.with_image_command(container, config, command_of(container, environment))
     if not argv:
         why = context.why_no_images or "its image has none either"
-        advice = "" if why == ONLY_FOLDERS else ": set command"
+        advice = "" if why == ONLY_PUSHED_FOLDERS_MESSAGE else ": set command"
         raise EnvironmentFailure(f"container {container.name} has no command, and {why}{advice}")
     default_directory = context.settings.working_directory if image is None else (config.working_dir or "/")
     directory = container.workingDir or default_directory

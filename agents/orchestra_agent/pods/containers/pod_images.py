@@ -23,12 +23,12 @@ from orchestra.objects.pods.references import SECRET
 from orchestra.pb import core
 from orchestra_agent.images.contract import (
     PULL_ERROR,
-    Image,
     ImageFailure,
     Images,
-    NoPushedFolder,
-    names_host,
-    stands_on_node,
+    NotAPushedFolder,
+    UnpackedImage,
+    has_registry_host,
+    is_pushed_folder,
 )
 from orchestra_agent.pod_model.lifecycle import events
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
@@ -50,7 +50,7 @@ class ContainerImages:
     """The images that one container needs in order to start."""
 
     # The container's own image; None if it runs on the node's files.
-    image: Image | None = None
+    image: UnpackedImage | None = None
     # The directories from which the runtime makes the container's root.
     layers: tuple[str, ...] = ()
     # The directory of each image volume, by the volume's name.
@@ -107,7 +107,7 @@ class PodImages:
             may_be_pushed = (
                 container.image
                 and not self._context.settings.ignores_images
-                and not names_host(container.image)
+                and not has_registry_host(container.image)
             )
             wanted = {"": wanted[""]} if may_be_pushed else {}
         if not wanted or self._context.images is None:
@@ -154,7 +154,7 @@ class PodImages:
             finally:
                 if report.timer is not None:
                     report.timer.cancel()
-            if self._context.why_no_images and not stands_on_node(fetched[volume]):
+            if self._context.why_no_images and not is_pushed_folder(fetched[volume]):
                 # The image was pulled while the node still had namespaces, and cannot be used now.
                 images.release(holder)
                 return ContainerImages()
@@ -163,13 +163,13 @@ class PodImages:
         own_image = fetched.pop("", None)
         signal = stop_signal(container, own_image.config) if own_image is not None else 0
         self._send(events.ImagesReady(container.name, run, container.image, ids, signal))
-        volumes = {name: await images.flattened(image) for name, image in fetched.items()}
+        volumes = {name: await images.flatten(image) for name, image in fetched.items()}
         if own_image is None:
             return ContainerImages(volumes=volumes)
         # Without overlayfs, the runtime needs all layers merged into one directory.
         is_stacked = own_image.layers and self._context.runtime.stacks_layers
         return ContainerImages(
-            own_image, own_image.layers if is_stacked else (await images.flattened(own_image),), volumes
+            own_image, own_image.layers if is_stacked else (await images.flatten(own_image),), volumes
         )
 
     def _pull_secrets(self, pod: core.Pod) -> list[bytes]:
@@ -229,8 +229,8 @@ def _may_run_without_image(container: core.Container, error: ImageFailure) -> bo
     If no master has answered, the image might be a pushed folder. A container without a command or args then
     waits for the masters, and any other container starts without the image.
     """
-    if isinstance(error, NoPushedFolder):
-        return not error.unanswered or bool(container.command or container.args)
+    if isinstance(error, NotAPushedFolder):
+        return not error.masters_error or bool(container.command or container.args)
     return error.reason != PULL_ERROR
 
 
@@ -267,7 +267,7 @@ class _PullReport:
         self.timer = None
         self.send(events.Pulling(self.container, self.run, f'pulling image "{self.reference}"{self.amount}'))
 
-    def record_success(self, image: Image) -> None:
+    def record_success(self, image: UnpackedImage) -> None:
         if self.began:
             took = f"in {time.monotonic() - self.began:.2f}s. Image size: {image.size_bytes} bytes."
             self._record("Pulled", f'Successfully pulled image "{self.reference}" {took}')

@@ -118,7 +118,7 @@ class NetworkAttachment:
             return
         if images is not None and not self._context.settings.ignores_images:
             for reference in {each.image for each in (*spec.initContainers, *spec.containers) if each.image}:
-                if not await images.stands_on_node(reference):
+                if not await images.is_pushed_folder(reference):
                     return
         self._stays_on_node_network = not self._is_selected_by_policy
 

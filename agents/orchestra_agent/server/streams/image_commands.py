@@ -25,7 +25,7 @@ async def run_command(
     try:
         match command.WhichOneof("command"):
             case "list":
-                answer = pb.ImageList(images=map(_message, images.listed()))
+                answer = pb.ImageList(images=map(_message, images.list_images()))
             case "prune":
                 answer = pb.ImageList(images=map(_message, await images.prune()))
             case "remove":
@@ -60,7 +60,7 @@ async def _pull(call: StreamCall, request: pb.PullRequest, images: Images) -> pb
         pulling.cancel()
         images.release(holder)
     newest.arrived_bytes = newest.total_bytes
-    newest.image.CopyFrom(next(_message(each) for each in images.listed() if each.id == image.id))
+    newest.image.CopyFrom(next(_message(each) for each in images.list_images() if each.id == image.id))
     return newest
 
 

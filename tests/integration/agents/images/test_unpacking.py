@@ -115,8 +115,8 @@ def test_the_kernel_and_a_flat_copy_show_what_the_layers_mean(tmp_path):
     ]
     folders = [unpacked(tmp_path / str(at), archive(*each)).parent for at, each in enumerate(layers)]
     stack = list(map(stacks.read_layer, folders))
-    assert not stacks.restore_parents(stack[:1], tmp_path / "top")
-    assert stacks.restore_parents(stack, tmp_path / "top")
+    assert not stacks.make_directory_fixup_layer(stack[:1], tmp_path / "top")
+    assert stacks.make_directory_fixup_layer(stack, tmp_path / "top")
     lower = [*(str(each.files) for each in stack), str(tmp_path / "top")]
     stacks.flatten(lower, tmp_path / "flat")
 

@@ -5,7 +5,7 @@ import tarfile
 
 from orchestra.images.oci.digests import digest_of
 from orchestra.images.oci.manifests import Descriptor
-from orchestra_agent.images.puller.plans import Layer
+from orchestra_agent.images.puller.plans import ImageLayer
 from orchestra_agent.images.puller.unpacking import unpack
 
 
@@ -86,6 +86,6 @@ def unpacked(folder, data, blob=None, chunk_bytes=1 << 16):
     blob = data if blob is None else blob
     folder.mkdir()
     file = io.BytesIO(blob)
-    layer = Layer(Descriptor("", digest_of(blob), len(blob)), digest_of(data))
+    layer = ImageLayer(Descriptor("", digest_of(blob), len(blob)), digest_of(data))
     unpack(iter(lambda: file.read(chunk_bytes), b""), layer, folder)
     return folder / "fs"

@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 from orchestra.images.oci.digests import digest_of
 from orchestra.images.oci.manifests import Descriptor
 from orchestra_agent.images.puller import limits
-from orchestra_agent.images.puller.limits import Refused
-from orchestra_agent.images.puller.plans import Layer
+from orchestra_agent.images.puller.limits import LayerRejected
+from orchestra_agent.images.puller.plans import ImageLayer
 from orchestra_agent.images.puller.unpacking import unpack
 from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.runtime.spawner.filesystem import image_rootfs
@@ -75,7 +75,7 @@ def out(tmp_path):
 @pytest.mark.parametrize("name", ESCAPES)
 def test_it_is_refused(tmp_path, out, name):
     entries, why = ESCAPES[name]
-    with pytest.raises(Refused, match=why):
+    with pytest.raises(LayerRejected, match=why):
         unpacked(tmp_path / "l", archive(*entries(out)))
 
 
@@ -100,7 +100,7 @@ def test_no_mix_of_links_and_dots_leads_outside(tmp_path, out, drawn):
         )
         for kind, name, target, start in drawn
     ]
-    with suppress(Refused):
+    with suppress(LayerRejected):
         unpacked(tmp_path / "l", archive(*entries))
     assert sorted(os.listdir(tmp_path)) == ["l", "out"]
     assert set(os.listdir(tmp_path / "l")) <= {"fs", "facts.json"}
@@ -120,7 +120,7 @@ def test_a_long_sparse_file_takes_no_room(tmp_path):
 def test_fragments_count_with_the_blocks_that_they_take(tmp_path, monkeypatch):
     monkeypatch.setattr(limits, "_BYTES_FREE", 0)
     data = archive(sparse("a", 1 << 30, {at << 12: b"x" for at in range(1000)}, "1.0"))
-    with pytest.raises(Refused, match="unpacks to more than"):
+    with pytest.raises(LayerRejected, match="unpacks to more than"):
         unpacked(tmp_path / "l", data)
 
 
@@ -145,14 +145,14 @@ def test_both_digests_cover_the_bytes_after_the_end(tmp_path, wrong):
     data = archive(entry("a")) + bytes(1024)
     digests = [digest_of(data), digest_of(data + b"more")]
     digest, diff_id = digests if wrong == "its digest" else digests[::-1]
-    with pytest.raises(Refused, match=wrong):
-        unpack(iter([data, b"more"]), Layer(Descriptor("", digest, len(data) + 4), diff_id), tmp_path)
+    with pytest.raises(LayerRejected, match=wrong):
+        unpack(iter([data, b"more"]), ImageLayer(Descriptor("", digest, len(data) + 4), diff_id), tmp_path)
 
 
 def refuse(chunks, why, folder):
     """chunks: of a blob of 10 MB."""
-    with pytest.raises(Refused, match=why):
-        unpack(chunks, Layer(Descriptor("", digest_of(b""), 10_000_000), digest_of(b"")), folder)
+    with pytest.raises(LayerRejected, match=why):
+        unpack(chunks, ImageLayer(Descriptor("", digest_of(b""), 10_000_000), digest_of(b"")), folder)
 
 
 def test_a_file_of_10_gb_is_refused_by_its_header(tmp_path):

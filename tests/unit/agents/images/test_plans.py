@@ -10,7 +10,7 @@ from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.manifests import Descriptor, Manifest
 from orchestra.images.oci.platforms import platform_of
 from orchestra_agent.images.contract import ImageConfig
-from orchestra_agent.images.puller.plans import check_manifest, plan_of
+from orchestra_agent.images.puller.plans import check_manifest, make_pull_plan
 
 _DIGEST = digest_of(b"")
 
@@ -19,7 +19,7 @@ def planned(config, *types):
     blobs = [Descriptor(each, _DIGEST, 1) for each in (media_types.OCI_CONFIG, *types)]
     manifest = Manifest(media_types.OCI_MANIFEST, blobs[0], tuple(blobs[1:]))
     check_manifest(manifest)
-    return plan_of("a", manifest, config, platform_of("aarch64"))
+    return make_pull_plan("a", manifest, config, platform_of("aarch64"))
 
 
 @pytest.mark.parametrize(
