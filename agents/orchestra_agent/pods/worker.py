@@ -185,7 +185,7 @@ class PodWorker(Actor[Message]):
             self._is_resumed = False
             self._started = True
             if self.state.stage is not Stage.OPENING:
-                self._volumes.resume(is_open=self.state.stage is not Stage.CLOSED)
+                self._volumes.resume(is_running=self.state.stage is not Stage.CLOSED)
             self.network.reclaim()
             self._carry_out(self._machine.resume(now))
             if self.resizer.has_work:

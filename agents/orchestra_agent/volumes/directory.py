@@ -1,14 +1,17 @@
-"""A pod's directory on the node.
+"""The layout of a pod's directory on the node, for all code that reads or writes a pod's files.
 
-data_dir/pods/<namespace>_<name>_<uid>/ has
+DATA_DIR/pods/<namespace>_<name>_<uid>/ contains:
 
-    volumes/<volume>
+    volumes/<volume>              an ephemeral volume
     links/<volume>                a symlink to a volume that outlives the pod
-    used/<persistent volume>      empty; tells the next agent what the pod has open
-    secrets/<volume>              in memory, where the machine allows mounts
-    logs/<container>/<run>.log    or `logs` is a symlink, see node_logs.py
-    work/<container>              the working directory, without namespaces
-    root/<container>.<run>        writable layers
+    used/<persistent volume>      an empty marker, from which a restarted agent learns what the pod uses
+    secrets/<volume>              a volume with Secrets; on a tmpfs if the agent can mount
+    logs/<container>/<run>.log    logs; `logs` may instead be a symlink, see node_logs.py
+    work/<container>              the working directory, on a node without Linux namespaces
+    root/<container>.<run>        a container's writable overlayfs layer
+
+A *run* is one start of a container; runs are numbered from 1. The *spawner* is the node's container runtime,
+a separate process that has its own tmpfs at DATA_DIR/spawner.
 """
 
 import os
@@ -22,6 +25,7 @@ from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.volumes import node_logs
 from orchestra_agent.volumes.files.disk_use import DiskUse, disk_use
 
+# The pod's name is truncated to this length, so that the directory's name stays within 255 bytes.
 _NAME_MAX = 120
 
 
@@ -39,12 +43,12 @@ class PodDirectory:
 
     @property
     def scratch(self) -> Path:
-        """The containers' writable layers, which the spawner makes."""
+        """The folder for the containers' writable layers, which the spawner creates inside it."""
         return self.path / "root"
 
     @property
     def secrets(self) -> Path:
-        """The volumes with Secrets."""
+        """The folder for the volumes that contain Secrets."""
         return self.path / "secrets"
 
     @property
@@ -59,7 +63,7 @@ class PodDirectory:
 
     @property
     def user_ids(self) -> Path:
-        """The file with the first id of the pod's user namespace, if the pod has got one."""
+        """The file with the first host uid of the pod's user namespace, if the pod has such a namespace."""
         return self.path / "user-ids"
 
     def link(self, name: str) -> Path:
@@ -67,23 +71,23 @@ class PodDirectory:
         return self.path / "links" / name
 
     def mounts(self, pod: core.Pod) -> Path:
-        """Returns where the pod's NFS exports and devices are mounted.
+        """Returns the folder below which the pod's NFS exports and block devices are mounted.
 
-        The place is in the spawner's tmpfs, whose mounts reach every new container.
+        It is in the spawner's tmpfs, whose mounts propagate to every new container.
         """
         return self.data_dir.resolve() / "spawner" / f"mounts-{pod.metadata.uid}"
 
     def account(self, pod: core.Pod, *, in_memory: bool) -> Path:
-        """Returns the folder for the files of the pod's ServiceAccount.
+        """Returns the folder for the token and the other files of the pod's ServiceAccount.
 
-        With `in_memory` it is in the spawner's own tmpfs, which saves a mount.
+        With `in_memory` it is in the spawner's tmpfs, so that the pod needs no tmpfs of its own.
         """
         return (
             self.data_dir / "spawner" / f"account-{pod.metadata.uid}" if in_memory else self.path / "account"
         )
 
     def volume(self, name: str) -> Path:
-        """A volume that belongs to the pod."""
+        """The directory of an ephemeral volume that contains no Secrets."""
         return self.path / "volumes" / name
 
     def work(self, container: str) -> Path:
@@ -91,7 +95,7 @@ class PodDirectory:
         return self.path / "work" / container
 
     def layer(self, container: str, run: int) -> Path:
-        """The writable layer of one run: what it wrote outside of volumes."""
+        """The writable layer of one run, with the files that the container wrote outside of volumes."""
         return self.scratch / f"{container}.{run}"
 
     def log(self, container: str, run: int) -> Path:
@@ -105,25 +109,32 @@ class PodDirectory:
 
     @property
     def log_offset(self) -> int:
-        """By how much a log's number is below that of its run. Shippers take it for the count of restarts."""
-        return int(self.logs.is_symlink())
+        """The difference between a run's number and the number in its log file's name.
+
+        It is 1 for logs in the node's log folder, because log shippers read that number as the restart count.
+        """
+        return 1 if self.logs.is_symlink() else 0
 
     def name_log(self, container: str, run: int, container_id: str) -> None:
-        """Lets log shippers find a run that has started, and no longer those whose logs are gone."""
+        """Adds the symlink by which log shippers find a new run's log, and removes the dangling ones."""
         if (folder := node_logs.published(self.logs)) is not None:
             node_logs.name_run(folder, container, self.log(container, run).name, container_id)
             if run > 1:
                 node_logs.forget_runs(folder)
 
     def disk_use(self) -> DiskUse:
-        """What the pod's files take, with its logs. Blocks."""
+        """Returns the disk usage of the pod's files, including its logs. It blocks."""
         own = disk_use(self.path)
         folder = node_logs.published(self.logs)
         logs = DiskUse() if folder is None else disk_use(folder)
         return DiskUse(own.size + logs.size, own.files + logs.files)
 
     def make(self, pod: core.Pod, *, logs_in: Path | None = None) -> None:
-        """Makes the directories of logs and writable layers, where they are missing."""
+        """Creates the missing directories for logs and writable layers.
+
+        `logs_in` is the node's log folder, such as /var/log. Without it, the logs stay in the pod's
+        directory.
+        """
         os.makedirs(os.path.dirname(self.path), DATA_DIR_MODE, exist_ok=True)
         os.makedirs(self.scratch, exist_ok=True)
         if logs_in is not None:
@@ -137,7 +148,7 @@ class PodDirectory:
             os.makedirs(f"{self.path}/logs/{name}", exist_ok=True)
 
     def remove(self) -> None:
-        """Removes everything, as far as this user may."""
+        """Removes the pod's directory and logs, except for files that the agent may not delete."""
         node_logs.withdraw(self.logs)
         remove_tree(self.path)
 

@@ -1,4 +1,7 @@
-"""Reads files in a pod's emptyDirs for environment variables (fileKeyRef)."""
+"""Reads the files from which a container takes environment variables by `valueFrom.fileKeyRef`.
+
+Such a file is in one of the pod's emptyDir volumes. `pod_model/spec/environment.py` parses its text.
+"""
 
 from collections.abc import Callable
 
@@ -12,11 +15,11 @@ _BYTES_MAX = 1 << 20
 
 
 def env_files(pod: core.Pod, directory: PodDirectory, spawner_root: str) -> Callable[[str, str], str | None]:
-    """Returns a function that takes a volume and a path, and returns the file's text or None if it is
-    missing.
+    """Returns a function that reads a file, given a volume's name and a path in that volume.
 
-    That function raises EnvironmentFailure, also for files over 1 MiB. `spawner_root` is the path through
-    which the agent sees the spawner's mounts.
+    That function returns None for a missing file, and raises EnvironmentFailure, also for files over 1 MiB.
+    `spawner_root` is the path prefix through which the agent sees the mount namespace of the spawner (the
+    container runtime), where in-memory volumes are mounted. It is "" if there is no such namespace.
     """
 
     def read(volume: str, path: str) -> str | None:

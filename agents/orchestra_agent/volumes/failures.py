@@ -1,14 +1,14 @@
-"""The error that says why a volume cannot be provided, and its wording for events."""
+"""The error that the agent's volume code raises when it cannot set up a volume, and its text for Events."""
 
 from orchestra.base.errors import OrchestraError
 
 
 class VolumeFailure(OrchestraError):
-    """A volume cannot be provided, at least not now. The message goes into the pod's events."""
+    """A volume cannot be set up, although a retry may succeed. The message goes into the pod's Events."""
 
 
 def in_words(error: VolumeFailure | OSError) -> str:
-    """Returns the text of an error for an event. An OSError may name no file, as that of a full disk."""
+    """Returns an error's text for an Event. An OSError need not have a file name; ENOSPC often has none."""
     if isinstance(error, VolumeFailure):
         return str(error)
     return f"{error.strerror}: {error.filename}" if error.filename else str(error.strerror)

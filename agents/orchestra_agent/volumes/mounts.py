@@ -1,7 +1,11 @@
-"""Turns a container's volumeMounts into mounts, with subPath and subPathExpr.
+"""Turns a container's volumeMounts and volumeDevices into mounts for the container runtime.
 
-Without namespaces nothing can be mounted. Programs then find each volume by the variable VOLUME_<NAME>, which
-is set in both cases, so that one manifest works everywhere.
+`pods/containers` calls it before each start of a container. It also handles subPath and subPathExpr.
+
+The *spawner* is the container runtime's process. `spawner_root` is the path prefix through which the agent
+sees the spawner's mount namespace. It is "" on a node without Linux namespaces, where nothing can be mounted.
+Programs there find each volume through the environment variable VOLUME_<NAME>. That variable is set on all
+nodes, so that one manifest works everywhere.
 """
 
 import os
@@ -23,13 +27,16 @@ _OPTIONS = ("nodev", "noexec", "nosuid")
 
 
 def is_persistent(volume: core.Volume) -> bool:
-    """Whether a volume is that of a claim, or an NFS export."""
+    """Returns whether a volume is backed by a PersistentVolumeClaim, or is an NFS export."""
     source = volume.volumeSource
     return source.HasField("persistentVolumeClaim") or source.HasField("ephemeral") or source.HasField("nfs")
 
 
 def covered_claims(pod: core.Pod, container: core.Container, image_volumes: Sequence[str]) -> Iterator[str]:
-    """A warning for each VOLUME of an image that lies in a claim, whose user expects those files to last."""
+    """Yields a warning for each VOLUME of the image that hides a part of a persistent volume's mount.
+
+    The user expects the files there to persist, but they would be lost with the container.
+    """
     claims = {volume.name for volume in pod.spec.volumes if is_persistent(volume)}
     mounts = {Path("/", mount.mountPath): mount for mount in container.volumeMounts}
     for path in (Path("/", each) for each in image_volumes):
@@ -58,7 +65,10 @@ def volume_root(volume: core.Volume, directory: PodDirectory) -> Path:
 
 
 def _kind_of(volume: core.Volume, root: Path, pod: core.Pod, directory: PodDirectory) -> str:
-    """The runtime's kind of a volume whose directory is `root`."""
+    """Returns the `VolumeMount.kind` of a volume whose directory is `root`.
+
+    In particular, "node" is a directory of the node itself, and "" is an image volume.
+    """
     source = volume.volumeSource
     if has_contents(source):
         return "secrets" if is_secret(source) else "files"
@@ -81,8 +91,8 @@ def mounts_of(
 ) -> list[VolumeMount]:
     """Returns the mounts of one container, and makes missing subPath directories.
 
-    `spawner_root` is the path through which the agent sees the spawner's mounts. `images` has the directory
-    of each image volume. `in_image` says that the container's root is an image.
+    `images` maps the name of each image volume to its directory. `in_image` is whether the container's
+    root file system is an image, and not the node's own.
     Raises: VolumeFailure, OSError.
     """
     volumes = {volume.name: volume for volume in pod.spec.volumes}
@@ -117,7 +127,7 @@ def mounts_of(
 
 
 def _provide_source(mount: core.VolumeMount, kind: str, root: Path, subpath: str, spawner_root: str) -> None:
-    """Checks that this node can mount a volume as it is asked to, and makes a missing subPath."""
+    """Checks that this node supports the options of a volumeMount, and creates a missing subPath."""
     for option in mount.bindMountOptions:
         if option not in _OPTIONS:
             raise VolumeFailure(f'bindMountOptions has "{option}": use nodev, noexec or nosuid')
@@ -158,6 +168,7 @@ def devices_of(pod: core.Pod, container: core.Container, directory: PodDirectory
 
 
 def _expanded(mount: core.VolumeMount, environment: Mapping[str, str]) -> str:
+    """Returns the mount's subPathExpr with its variables expanded. Raises: VolumeFailure."""
     missing = unknown_references(mount.subPathExpr, environment)
     if missing:
         raise VolumeFailure(

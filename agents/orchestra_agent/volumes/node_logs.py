@@ -1,10 +1,11 @@
-"""Keeps containers' logs where log shippers look for them, in a folder such as /var/log:
+"""Keeps container logs where log shippers expect the kubelet's, in the node's log folder such as /var/log.
 
     pods/<namespace>_<pod>_<uid>/<container>/<restarts>.log
-    containers/<pod>_<namespace>_<container>-<id>.log        a symlink to that
+    containers/<pod>_<namespace>_<container>-<id>.log        a symlink to that file
 
-A shipper mounts only this folder. So the files themselves are here, and `logs` in the pod's directory is a
-symlink. It also says what is this agent's to remove: others, or a kubelet, may use the same folder.
+A log shipper mounts only this folder, so the files themselves must be in it. The entry `logs` in the pod's
+own directory (`directory.py`) is then a symlink to them, which is the parameter `link` below. That symlink
+also records which folders this agent may remove: other agents or a kubelet may use the same log folder.
 """
 
 import contextlib
@@ -26,7 +27,10 @@ _NAME_MAX: Final = 255
 
 
 def prepare(node_logs: Path) -> None:
-    """Makes the folders. A new spawner hides those of the machine from containers, if they exist by then."""
+    """Creates the subfolders of the log folder.
+
+    Call it before the container runtime starts, which hides these folders from containers only if they exist.
+    """
     try:
         (node_logs / _CONTAINERS).mkdir(parents=True, exist_ok=True)
         (node_logs / _PODS).mkdir(0o750, exist_ok=True)
@@ -42,13 +46,16 @@ def remove_if_empty(node_logs: Path) -> None:
 
 
 def publish(link: Path, node_logs: Path, pod: core.Pod) -> None:
-    """Makes `link` lead to a new folder for the pod's logs. If that fails, they stay in its directory."""
+    """Creates the pod's folder in the node's log folder, and makes `link` a symlink to it.
+
+    If the folder cannot be created, there is no symlink, and the logs stay in the pod's own directory.
+    """
     if os.path.lexists(link):
         return
     found = pod.metadata
     name = found.name[: _NAME_MAX - len(found.namespace) - len(found.uid) - 2]
     folder = node_logs / _PODS / f"{found.namespace}_{name}_{found.uid}"
-    # The link comes first, so that no folder is left that nothing leads to.
+    # The link is created first, so that a crash cannot leave a folder to which no link points.
     link.symlink_to(folder)
     try:
         folder.mkdir(parents=True, exist_ok=True)
@@ -58,7 +65,7 @@ def publish(link: Path, node_logs: Path, pod: core.Pod) -> None:
 
 
 def published(link: Path) -> Path | None:
-    """Returns the folder of a pod's logs, or None if they are in its own directory."""
+    """Returns the pod's folder in the node's log folder, or None if its logs are in its own directory."""
     try:
         return link.readlink()
     except OSError:
@@ -66,13 +73,13 @@ def published(link: Path) -> Path | None:
 
 
 def name_run(folder: Path, container: str, file: str, container_id: str) -> None:
-    """Adds the symlink to the log of one run. Shippers expect an id of 64 hexadecimal digits."""
+    """Adds the symlink in containers/ to a log file. Log shippers expect an id of 64 hexadecimal digits."""
     namespace, pod, _ = folder.name.split("_", 2)
     end = f"_{namespace}_{container}-{hashlib.sha256(container_id.encode()).hexdigest()}.log"
     link = folder.parents[1] / _CONTAINERS / (pod[: _NAME_MAX - len(end)] + end)
     try:
         link.parent.mkdir(exist_ok=True)
-        # It is relative, so that it holds wherever a shipper mounts the folder.
+        # The link is relative, so that it works wherever a log shipper mounts the folder.
         link.symlink_to(f"../{_PODS}/{folder.name}/{container}/{file}")
     except FileExistsError:
         return
@@ -81,9 +88,10 @@ def name_run(folder: Path, container: str, file: str, container_id: str) -> None
 
 
 def forget_runs(folder: Path, *, all_of_them: bool = False) -> None:
-    """Removes the symlinks to those logs of a pod that are gone, or to all."""
+    """Removes a pod's dangling symlinks in containers/, or with `all_of_them` all its symlinks there."""
     links = folder.parents[1] / _CONTAINERS
     start = f"../{_PODS}/{folder.name}/"
+    # A link's name begins with the pod's name, which may be truncated. This check saves most readlink calls.
     prefix = folder.name.split("_")[1][:32]
     with contextlib.suppress(OSError), os.scandir(links) as entries:
         for entry in entries:
@@ -97,7 +105,8 @@ def forget_runs(folder: Path, *, all_of_them: bool = False) -> None:
 def withdraw(link: Path) -> None:
     """Removes a pod's logs and their symlinks from the node's folder."""
     folder = published(link)
-    # Only a folder that `publish` can have made for this pod: without namespaces, a pod may change the link.
+    # Remove only a folder that was created for this pod. A pod without Linux namespaces can redirect the
+    # link.
     if (
         folder
         and folder.parent.name == _PODS
@@ -108,7 +117,11 @@ def withdraw(link: Path) -> None:
 
 
 def host_path(link: Path, path: Path) -> Path:
-    """Returns what a hostPath means. On a node with a log folder of its own, that stands for /var/log."""
+    """Returns the real path for a hostPath volume.
+
+    If the node's log folder is not /var/log, then /var/log and its pods/ and containers/ are redirected to
+    it, so that log shippers work unchanged. All other paths stay as they are.
+    """
     is_about_logs = path == MACHINE_LOGS or any(
         path.is_relative_to(MACHINE_LOGS / each) for each in (_PODS, _CONTAINERS)
     )

@@ -1,4 +1,10 @@
-"""Provides one pod's volumes, and updates their files when ConfigMaps and Secrets change."""
+"""Sets up the volumes of one pod, and updates their files when ConfigMaps and Secrets change.
+
+A pod's worker calls `prepare`, has the sandbox mount the `tmpfs_volumes`, and calls `populate`. While the pod
+runs it calls `refresh`, and at the end `close` and `release`.
+
+The *spawner* is the node's container runtime, a separate process with its own mount namespace.
+"""
 
 import asyncio
 import contextlib
@@ -38,28 +44,30 @@ from orchestra_agent.volumes.sources.host_path import provide_host_path
 
 log = get_logger("agent.volumes")
 
-# Back-off before containers start: a hostPath may appear. Changes of ConfigMaps and Secrets end the wait.
+# The back-off of the setup, such as for a missing hostPath. A change of a ConfigMap or Secret ends the wait.
 _RETRY_MS = 250
 _RETRY_MAX_MS = 5_000
-# Back-off while containers run: the disk may be full.
+# The back-off of updates while containers run, such as on a full disk. Replaced files are also removed after
+# this delay.
 _REWRITE_MS = 1_000
 _REWRITE_MAX_MS = 60_000
+# The mode of the pod's folder for volumes with Secrets, if that is a tmpfs.
 _SECRETS_MODE = 0o755
-# Secrets on a disk, where mounts are not allowed: readable to the pod's user, or its fsGroup, alone.
+# Its mode on disk, on a node that cannot mount. The files are then readable only by their owner and fsGroup.
 _DISK_SECRETS_MODE = 0o711
 _OWNER_ONLY = 0o700
 _GROUP_TOO = 0o770
 
 
-# A step of an update runs in a thread, and returns the next step, which is run a while later.
+# One step of `refresh`. It runs in a thread, and returns the step to run after a delay, or None.
 _Step: TypeAlias = Callable[[], "_Step | None"]
 
 
 class PodVolumes:
-    """The volumes of one pod. Call `refresh` after a change of `pod`.
+    """The volumes of one pod. Call `refresh` after assigning a new version to `pod`.
 
-    `spawner_root` is the path through which the agent sees the spawner's mounts. If it is not empty, Secrets
-    are kept in memory.
+    `spawner_root` is the path prefix through which the agent sees the spawner's mount namespace. It is "" on
+    a node that cannot mount; Secrets are then written to disk.
     """
 
     def __init__(
@@ -91,9 +99,10 @@ class PodVolumes:
     # -- before the first container --------------------------------------------------------------------
 
     async def prepare(self, refused: Callable[[str], None]) -> bool:
-        """Waits until everything that the volumes need exists. Returns False if the pod closes meanwhile.
+        """Waits until the volumes' sources exist, and creates their directories.
 
-        `refused` is called with what is missing, whenever that changes.
+        Returns False if `close` is called meanwhile. `report_failure` is called with the text of each new
+        error.
         """
         if not await self._persist(partial(asyncio.to_thread, self._prepare), refused):
             return False
@@ -101,12 +110,12 @@ class PodVolumes:
             return True
         unsubscribe = self._catalog.subscribe(self._changed.set)
         try:
-            return await self._persist(self._provide_persistent, refused, repeats=False)
+            return await self._persist(self._provide_persistent, refused, repeat_on_change=False)
         finally:
             unsubscribe()
 
     async def _provide_persistent(self) -> None:
-        """Takes and provides the pod's claims and NFS exports. Raises: VolumeFailure, NotKnownYet."""
+        """Sets up the pod's PersistentVolumes and NFS exports. Raises: VolumeFailure, NotKnownYet."""
         self._persistent.take(self._node.name)
         try:
             for volume in filter(is_persistent, self.pod.spec.volumes):
@@ -116,24 +125,24 @@ class PodVolumes:
             self._persistent.report()
 
     async def fill(self, refused: Callable[[str], None]) -> bool:
-        """Writes the volumes' files. Call it once the volumes that `memory` lists are mounted.
+        """Writes the volumes' files. Call it once the `tmpfs_volumes` are mounted.
 
-        It waits, reports and returns as `prepare` does.
+        It retries, reports failures and returns like `prepare`.
         """
         self._filled = await self._persist(partial(asyncio.to_thread, self._fill), refused)
         return self._filled
 
-    def resume(self, *, is_open: bool = True) -> None:
-        """Notes that an earlier agent has filled the volumes.
+    def resume(self, *, is_running: bool = True) -> None:
+        """Takes over volumes that were set up before the agent restarted.
 
-        `is_open` says that the pod may still have processes, and so still uses its persistent volumes.
+        `is_running` is whether the pod may still have processes, and so still uses its persistent volumes.
         """
-        if is_open and self._has_persistent:
+        if is_running and self._has_persistent:
             self._persistent.resume()
         self._filled = True
 
     def memory(self) -> tuple[tuple[str, int], ...]:
-        """Returns the directory and the size limit (0 for none) of each volume to mount in memory."""
+        """Returns the directory and the size limit in bytes (0 for none) of each tmpfs that the pod needs."""
         found = []
         for volume in self.pod.spec.volumes:
             source = volume.volumeSource
@@ -148,18 +157,22 @@ class PodVolumes:
         return any(is_secret(volume.volumeSource) for volume in self.pod.spec.volumes)
 
     def _in_spawner(self, path: Path) -> Path:
-        """The path in the spawner's mount namespace, where memory volumes are."""
+        """Returns the agent's path to `path` in the spawner's mount namespace, where the tmpfs mounts are."""
         return Path(f"{self._spawner_root}{path}")
 
     def _root(self, volume: core.Volume) -> Path:
         return self._in_spawner(volume_root(volume, self._directory))
 
     async def _persist(
-        self, act: Callable[[], Awaitable[None]], refused: Callable[[str], None], *, repeats: bool = True
+        self,
+        act: Callable[[], Awaitable[None]],
+        refused: Callable[[str], None],
+        *,
+        repeat_on_change: bool = True,
     ) -> bool:
-        """Calls `act` until it succeeds, and returns False if the pod is closed first.
+        """Calls `attempt` until it succeeds. Returns False if `close` is called first.
 
-        With `repeats` it also calls `act` again if something has changed while it ran.
+        With `repeat_on_change`, a successful attempt is repeated if its inputs have changed while it ran.
         """
         if not self.pod.spec.volumes and self._configs.complete:
             return not self._closed
@@ -171,14 +184,15 @@ class PodVolumes:
                 async with self._writing:
                     await act()
             except NotKnownYet:
-                # The master's answer sets the event.
+                # The master has not sent a needed object yet. Its arrival sets the event.
                 await self._changed.wait()
                 continue
             except (VolumeFailure, OSError) as error:
                 if str(error) != reported:
-                    refused(reported := str(error))
+                    reported = str(error)
+                    refused(reported)
             else:
-                if not (repeats and self._changed.is_set()):
+                if not (repeat_on_change and self._changed.is_set()):
                     return not self._closed
                 continue
             with contextlib.suppress(TimeoutError):
@@ -191,6 +205,7 @@ class PodVolumes:
 
         Raises: VolumeFailure, NotKnownYet, OSError.
         """
+        # A look-up raises NotKnownYet until the master has sent the object, or reported that it is missing.
         look = self._configs.lookup(self.pod.metadata.namespace)
         for kind, name in volume_and_env_references(self.pod):
             look(kind, name)
@@ -209,7 +224,7 @@ class PodVolumes:
                 root.mkdir(parents=True, exist_ok=True)
 
     def _fill(self) -> None:
-        """Sets up the emptyDirs, and writes the files of the volumes that have contents.
+        """Sets up emptyDirs, and writes the files of configMap, secret, downwardAPI and projected volumes.
 
         Raises: VolumeFailure, NotKnownYet, OSError.
         """
@@ -231,10 +246,13 @@ class PodVolumes:
                     self._write(volume)
 
     def _open_like_empty_dir(self, volume: core.Volume) -> None:
-        """Gives a volume of files the mode that it has under the kubelet, which `cp -a` passes on."""
+        """Gives a volume's root the world-writable mode that the kubelet gives it.
+
+        Programs depend on that mode, for example because `cp -a` copies it.
+        """
         root = self._root(volume)
         is_sticky = not volume.volumeSource.HasField("configMap")
-        # No other user of the node may reach a directory that everybody can write to.
+        # The parent keeps the node's other users away from the world-writable directory.
         root.parent.chmod(_OWNER_ONLY)
         provide_empty_dir(core.EmptyDirVolumeSource(), root, fs_group(self.pod), is_sticky=is_sticky)
 
@@ -242,6 +260,7 @@ class PodVolumes:
         return Sources(self.pod, self._node, self._configs.lookup(self.pod.metadata.namespace), self._tokens)
 
     def _write(self, volume: core.Volume) -> bool:
+        """Writes the files of one volume. Returns whether they have changed."""
         files = contents_of(volume.volumeSource, self._sources())
         group = fs_group(self.pod)
         if is_secret(volume.volumeSource) and not self._spawner_root:
@@ -254,7 +273,7 @@ class PodVolumes:
     # -- while containers run --------------------------------------------------------------------------
 
     async def refresh(self) -> None:
-        """Updates the files of running containers, and tries again while the disk refuses.
+        """Updates the volumes' files while containers run, and retries after disk errors.
 
         A volume keeps its files when its ConfigMap or Secret is deleted, unless that is optional.
         """
@@ -277,11 +296,11 @@ class PodVolumes:
             except TimeoutError:
                 act = after
             else:
-                # That change has its own refresh().
+                # There is a newer change, and its own call of `refresh` takes over.
                 return
 
     def _rewrite(self) -> _Step | None:
-        """Writes the files. Returns the next step, None if there is none."""
+        """Writes the files. Returns the next step: a retry, the removal of the replaced files, or None."""
         after: _Step | None = None
         for volume in self.pod.spec.volumes:
             if not has_contents(volume.volumeSource):
@@ -304,14 +323,14 @@ class PodVolumes:
                 remove_replaced(self._root(volume))
 
     async def close(self) -> None:
-        """Stops all updates because the pod ends, and waits for a write that is under way."""
+        """Stops all updates because the pod is ending, and waits for a running write."""
         self._closed = True
         self._changed.set()
         async with self._writing:
             pass
 
     async def release(self) -> None:
-        """Lets go of persistent volumes, once the pod's processes are gone."""
+        """Unmounts and releases the persistent volumes. Call it once the pod's processes are gone."""
         if self._has_persistent:
             try:
                 await asyncio.to_thread(self._persistent.unmount)
@@ -322,6 +341,7 @@ class PodVolumes:
 
 @contextlib.contextmanager
 def _named(volume: core.Volume) -> Iterator[None]:
+    """Turns an error in the `with` block into a VolumeFailure that names the volume, as the kubelet does."""
     try:
         yield
     except (VolumeFailure, OSError) as error:

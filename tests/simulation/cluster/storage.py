@@ -1,4 +1,4 @@
-"""Claims and volumes under faults: the real binder, scheduler and keeper, with disks in memory."""
+"""Claims and volumes under faults: the real binder, scheduler and provisioner, with disks in memory."""
 
 import asyncio
 import contextlib
@@ -25,7 +25,7 @@ CLAIMS_MAX = 10
 
 
 class Disk:
-    """A node's folders, and a keeper for each of its agents. given_up: the claims that a user has deleted."""
+    """A node's folders, and a provisioner for each of its agents. given_up: the claims that users deleted."""
 
     def __init__(self, world: World, node: Node, given_up: set[str]) -> None:
         self.folders: set[str] = set()

@@ -1,9 +1,12 @@
-"""The copier's entry point, which carries out one command and exits.
+"""The entry point of the copier, the agent's child process that runs one command on a PersistentVolume.
 
-Its arguments are the volume's directory, the lock file for pauses, the descriptor of a socket to the agent,
-the command in hex, and the disk's eviction thresholds. Frames go through stdin and stdout. The socket carries
-lines of JSON: the copier asks the agent for the processes to pause, says when they go on, and ends with
-`result` or `error`.
+`server/streams/volume_copies.py` starts it. The arguments are the volume's directory, the node's lock file
+for pausing containers, the file descriptor of a socket to the agent, the serialized `CopyCommand` in hex, and
+the disk's eviction thresholds (bytes and inodes).
+
+The data of a copy passes through standard input and output; see `frames.py`. The socket carries lines of
+JSON. The copier sends `{"pause": true}`, and the agent answers with a pid of each container that uses the
+volume. The copier sends `{"pause": false}` once it has resumed them, and finally `result` or `error`.
 """
 
 import contextlib
@@ -27,12 +30,12 @@ _PR_SET_PDEATHSIG = 1
 
 
 def main(home: str, lock: str, descriptor: str, command: str, *thresholds: str) -> None:
-    """Carries out the command.
+    """Runs the command.
 
-    The process dies with the agent, so that it cannot act on an outdated order.
+    The process is killed when the agent exits, so that it cannot act on an outdated command.
     """
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL))
-    # A walk keeps a descriptor open for each level of folders.
+    # Walking a directory tree keeps a file descriptor open for each level.
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     agent = socket.socket(fileno=int(descriptor)).makefile("rw")

@@ -1,4 +1,8 @@
-"""Sends and receives the frames of trees_v1.proto, each with its length before it, on byte streams."""
+"""The transport between the sender and the receiver of a volume copy (`sender.py` and `receiver.py`).
+
+They exchange `Frame` messages of trees_v1.proto over a pair of byte streams. Each message is preceded by its
+length, as four bytes in big-endian order. A frame with the field `end` ends one side's turn to send.
+"""
 
 import stat
 from typing import IO, Any, Final
@@ -8,19 +12,19 @@ from google.protobuf.message import DecodeError
 from orchestra.base.errors import OrchestraError
 from orchestra.pb.trees_v1_pb2 import Entry, Frame
 
-# The largest frame. It is enough for the hashes of a file of 2.6 TiB.
+# The largest frame. It has room for the block hashes of a file of 2.6 TiB.
 FRAME_BYTES_MAX: Final = 1 << 30
 
 
 class Interrupted(OrchestraError):
-    """The other side has closed the stream. It reports the reason itself."""
+    """The peer has closed the stream. The peer itself reports the reason to the master."""
 
     def __init__(self) -> None:
         super().__init__("the copy was interrupted")
 
 
 class Frames:
-    """One end of the conversation between a sender and a receiver. Its methods block."""
+    """The sender's or the receiver's connection to its peer. Its methods block."""
 
     def __init__(self, reader: IO[bytes], writer: IO[bytes]) -> None:
         self._reader = reader
@@ -44,11 +48,11 @@ class Frames:
             raise OrchestraError("the other node has sent a damaged message") from None
 
     def recording(self) -> "Frames":
-        """Returns this end for a sender whose frames go into a backup, where no receiver answers."""
+        """Returns a stream for a sender that writes a backup, and so has no receiver to answer it."""
         return _Recording(self._reader, self._writer)
 
     def replaying(self) -> "Frames":
-        """Returns this end for a receiver whose frames come from a backup, where no sender listens."""
+        """Returns a stream for a receiver that reads a backup, and so has no sender to read its answers."""
         return _Replaying(self._reader, self._writer)
 
     def _read(self, count: int) -> bytes:
@@ -59,7 +63,7 @@ class Frames:
 
 
 class _Recording(Frames):
-    """Answers a sender as a receiver with an empty folder would."""
+    """Writes the sender's frames, and simulates the answers of a receiver that has an empty folder."""
 
     def __init__(self, reader: IO[bytes], writer: IO[bytes]) -> None:
         super().__init__(reader, writer)

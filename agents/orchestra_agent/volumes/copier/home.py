@@ -1,13 +1,17 @@
-"""The folders of one volume on one node. A power cut at any point leaves each of them whole or absent.
+"""Manages the folders in a provisioned PersistentVolume's directory on one node, the volume's *home*.
 
-data            what pods mount
-copy            the last whole copy that was received
-snapshots/NAME
-restored        a copy of a snapshot on its way to `data`
-draft           what is being received; afterwards the copy before the last, to start the next one from
-next-copy       a whole copy on its way to `copy`
-hashes/INODE    the known hashes of a folder, which follow it through renames
-installed       the last task whose copy became `data`
+`verbs.py` uses it for the commands that move, replicate, snapshot and restore a volume. Folders change roles
+only by synced renames, so after a power cut each folder except `draft` and `trash` is complete or absent.
+
+    data            the live data, which pods mount
+    copy            the last complete copy that was received from another node
+    snapshots/NAME  a snapshot
+    restored        a copy of a snapshot that is about to become `data`
+    draft           the copy being received; afterwards the previous `copy`, as the base for the next transfer
+    next-copy       a complete draft that is about to become `copy`
+    trash           a folder that is being deleted
+    hashes/INODE    a folder's cached block hashes, named by its inode so that they survive renames
+    installed       a file with the id of the last task that has replaced `data`
 """
 
 import contextlib
@@ -47,7 +51,8 @@ class Home:
     def locked(self) -> Iterator[None]:
         """Locks the directory for a `with` block.
 
-        It first waits for an earlier copier that is still dying, and completes the renames that it has left.
+        It first waits for an earlier copier process that is still exiting, and completes its interrupted
+        renames.
         """
         with opened(self._path, os.O_RDONLY | os.O_DIRECTORY) as fd:
             until = time.monotonic() + _LOCK_S
@@ -61,7 +66,7 @@ class Home:
             yield
 
     def folder(self, name: str) -> Path:
-        """The path of a folder that a command names."""
+        """Returns the path of a folder, after checking that its name, which is from a command, is valid."""
         if not _FOLDER.fullmatch(name):
             raise OrchestraError(f"{name!r} is no folder of a volume")
         return self._path / name
@@ -74,7 +79,7 @@ class Home:
         return path
 
     def hashes(self, folder: Path) -> Path:
-        """The file with a folder's known hashes."""
+        """Returns the path of the file with a folder's cached block hashes."""
         return self._path / "hashes" / str(folder.stat().st_ino)
 
     def open_draft(self) -> Path:
@@ -84,24 +89,26 @@ class Home:
         return self.draft
 
     def drop_draft(self) -> None:
-        """Removes what an earlier copy has left, so that the next one begins with an empty folder."""
+        """Removes the draft, so that the next copy begins with an empty folder."""
         self._remove(self.draft)
 
     def accept(self, name: str) -> None:
-        """Gives the finished draft its name: it replaces the copy, or becomes a snapshot or `restored`."""
+        """Renames the finished draft to `name`, which is `copy`, `restored` or a snapshot."""
         if name == DATA_FOLDER:
             raise OrchestraError("nothing is received in the place of a volume's data")
         if name == COPY_FOLDER:
             self._rename(self.draft, self._next)
             self._settle()
         elif self.folder(name).exists():
-            # An earlier try of the same task has made it, and the masters have not heard of it.
+            # An earlier attempt of the same task has created the folder, but its result did not reach the
+            # master.
             self._remove(self.folder(name))
             self.accept(name)
         else:
             self._rename(self.draft, self.folder(name))
 
     def _settle(self) -> None:
+        """Promotes `next-copy` to `copy`, if it exists. The previous copy becomes the draft."""
         if self._next.exists():
             copy = self.folder(COPY_FOLDER)
             if copy.exists():
@@ -109,9 +116,9 @@ class Home:
             self._rename(self._next, copy)
 
     def install(self, task: str, source: str, aside: str) -> bool:
-        """Makes the folder `source` the volume's data. Repeating the same `task` changes nothing.
+        """Makes the folder `source` the volume's data. A repeat with the same `task` id changes nothing.
 
-        Returns whether there was data before, which is then in the folder `aside`.
+        Returns whether there was data before, which is then in the folder `old_data_name`.
         """
         note = self._path / "installed"
         copy = self.folder(source)
@@ -132,7 +139,7 @@ class Home:
         return self.folder(name).exists()
 
     def remove(self, names: Iterable[str]) -> bool:
-        """Removes these folders and the draft, and returns whether any of them was there.
+        """Removes these folders and the draft, and returns whether any of them existed.
 
         The volume's directory is removed too if that leaves no data, copy or snapshot in it.
         """

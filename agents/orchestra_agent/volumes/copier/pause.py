@@ -1,9 +1,12 @@
-"""Pauses all processes of some containers for a moment, so that their files do not change.
+"""Pauses the containers that use a volume for a moment, so that a copy of the volume is consistent.
 
-The freezer does that. Only a container without one gets SIGSTOP, which a program can notice.
+It uses the cgroup freezer (`volumes/freezer.py`). A container without a usable freezer gets SIGSTOP instead,
+which its programs can notice. Its processes are then found by their *mark*, a number that the container
+runtime attaches to all processes of a container (`process_tags`).
 
-A separate process pauses them and lets them go on. So they go on even if the copier dies, or hangs on the
-network.
+The copier process calls `paused`, which runs this module as a separate helper process. So the containers are
+resumed even if the copier dies or hangs on the network. The helper prints a line once all containers are
+paused, and resumes them when its standard input is closed (exit code 0) or its time is up (exit code 1).
 """
 
 import contextlib
@@ -32,8 +35,8 @@ _TRIES_S: Final = (0.1, 0.1, 0.5, 2.0, 5.0)
 def paused(pids: Sequence[int], lock: Path, seconds: float = PAUSE_S_MAX) -> Iterator[None]:
     """Keeps containers stopped during a `with` block, but for no longer than `seconds`.
 
-    `pids` has one process of each container. `lock` is the node's lock file, by which pauses take turns.
-    Raises: OrchestraError if the containers were not stopped all the time.
+    `pids` has one process of each container. `lock` is the node's lock file, which serializes pauses.
+    Raises: OrchestraError if the containers did not stay paused for the whole block.
     """
     if not pids:
         yield
@@ -53,6 +56,7 @@ def paused(pids: Sequence[int], lock: Path, seconds: float = PAUSE_S_MAX) -> Ite
 
 
 def _is_still(pid: int) -> bool:
+    """Returns whether all threads of a process are stopped or dead. False if the process is gone."""
     try:
         threads = [(each / "stat").read_bytes() for each in Path(f"/proc/{pid}/task").iterdir()]
     except (FileNotFoundError, ProcessLookupError):
@@ -73,10 +77,10 @@ def _signal(pid: int, number: int) -> None:
 
 
 def _stop(marks: set[int], seconds: float, undo: contextlib.ExitStack) -> bool:
-    """Stops all processes that have one of these marks, and returns whether that succeeded in time.
+    """Stops all processes with one of these marks by SIGSTOP, and returns whether that succeeded in time.
 
-    `undo` continues only the processes that were stopped here. One that was stopped before stays so.
-    A parent stops before its children and goes on after them, so that wait(2) never tells it of their stop.
+    Closing `undo` resumes only the processes that were stopped here; others stay stopped. A parent is stopped
+    before its children and resumed after them, so that wait(2) never reports their stop to it.
     """
     until = time.monotonic() + seconds
     stopped: set[int] = set()
@@ -115,15 +119,18 @@ def _freeze(switches: Sequence[str], seconds: float, undo: contextlib.ExitStack)
 
 
 def _main(lock: str, seconds: str, *pids: str) -> int:
+    """The helper process. Returns its exit code."""
+    # Terminating the helper would leave the containers paused.
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
-    # Pauses take turns, because of two pauses of one pod the first to end would let it continue.
+    # Pauses are serialized, because the first of two overlapping pauses to end would resume a shared pod.
     note = os.open(lock, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600)
     fcntl.flock(note, fcntl.LOCK_EX)
+    # The lock file lists the containers that a killed helper may have left frozen.
     freezer.thaw(Path(lock).read_text().splitlines())
     switch_of = {int(pid): freezer.switch_of(int(pid)) for pid in pids}
     switches = list(filter(None, switch_of.values()))
     marks = {mark for pid, mark in process_tags.tagged_processes() if switch_of.get(pid) == ""}
-    # A volume on a full disk must be copied too.
+    # Errors are ignored, because it must be possible to copy a volume off a full disk.
     with contextlib.suppress(OSError):
         os.write(note, "".join(f"{switch}\n" for switch in switches).encode())
     try:

@@ -1,7 +1,10 @@
-"""Makes a directory equal to the sender's.
+"""The receiving side of a PersistentVolume copy: makes a local directory equal to the sender's.
 
-The sender is not trusted. Each path is opened name by name without following links, and only regular files
-are opened for writing. Nobody else writes in the directory meanwhile.
+`verbs.py` calls it, and `sender.py` is the other side. The receiver first lists what it has, with a hash for
+each block. It then applies the differences that the sender sends, and verifies a checksum of the whole tree.
+
+The sender is not trusted. Each path is opened component by component without following symbolic links, and
+only regular files are opened for writing. No other process writes in the directory meanwhile.
 """
 
 import contextlib
@@ -23,8 +26,9 @@ from orchestra_agent.volumes.copier.tree import handle_of, opened
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
 # FALLOC_FL_KEEP_SIZE | FALLOC_FL_PUNCH_HOLE
 _PUNCH_HOLE: Final = 3
-# For more files it is faster to sync the whole file system.
+# If more files have changed, one sync of the whole file system is faster than an fsync for each.
 _FSYNCS_MAX: Final = 200
+# Opens the file itself, even a symbolic link, without access to its contents.
 _ITSELF: Final = os.O_PATH | os.O_NOFOLLOW
 
 
@@ -32,8 +36,9 @@ def receive_tree(frames: Frames, root: Path, hashes: Path, room: DiskBudget) -> 
     """Makes `root` equal to the sender's tree, and returns its checksum.
 
     It returns once the copy is on disk and has the same checksum as the sender's. The caller then sends that
-    checksum as `end`. `hashes` is the file that remembers the hashes of the files in `root`. Raises:
-    OrchestraError, OSError; tree.NoRoom as soon as `room` is used up.
+    checksum as `end`. `hashes` is the file that caches the block hashes of the files in `root`.
+
+    Raises: OrchestraError, OSError; tree.NoSpaceForCopy as soon as `disk_budget` is used up.
     """
     # The file of hashes is absent while a copy is under way. If it is missing now, an earlier copy was
     # interrupted, and what it wrote may not be on disk.
@@ -45,7 +50,10 @@ def receive_tree(frames: Frames, root: Path, hashes: Path, room: DiskBudget) -> 
     hashes.unlink(missing_ok=True)
     tree.sync_directory(hashes.parent)
     with contextlib.closing(_Writer(root, ours, room)) as writer:
-        while not (frame := frames.receive()).HasField("end"):
+        while True:
+            frame = frames.receive()
+            if frame.HasField("end"):
+                break
             writer.apply(frame)
         writer.finish(sync_all=was_interrupted)
     ours, known = _read(root, known, writer.touched)
@@ -60,6 +68,10 @@ def receive_tree(frames: Frames, root: Path, hashes: Path, room: DiskBudget) -> 
 
 
 def _read(root: Path, known: dict[str, bytes], touched: set[bytes]) -> tuple[tree.Tree, dict[str, bytes]]:
+    """Returns the entries of a tree with their block hashes, and the new cache of these hashes.
+
+    It reads only the files that are in `touched` or are missing from `hash_cache`.
+    """
     entries = {}
     hashes = {}
     for found in tree.walk(root):
@@ -82,9 +94,10 @@ class _Writer:
         self._root = root
         self._entries = entries
         self._room = room
+        # The entry to which the next blocks belong, and its file descriptor; -1 unless it is a regular file.
         self._file = -1
         self._current = Entry()
-        # The paths that were written to. Writing changes their attributes, so `finish` sets those.
+        # The paths that were changed. `finish` sets their metadata at the end, since writing would alter it.
         self.touched: set[bytes] = set()
 
     def close(self) -> None:
@@ -113,9 +126,9 @@ class _Writer:
 
     @contextlib.contextmanager
     def _place(self, path: bytes) -> Iterator[bytes]:
-        """Checks a path of the sender, and yields a path to it that leads through no symbolic link.
+        """Validates a path from the sender, and yields an equivalent path that no symbolic link can redirect.
 
-        Only its last name may be a symbolic link.
+        Only its last component may be a symbolic link.
         """
         names = path.split(b"/") if path else [b"."]
         if path and (b"\0" in path or {b"", b".", b".."} & set(names) or len(names) > tree.DEPTH_MAX):
@@ -131,7 +144,7 @@ class _Writer:
 
     @contextlib.contextmanager
     def _changing(self, path: bytes) -> Iterator[bytes]:
-        """Works like `_place`, and also prepares the parent directory for creating or removing the path."""
+        """Works like `_safe_path`, and also prepares the parent directory to create or remove the path."""
         if not path:
             raise OrchestraError("the other node asks to replace the volume's own directory")
         with self._place(path) as place:
@@ -159,6 +172,7 @@ class _Writer:
                 os.link(first, place, follow_symlinks=False)
 
     def _begin(self, entry: Entry) -> None:
+        """Records an entry's new metadata. Resizes a regular file, and opens it for the next blocks."""
         with self._place(entry.path) as place, opened(place, _ITSELF) as fd:
             if stat.S_IFMT(os.fstat(fd).st_mode) != stat.S_IFMT(entry.mode):
                 raise OrchestraError(f"the other node takes {entry.path[:200]!r} for another type of file")
@@ -174,6 +188,7 @@ class _Writer:
         data = block.data
         if self._file < 0 or not 0 <= offset <= self._current.size - max(1, len(data)):
             raise OrchestraError("the other node has sent a block that belongs to no file")
+        # A block without data is a hole. If the file system cannot punch holes, write zeros.
         if not data:
             length = min(tree.BLOCK_BYTES, self._current.size - offset)
             if _LIBC.fallocate(self._file, _PUNCH_HOLE, ctypes.c_int64(offset), ctypes.c_int64(length)):
@@ -186,12 +201,17 @@ class _Writer:
             data = data[written:]
 
     def finish(self, *, sync_all: bool) -> None:
-        """Sets owners, modes and times, and waits for the disk."""
-        sync_all |= len(self.touched) > _FSYNCS_MAX
-        for found in tree.walk(self._root) if self.touched else ():
-            path = found.entry.path
-            mode = found.entry.mode
-            if path in self.touched:
+        """Sets the owners, modes and times of the changed paths, and syncs them to disk.
+
+        With `sync_all` it syncs the whole file system.
+        """
+        sync_all = sync_all or len(self.touched) > _FSYNCS_MAX
+        if self.touched:
+            for found in tree.walk(self._root):
+                path = found.entry.path
+                mode = found.entry.mode
+                if path not in self.touched:
+                    continue
                 with tree.naming(path):
                     _set_attributes(found, self._entries[path])
                     if not sync_all and (stat.S_ISREG(mode) or stat.S_ISDIR(mode)):

@@ -1,4 +1,9 @@
-"""Sends a directory tree to a receiver, but only the entries and blocks that the receiver's tree lacks."""
+"""The sending side of a PersistentVolume copy: sends only the entries and blocks that the receiver lacks.
+
+`verbs.py` calls it, and `receiver.py` is the other side. Pods keep writing during the copy, so it works like
+the live migration of a virtual machine: several *rounds* each send what has changed since the round before,
+and only the last, short round runs while the pods are paused.
+"""
 
 import os
 import stat
@@ -17,22 +22,24 @@ from orchestra_agent.volumes.copier import tree
 from orchestra_agent.volumes.copier.frames import Frames
 from orchestra_agent.volumes.copier.tree import HASH, Found
 
-# A file is settled when its last change is this old. File times are coarse, so a younger file may change
-# again without getting new times.
+# A file is *settled* when its last change is at least this old. File timestamps are coarse, so a file that
+# has changed more recently may change again without getting a new timestamp.
 SETTLED_NS: Final = 2_000_000_000
+# The rounds before the pause end after this many, or once a round has sent less than `_SMALL_ROUND_BYTES`.
 _ROUNDS_MAX: Final = 4
 _SMALL_BYTES: Final = 8 << 20
 _NO_ROOM: Final = "it needs {}, and its disk can spare {} before pods are evicted"
 
+# Returns a context manager that keeps the volume's pods paused.
 Pause = Callable[[], AbstractContextManager[object]]
 
 
 def send_tree(frames: Frames, root: Path, hashes: Path, pause: Pause | None) -> CopyResult:
-    """Copies `root` to the receiver, and returns once the receiver has on disk all that was read.
+    """Copies `root` to the receiver, and returns once the receiver has synced the copy to disk.
 
-    `hashes` is the file that remembers the hashes of the files in `root`. `pause` stops the writers for the
-    last round, so that the copy shows a single moment. Without it the copy is only a draft, which makes the
-    next one short.
+    `hashes` is the file that caches the block hashes of the files in `root`. `pause` stops the writers for
+    the last round, so that the copy shows a single point in time. Without it the copy may be inconsistent,
+    and serves only to make the next copy faster.
 
     Raises: OrchestraError, OSError.
     """
@@ -61,46 +68,60 @@ class _Sender:
     """Sends the differences between a tree and the receiver's copy of it, in rounds."""
 
     def __init__(self, frames: Frames, root: Path, known: dict[str, bytes]) -> None:
-        # `known` has the hashes of the settled files, by their `Found.version`.
         self._frames = frames
         self._root = root
+        # The block hashes of the settled files, by their `TreeItem.version`.
         self.known = known
         self._trusts_times = not _is_in_memory(root)
+        # The version of each file as the last round saw it, and whether all these files were settled.
         self._versions: list[str] = []
         self._all_settled = False
+        # The bytes of all blocks that were sent.
         self.sent = 0
-        # The receiver's tree as it is after all that was sent.
+        # The receiver's tree, as it will be once it has applied everything that was sent.
         self.theirs: tree.Tree = {}
-        while (frame := frames.receive()).HasField("entry"):
+        frame = frames.receive()
+        while frame.HasField("entry"):
             self.theirs[frame.entry.path] = frame.entry
+            frame = frames.receive()
+        # The receiver's available disk space as [bytes, inodes]. Receivers of older releases send none.
         self._room = list(frame.room)
 
     def check_room(self) -> None:
-        """Refuses a copy that surely does not fit, before it fills anything. Older receivers name no room."""
+        """Raises NoSpaceForCopy, before anything is sent, if the copy cannot fit at the receiver."""
         if len(self._room) < 2:
             return
-        size, files = self._room[:2]
+        free_bytes, free_inodes = self._room[:2]
         held = sum(len(each.hashes) // HASH.size for each in self.theirs.values()) * tree.BLOCK_BYTES
         sizes = [found.entry.size for found in tree.walk(self._root) if not found.entry.same_as]
-        if (needed := len(sizes) - len(self.theirs)) > files:
-            raise tree.NoRoom(_NO_ROOM.format(f"{needed} inodes", files))
-        if sum(sizes) - held > size and (needed := self._bytes_in_blocks() - held) > size:
-            raise tree.NoRoom(_NO_ROOM.format(format_mebibytes(needed), format_mebibytes(size)))
+        needed_inodes = len(sizes) - len(self.theirs)
+        if needed_inodes > free_inodes:
+            raise tree.NoRoom(_NO_ROOM.format(f"{needed_inodes} inodes", free_inodes))
+        # The exact count reads the files, so it is made only if their apparent sizes do not fit.
+        if sum(sizes) - held > free_bytes:
+            needed_bytes = self._bytes_in_blocks() - held
+            if needed_bytes > free_bytes:
+                raise tree.NoRoom(
+                    _NO_ROOM.format(format_mebibytes(needed_bytes), format_mebibytes(free_bytes))
+                )
 
     def _bytes_in_blocks(self) -> int:
-        """Counts the bytes that a copy takes, in which zeros are holes."""
+        """Returns the disk space that a copy needs. Blocks of zeros become holes, and need none."""
         count = 0
         for found in tree.walk(self._root):
             size = found.entry.size
-            if size and (hashes := self.known.get(found.version)) is not None:
+            if not size:
+                continue
+            hashes = self.known.get(found.version)
+            if hashes is not None:
                 count += min(size, len(hashes) // HASH.size * tree.BLOCK_BYTES)
-            elif size:
+            else:
                 with tree.naming(found.entry.path):
                     count += sum(len(data) for _, _, data in tree.blocks(found))
         return count
 
     def has_changed(self) -> bool:
-        """Whether the times of any file show a change since the last round."""
+        """Returns whether any file was added or removed, or has a new size or time, since the last round."""
         return self._versions != [found.version for found in tree.walk(self._root)]
 
     def is_exact(self) -> bool:
@@ -119,7 +140,8 @@ class _Sender:
             settled = self._trusts_times and found.status.st_ctime_ns < time.time_ns() - SETTLED_NS
             with tree.naming(entry.path):
                 if settled and entry.size and found.version not in self.known:
-                    # A write through mmap changes the file's times only if its page is clean.
+                    # A write through mmap updates the file's times only if its page was clean. Syncing cleans
+                    # all pages, so that later writes invalidate the cached hashes.
                     with tree.opened(found.handle, os.O_RDONLY) as fd:
                         os.fdatasync(fd)
                 self._send(found)
@@ -128,6 +150,7 @@ class _Sender:
                 known[found.version] = entry.hashes
             self._versions.append(found.version)
             self._all_settled &= settled
+        # Only the topmost removed path is sent. The receiver removes a directory with its contents.
         for path in self.theirs.keys() - ours.keys():
             parent = ours.get(os.path.dirname(path))
             if parent is not None and stat.S_ISDIR(parent.mode):
@@ -137,10 +160,10 @@ class _Sender:
         return self.sent - before
 
     def _send(self, found: Found) -> None:
-        """Sends what the receiver lacks of one entry, and fills in the entry's hashes."""
+        """Sends the parts of one entry that the receiver lacks, and fills in the entry's hashes."""
         entry = found.entry
         old = self.theirs.get(found.entry.path)
-        # A hard link is always sent: its first name may be a new file.
+        # A hard link is always sent, because the file that it links to may have been created again.
         if old is None or entry.same_as or _shape(old) != _shape(entry):
             self._frames.send(create=entry)
             entry.hashes = self._send_blocks(found, b"")
@@ -153,6 +176,7 @@ class _Sender:
             entry.hashes = self._send_blocks(found, old.hashes)
 
     def _send_blocks(self, found: Found, old_hashes: bytes) -> bytes:
+        """Sends the blocks of a file that differ from `old_hashes`, and returns the file's new hashes."""
         if not found.entry.size:
             return b""
         old = dict(HASH.iter_unpack(old_hashes))
@@ -162,6 +186,7 @@ class _Sender:
             if old.pop(offset, None) != digest:
                 self._frames.send(block=Block(offset=offset, data=data))
                 self.sent += len(data)
+        # The remaining old blocks are all zeros now. A block without data makes a hole.
         for offset in old:
             if offset < found.entry.size:
                 self._frames.send(block=Block(offset=offset))

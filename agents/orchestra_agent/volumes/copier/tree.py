@@ -1,4 +1,9 @@
-"""Reads a directory tree that a pod may be changing. Follows no symbolic link."""
+"""Walks, hashes and checksums a volume's directory tree, for the sender and the receiver of a volume copy.
+
+A pod may be changing the tree meanwhile. So files are reached only through file descriptors, and no symbolic
+link is followed. Each file is described by an `Entry` of trees_v1.proto. Contents are compared in blocks of
+64 KiB, whose hashes are cached on disk between copies.
+"""
 
 import contextlib
 import errno
@@ -18,16 +23,19 @@ from orchestra.objects.volumes.copies import NO_ROOM
 from orchestra.pb.trees_v1_pb2 import Attribute, Entry, KnownHashes
 
 BLOCK_BYTES: Final = 64 << 10
-# No path of PATH_MAX bytes is deeper.
+# No path of PATH_MAX bytes has more components.
 DEPTH_MAX: Final = 2048
+# One item of `Entry.hashes`: a block's offset, and the first 16 bytes of its SHA-256.
 HASH: Final = struct.Struct(">Q16s")
 _ZEROS: Final = bytes(BLOCK_BYTES)
 # The SELinux label is not copied, because each node's own policy sets it.
 _LABEL: Final = "security.selinux"
+# The latest time that fits into an int64 of nanoseconds, in the year 2262.
 _NS_MAX: Final = (1 << 63) - 1
-# The earliest date that ext4 and XFS keep, in 1901.
+# The earliest time that ext4 and XFS can store, in 1901.
 _EARLIEST_NS: Final = (1 - (1 << 31)) * NS_PER_SECOND
 
+# The entries of a tree, by their paths relative to its root.
 Tree = dict[bytes, Entry]
 
 
@@ -43,20 +51,20 @@ class Found(NamedTuple):
 
     # The entry, without its hashes.
     entry: Entry
-    # A path that leads to exactly this file, but only until the walk goes on.
+    # The path in /proc/self/fd of this very file. It is valid only until the walk continues.
     handle: str
     status: os.stat_result
 
     @property
     def version(self) -> str:
-        """A string that changes when the file does, under which the file's hashes are remembered."""
+        """A string that changes whenever the file does. It is the file's key in the cache of hashes."""
         status = self.status
         return f"{status.st_dev} {status.st_ino} {status.st_size} {status.st_mtime_ns} {status.st_ctime_ns}"
 
 
 @contextlib.contextmanager
 def opened(path: str | bytes | Path, flags: int, at: int | None = None) -> Iterator[int]:
-    """Opens a descriptor for the length of a `with` block."""
+    """Opens a file descriptor for the duration of a `with` block."""
     fd = os.open(path, flags, 0o600, dir_fd=at)
     try:
         yield fd
@@ -65,13 +73,13 @@ def opened(path: str | bytes | Path, flags: int, at: int | None = None) -> Itera
 
 
 def handle_of(fd: int) -> str:
-    """A path to an open file itself, even if that is a symbolic link."""
+    """Returns a path that refers to an open file itself, even if that is a symbolic link."""
     return f"/proc/self/fd/{fd}"
 
 
 @contextlib.contextmanager
 def naming(path: bytes) -> Iterator[None]:
-    """Turns an OSError into an OrchestraError with the path in the volume, which a handle does not show."""
+    """Turns an OSError into an OrchestraError that names `path`, instead of a meaningless /proc/self/fd/N."""
     try:
         yield
     except ConnectionError:
@@ -84,8 +92,9 @@ def naming(path: bytes) -> Iterator[None]:
 
 def walk(root: Path) -> Iterator[Found]:
     """Yields everything in a tree, sorted by name, each directory before its content."""
+    # The first path of each file that has several hard links, by device and inode.
     linked: dict[tuple[int, int], bytes] = {}
-    # The open files from the root down, each with its path and the names in it that are still to come.
+    # The open files from the root down: the file descriptor, the path, and the names not visited yet.
     levels: list[tuple[int, bytes, list[bytes]]] = [(os.open(root, os.O_PATH | os.O_DIRECTORY), b"", [])]
     try:
         while levels:
@@ -111,8 +120,9 @@ def _open_next(levels: list[tuple[int, bytes, list[bytes]]]) -> None:
         if len(levels) > DEPTH_MAX:
             raise OrchestraError(f"directories are nested more than {DEPTH_MAX} deep")
         name = names.pop()
-        # The pod may have removed it since.
-        with naming(inner := os.path.join(path, name)), contextlib.suppress(FileNotFoundError):
+        inner = os.path.join(path, name)
+        # The pod may have removed the file since the directory was listed.
+        with naming(inner), contextlib.suppress(FileNotFoundError):
             levels.append((os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=fd), inner, []))
             return
 
@@ -127,7 +137,8 @@ def _look_at(fd: int, path: bytes, linked: dict[tuple[int, int], bytes]) -> Foun
 
 
 def _entry(fd: int, path: bytes, status: os.stat_result) -> Entry:
-    (mtime_far, mtime_ns), (atime_far, atime_ns) = _split(status.st_mtime_ns), _split(status.st_atime_ns)
+    mtime_far, mtime_ns = _split(status.st_mtime_ns)
+    atime_far, atime_ns = _split(status.st_atime_ns)
     return Entry(
         path=path,
         mode=status.st_mode,
@@ -145,6 +156,7 @@ def _entry(fd: int, path: bytes, status: os.stat_result) -> Entry:
 
 
 def _split(time_ns: int) -> tuple[int, int]:
+    """Splits a time into seconds and nanoseconds. The seconds are 0 if the time fits into an int64."""
     return (0, time_ns) if abs(time_ns) <= _NS_MAX else divmod(time_ns, NS_PER_SECOND)
 
 
@@ -171,14 +183,18 @@ def attributes_of(handle: str) -> list[Attribute]:
 
 
 def blocks(found: Found) -> Iterator[tuple[int, bytes, bytes]]:
-    """The offset, hash and data of each block of a file that is not all zeros. Holes cost nothing."""
+    """Yields the offset, hash and data of each block of a file that is not all zeros. Holes are not read."""
+    # Only root and the file's owner may use O_NOATIME.
     quietly = os.O_NOATIME if os.geteuid() in (0, found.status.st_uid) else 0
     offset = 0
     size = found.entry.size
     with opened(found.handle, os.O_RDONLY | quietly) as fd:
-        while offset < size and (offset := _next_data(fd, offset, size)) < size:
+        while offset < size:
+            offset = _next_data(fd, offset, size)
+            if offset >= size:
+                break
             length = min(BLOCK_BYTES, size - offset)
-            # A file that shrinks meanwhile keeps the size of its entry.
+            # A file that shrinks meanwhile is padded with zeros to the size in its entry.
             data = os.pread(fd, length, offset).ljust(length, b"\0")
             if not _ZEROS.startswith(data):
                 yield offset, hashlib.sha256(data).digest()[:16], data
@@ -186,6 +202,7 @@ def blocks(found: Found) -> Iterator[tuple[int, bytes, bytes]]:
 
 
 def _next_data(fd: int, offset: int, size: int) -> int:
+    """Returns the offset of the next block that is not entirely a hole, or `size` if there is none."""
     try:
         return os.lseek(fd, offset, os.SEEK_DATA) // BLOCK_BYTES * BLOCK_BYTES
     except OSError as error:
@@ -211,7 +228,7 @@ def checksum(tree: Tree) -> str:
 
 
 def _with_common_date(entry: Entry) -> Entry:
-    """Makes all dates before 1902 alike, and all after 2262: file systems cut them off differently."""
+    """Clamps a modification time to the years 1901 to 2262. File systems truncate other times differently."""
     if not entry.mtime_far_seconds and entry.mtime_ns >= _EARLIEST_NS:
         return entry
     near = Entry()
@@ -225,6 +242,7 @@ def load_hashes(file: Path) -> dict[str, bytes]:
     """Reads what `save_hashes` wrote. A missing or damaged file counts as empty, which only costs time."""
     try:
         data = file.read_bytes()
+        # The file begins with the SHA-256 of its remainder.
         is_whole = hashlib.sha256(data[32:]).digest() == data[:32]
         return dict(KnownHashes.FromString(data[32:]).files) if is_whole else {}
     except (FileNotFoundError, DecodeError):

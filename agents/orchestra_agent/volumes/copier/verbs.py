@@ -1,4 +1,8 @@
-"""Carries out one CopyCommand on the disk."""
+"""Runs one `CopyCommand` on the directory of a PersistentVolume, inside the agent's copier process.
+
+The leading master composes moves, replicas, snapshots and backups of these commands. copies_v1.proto defines
+each verb, and `home.py` describes the folders that the commands name.
+"""
 
 import contextlib
 import socket
@@ -19,9 +23,10 @@ from orchestra_agent.volumes.copier.tree import NoRoom
 def carry_out(
     command: CopyCommand, path: Path, frames: Frames, pause: Pause, thresholds: Sequence[int] = ()
 ) -> CopyResult:
-    """Carries out a command on the volume whose directory is `path`. Raises: OrchestraError, OSError.
+    """Runs a command on the volume whose directory is `path`. Raises: OrchestraError, OSError.
 
-    `thresholds` are those of a Room.
+    `frames` connects to the other side of a transfer. `pause` pauses the volume's pods. `thresholds` are the
+    node's disk eviction thresholds, as for `DiskBudget`.
     """
     if command.verb == CopyCommand.LOOK:
         return CopyResult(kept=(path / DATA_FOLDER).is_dir())
@@ -60,8 +65,10 @@ def carry_out(
 
 def _send(command: CopyCommand, home: Home, frames: Frames, pause: Pause) -> CopyResult:
     source = home.existing(command.source)
+    # Pods write only to the data folder, so the other folders need no pause.
     if command.source != DATA_FOLDER:
         pause = contextlib.nullcontext
+    # Without a target the receiver keeps only a draft, which need not be consistent.
     return send_tree(frames, source, home.hashes(source), pause if command.target else None)
 
 
@@ -84,6 +91,7 @@ def _frames_on(link: socket.socket) -> Iterator[Frames]:
 
 
 def _copy(command: CopyCommand, home: Home, pause: Pause) -> CopyResult:
+    """Copies a folder within this node, with the receiver in a thread."""
     ours, theirs = socket.socketpair()
 
     def receive() -> None:
@@ -96,5 +104,6 @@ def _copy(command: CopyCommand, home: Home, pause: Pause) -> CopyResult:
             with _frames_on(ours) as frames:
                 return _send(command, home, frames, pause)
         except (Interrupted, ConnectionError):
+            # If the receiver has failed, this raises its error, which is the real cause.
             receiving.result()
             raise

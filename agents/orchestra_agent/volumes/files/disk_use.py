@@ -1,4 +1,7 @@
-"""Measures how much disk space a directory takes. Blocks, for long if there are many files."""
+"""Measures the disk usage of a directory, like `du`, for ephemeral storage limits and usage statistics.
+
+It blocks, for a long time if there are many files.
+"""
 
 import os
 from typing import NamedTuple
@@ -8,7 +11,7 @@ _BLOCK_BYTES = 512
 
 
 class DiskUse(NamedTuple):
-    """What a directory takes of its file system."""
+    """The disk space and the inodes that a directory's contents use."""
 
     # The bytes on the disk.
     size: int = 0

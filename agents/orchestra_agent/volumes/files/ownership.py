@@ -1,4 +1,4 @@
-"""Implements a pod's fsGroup, which opens a volume's files to a group.
+"""Applies a pod's fsGroup to a PersistentVolume: makes all its files readable and writable by that group.
 
 Source: Kubernetes, "Configure a Security Context".
 """
@@ -13,19 +13,20 @@ _FILE_BITS = 0o660
 _DIRECTORY_BITS = 0o770 | stat.S_ISGID
 
 
-def give_to_group(top: Path, group: int, *, trusts_top: bool) -> None:
-    """Gives the files below `top` to a group, and lets the group read and write them.
+def give_to_group(top: Path, group: int, *, skip_if_top_matches: bool) -> None:
+    """Changes the group of `top` and the files below it, and lets the group read and write them.
 
-    With `trusts_top` nothing is changed if the top folder is right already. That is safe after an
-    interruption, because the top folder is changed last. Raises: OSError, VolumeFailure.
+    `skip_if_top_matches` is the fsGroupChangePolicy OnRootMismatch: nothing is changed if `top` has the group
+    and the permissions already. That is safe after an interruption, because `top` is changed last.
+    Raises: OSError, VolumeFailure.
     """
-    if trusts_top and _is_right(top.stat(), group):
+    if skip_if_top_matches and _is_right(top.stat(), group):
         return
     for path, found in walk(top):
         if not _is_right(found, group):
             os.chown(path, -1, group)
-            # The mode is read again, because chown takes set-ID bits from programs, and these must not come
-            # back.
+            # The mode is read again, because chown clears the set-ID bits of programs, and they must stay
+            # cleared.
             os.chmod(path, stat.S_IMODE(os.stat(path).st_mode) | _bits(found))
 
 

@@ -1,8 +1,8 @@
-"""Makes directories and reads files inside a volume, and never outside of it (subPath).
+"""Creates directories and reads files inside a volume, without ever leaving it, for subPath and fileKeyRef.
 
-A container may put symlinks in its volume, and replace a directory by a symlink at any time. So paths are
-opened one name after another, relative to the descriptor of the last. Symlinks that stay in the volume are
-followed.
+A container may put symlinks in its volume, and replace a directory by a symlink at any time. So a path is
+opened component by component, each relative to the file descriptor of its parent. Symlinks that stay in the
+volume are followed. The error messages lack a subject, because the callers put the path in front of them.
 """
 
 import contextlib
@@ -77,7 +77,7 @@ def _open(root: str, path: str, *, make: bool) -> int:
 
 
 def _open_entry(folder: int, name: str, mode: int | None) -> int:
-    """Opens an entry of a directory. If `mode` is given, a missing entry is made as a directory with it."""
+    """Opens an entry of a directory. If `mode` is given, a missing entry is created as a directory."""
     made = False
     if mode is not None:
         with contextlib.suppress(FileExistsError):

@@ -1,4 +1,4 @@
-"""Visits the files of a volume while its containers may change them."""
+"""Walks the files of a volume safely while its containers may change them, to apply an fsGroup or a quota."""
 
 import os
 import stat
@@ -7,15 +7,15 @@ from pathlib import Path
 
 from orchestra_agent.volumes.failures import VolumeFailure
 
-# Each level keeps a descriptor open.
+# Each level keeps a file descriptor open.
 _DEPTH_MAX = 256
 
 
 def walk(top: Path) -> Iterator[tuple[str, os.stat_result]]:
     """Yields a path and the status of each directory and regular file, a directory after its entries.
 
-    The path is that of a descriptor, so no symlink can lead out of the volume. It is valid until the next
-    item. Raises: OSError, VolumeFailure.
+    The path has the form /proc/self/fd/N, so no symlink can lead out of the volume. It is valid only until
+    the next item is requested. Raises: OSError, VolumeFailure.
     """
     fd = os.open(top, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     return _visit(fd, 0)
@@ -23,15 +23,17 @@ def walk(top: Path) -> Iterator[tuple[str, os.stat_result]]:
 
 def _visit(fd: int, depth: int) -> Iterator[tuple[str, os.stat_result]]:
     try:
-        path, found = f"/proc/self/fd/{fd}", os.fstat(fd)
+        path = f"/proc/self/fd/{fd}"
+        found = os.fstat(fd)
         if depth > _DEPTH_MAX:
             raise VolumeFailure(f"its folders are more than {_DEPTH_MAX} deep")
-        for name in os.listdir(path) if stat.S_ISDIR(found.st_mode) else ():
-            try:
-                inner = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=fd)
-            except FileNotFoundError:
-                continue
-            yield from _visit(inner, depth + 1)
+        if stat.S_ISDIR(found.st_mode):
+            for name in os.listdir(path):
+                try:
+                    inner = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=fd)
+                except FileNotFoundError:
+                    continue
+                yield from _visit(inner, depth + 1)
         if stat.S_ISDIR(found.st_mode) or stat.S_ISREG(found.st_mode):
             yield path, found
     finally:

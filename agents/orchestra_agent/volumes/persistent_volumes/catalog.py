@@ -1,4 +1,11 @@
-"""The persistent volumes and claims that the master has sent to this node, and the pods that use them."""
+"""The node's in-memory view of PersistentVolumes and PersistentVolumeClaims, and of the pods that use them.
+
+The master sends the objects that concern this node, in batches of updates (`wire.Orders`). Pods that wait for
+a volume, `provisioner.py` and `known_volumes.py` subscribe to changes.
+
+The masters' store can go back in time, when it is restored from a backup. So the node also remembers the
+newest version that it has seen of each of its volumes, and does not act on an older one.
+"""
 
 import asyncio
 import contextlib
@@ -17,32 +24,35 @@ _ERASED = (
 
 
 class VolumeCatalog:
-    """The node's view of volumes and claims, on which pods and the volume keeper wait for changes."""
+    """The volumes and claims that the master has sent, and the local state of each volume."""
 
     def __init__(self) -> None:
         # The volumes, by name.
         self.volumes: dict[str, storage.PersistentVolume] = {}
         # The claims, by namespace and name.
         self.claims: dict[tuple[str, str], storage.PersistentVolumeClaim] = {}
-        # True once a master has sent its complete list. Until then the objects may be from the node's disk.
+        # True once a master has sent its complete list. Until then the objects may be a copy saved on disk.
         self.is_current = False
-        # Why the node cannot provide a volume, by the volume's name.
+        # The error that keeps the node from provisioning or erasing a volume, by the volume's name.
         self.failures: dict[str, str] = {}
-        # The newest account that the node has heard of each volume that it holds or has held.
+        # The newest version seen of each volume that is or was stored on this node. See `known_volumes.py`.
         self.held: dict[str, storage.PersistentVolume] = {}
-        # The listed volumes that the node has erased, as a newer store had ordered.
+        # The volumes that the node has erased, but that a store restored from a backup lists again.
         self.erased: set[str] = set()
+        # Collects the initial list of a new session with a master. None once that list is complete.
         self._listed: VolumeCatalog | None = None
+        # The names of the volumes that each pod uses, by the pod's uid.
         self._used: dict[str, set[str]] = {}
-        # The pods of each pause that is under way, and the loop's time at the end of each pod's last one.
+        # A volume copy pauses pods briefly. These are the pod uids of each running pause, and the time at
+        # which each pod's last pause ended, on the event loop's clock.
         self._pauses: list[set[str]] = []
         self._paused_until: dict[str, float] = {}
-        # The users that the master does not list any more, and that are stopping.
+        # The uids of the pods that still use a volume while they stop, but that the master no longer lists.
         self._unlisted: set[str] = set()
         self._listeners: list[Callable[[], None]] = []
 
     def subscribe(self, changed: Callable[[], None]) -> Callable[[], None]:
-        """Calls `changed` after each change of the objects or their users.
+        """Calls `changed` after each change of the objects, or of the pods that use them.
 
         Returns a function that ends the subscription.
         """
@@ -50,7 +60,7 @@ class VolumeCatalog:
         return lambda: self._listeners.remove(changed)
 
     async def wait_for(self, holds: Callable[[], bool]) -> None:
-        """Waits until `holds` returns True. It is asked again after each change of the catalog."""
+        """Waits until `predicate` returns True. It is evaluated again after each change of the catalog."""
         changed = asyncio.Event()
         unsubscribe = self.subscribe(changed.set)
         try:
@@ -61,12 +71,12 @@ class VolumeCatalog:
             unsubscribe()
 
     def fail(self, volume: str, why: str) -> None:
-        """Notes a failure, for the pods that wait for the volume."""
+        """Records a volume's error, and wakes the pods that wait for the volume."""
         self.failures[volume] = why
         self._notify()
 
     def volume_of(self, namespace: str, name: str) -> storage.PersistentVolume | None:
-        """The volume that is bound to a claim."""
+        """Returns the volume that is bound to the claim with this namespace and name, or None."""
         claim = self.claims.get((namespace, name))
         volume = self.volumes.get(claim.spec.volumeName) if claim is not None else None
         return volume if claim is not None and volume is not None and are_bound(claim, volume) else None
@@ -87,7 +97,7 @@ class VolumeCatalog:
         return _ERASED if name in self.erased else ""
 
     def used_by(self, uid: str) -> set[str]:
-        """The volumes that a pod may have open."""
+        """Returns the names of the volumes that a pod may have open."""
         return self._used.get(uid, set())
 
     def _notify(self) -> None:
@@ -95,14 +105,17 @@ class VolumeCatalog:
             changed()
 
     def start_list(self) -> None:
-        """Expects the initial list of a new session, which replaces everything once it is complete."""
+        """Begins a new session with a master, whose initial list replaces all objects once it is complete."""
         self._listed = VolumeCatalog()
         self.is_current = False
 
     def handle(self, orders: wire.Orders) -> None:
-        """Takes the orders that are about volumes and claims."""
+        """Applies the updates of volumes and claims in a batch. `synced` marks the initial list's end."""
         target = self._listed or self
-        taken = sum(target._take(order) for order in orders.orders)
+        taken = False
+        for order in orders.orders:
+            if target._take(order):
+                taken = True
         if orders.synced:
             self.volumes = target.volumes
             self.claims = target.claims
@@ -112,6 +125,7 @@ class VolumeCatalog:
             self._notify()
 
     def _take(self, order: wire.Order) -> bool:
+        """Applies one update, and returns whether it was about a volume or a claim."""
         # The objects are copied, because a reference to a part of a message keeps all of it in memory.
         if order.object.HasField("persistent_volume"):
             volume = storage.PersistentVolume()
@@ -131,7 +145,7 @@ class VolumeCatalog:
         return True
 
     def dump(self) -> bytes:
-        """Encodes the volumes and claims as orders, to be saved on the node's disk."""
+        """Serializes the volumes and claims as a batch for `handle`, to be saved on the node's disk."""
         objects = [wire.OrderedObject(persistent_volume=volume) for volume in self.volumes.values()]
         objects += [wire.OrderedObject(persistent_volume_claim=claim) for claim in self.claims.values()]
         orders = wire.Orders(orders=[wire.Order(object=each) for each in objects])
@@ -140,17 +154,17 @@ class VolumeCatalog:
     def users(self, volume: str) -> set[str]:
         """Returns the uids of the pods that may have the volume open.
 
-        No further pod becomes a user while the volume is on hold.
+        While a volume has the annotation `volumes.HOLD`, as during a move, no pod is added to this set.
         """
         return {uid for uid, used in self._used.items() if volume in used}
 
     def unlist(self, uid: str) -> None:
-        """Notes that the master does not know a pod: it was deleted by force, or the store is older."""
+        """Records that the master no longer lists a pod: it was force-deleted, or the store was restored."""
         if uid in self._used:
             self._unlisted.add(uid)
 
     def unlisted_users(self, volume: str) -> set[str]:
-        """Returns those of `users` for whose end no master waits."""
+        """Returns the volume's `users` that the master no longer lists, and so does not wait for."""
         return self.users(volume) & self._unlisted
 
     def use(self, uid: str, volumes: set[str]) -> None:
@@ -165,7 +179,7 @@ class VolumeCatalog:
 
     @contextlib.contextmanager
     def pausing(self, pods: set[str]) -> Iterator[None]:
-        """Notes that a copy pauses these pods during a `with` block."""
+        """Records that a volume copy pauses the pods with these uids during a `with` block."""
         self._pauses.append(pods)
         try:
             yield
@@ -175,5 +189,7 @@ class VolumeCatalog:
             self._paused_until = {uid: end for uid, end in ends.items() if uid in self._used}
 
     def was_paused(self, uid: str, since: float) -> bool:
-        """Whether a copy has paused a pod at any moment since a time of the loop."""
-        return any(uid in pods for pods in self._pauses) or self._paused_until.get(uid, since - 1) >= since
+        """Returns whether a volume copy has paused a pod since a time on the event loop's clock."""
+        if any(uid in pods for pods in self._pauses):
+            return True
+        return uid in self._paused_until and self._paused_until[uid] >= since

@@ -1,4 +1,8 @@
-"""Measures the disks of the folders that StorageClasses name, for the scheduler's account of free space."""
+"""Reports the size and free space of the disks on which this node provisions PersistentVolumes.
+
+A StorageClass may name a folder for its volumes. The master sends the list of these folders, and the
+scheduler uses the reports to choose a node with enough space for a claim.
+"""
 
 import asyncio
 import os
@@ -11,9 +15,9 @@ _INTERVAL_SECONDS: Final = 5.0
 
 
 class DiskMeter:
-    """Reports the folders' disks whenever they have changed. Without folders it runs no timer.
+    """Measures the folders' disks periodically, and reports each change. Without folders it is idle.
 
-    Give `run` to a supervisor.
+    The caller runs `run` as a background task.
     """
 
     def __init__(self, report: Callable[[wire.DiskReport], None]) -> None:
@@ -22,7 +26,7 @@ class DiskMeter:
         self._asked = asyncio.Event()
 
     def follow(self, folders: Sequence[str]) -> None:
-        """Measures these folders from now on, and reports them at once."""
+        """Replaces the list of folders to measure, and triggers a report at once."""
         self._folders = tuple(folders)
         self._asked.set()
 
@@ -37,9 +41,13 @@ class DiskMeter:
             except TimeoutError:
                 pass
             self._asked.clear()
-            # A folder may be on a server that does not answer.
-            if self._folders and (report := await asyncio.to_thread(_measure, self._folders)) != last:
-                self._report(last := report)
+            if not self._folders:
+                continue
+            # A thread is needed, because a folder may be on a file server that does not answer.
+            report = await asyncio.to_thread(_measure, self._folders)
+            if report != last:
+                last = report
+                self._report(report)
 
 
 def _measure(folders: Sequence[str]) -> wire.DiskReport:
@@ -50,6 +58,7 @@ def _measure(folders: Sequence[str]) -> wire.DiskReport:
         except OSError:
             report.disks.add(folder=folder)
         else:
-            size, free = disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize
+            size = disk.f_blocks * disk.f_frsize
+            free = disk.f_bavail * disk.f_frsize
             report.disks.add(folder=folder, size_bytes=size, free_bytes=free)
     return report

@@ -1,4 +1,9 @@
-"""The folders of provisioned volumes on the node's disks."""
+"""Creates and erases the directories of provisioned local PersistentVolumes, for `provisioner.py`.
+
+Each volume has a directory on the node, its *home*. Pods mount the subfolder `data`; the other subfolders
+hold copies and snapshots. The annotation `volumes.PROVIDED` is set once the node has reported the home's
+creation.
+"""
 
 import asyncio
 import os
@@ -20,7 +25,7 @@ _DATA_MODE = 0o777
 
 
 def existing_data(data_dir: Path, volume: storage.PersistentVolume) -> Path:
-    """Returns the data folder of a volume that was provided. Raises: VolumeFailure if it is gone."""
+    """Returns the data folder of a provisioned volume. Raises: VolumeFailure if it is gone."""
     path = data_dir.absolute() / volumes.home_of(volume) / volumes.DATA_FOLDER
     if not path.is_dir():
         raise VolumeFailure(
@@ -30,16 +35,16 @@ def existing_data(data_dir: Path, volume: storage.PersistentVolume) -> Path:
 
 
 class DiskFolders:
-    """Makes and erases volumes on the real disks, as `keeper.Folders` describes.
+    """Implements `provisioner.VolumeFolders` on the node's real disks.
 
-    `are_mounted` says that containers get their volumes by mounts. No other user then has to reach a volume's
-    directory, so it is closed to them.
+    `are_mounted` is whether containers get their volumes by bind mounts. They then need no access to a
+    volume's home, so only the agent's user may enter it.
     """
 
     def __init__(self, data_dir: Path, *, are_mounted: bool) -> None:
         self._data_dir = data_dir.absolute()
         self._home_mode = 0o700 if are_mounted else DATA_DIR_MODE
-        # At most one thread provides and one erases, so that many volumes leave threads to the pods.
+        # One thread at most provisions and one erases, so that many volumes cannot exhaust the thread pool.
         self._providing = asyncio.Lock()
         self._erasing = asyncio.Lock()
 
@@ -73,7 +78,7 @@ class DiskFolders:
         data.mkdir(exist_ok=True)
         if not os.listdir(data):
             data.chmod(_DATA_MODE)
-        # After a power cut, a folder that was reported must be there.
+        # The folders must survive a power cut once they are reported to the master.
         for folder in (data, home, home.parent, self._data_dir):
             SystemDisk().sync_directory(folder)
 

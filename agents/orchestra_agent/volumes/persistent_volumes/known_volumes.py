@@ -1,7 +1,10 @@
-"""Keeps the newest account that this node has heard of each of its volumes, and tells masters that lack it.
+"""Saves the newest known version of each PersistentVolume object whose data is on this node.
 
-So a store that was restored from an old backup learns where the data is. The account of a volume that has
-left or was erased stays for a while too, since it says why the folder is gone.
+If the masters' store is restored from an old backup, it may lack a volume or have an outdated version of it.
+The node then reports its saved object, from which the master learns where the data is. The object of a volume
+that was moved away or erased is kept for a while too, since it explains why the folder is gone.
+
+Each object is a file in DATA_DIR/held. In memory they are in `VolumeCatalog.last_known`.
 """
 
 import asyncio
@@ -24,13 +27,14 @@ log = get_logger("agent.volumes")
 
 FOLDER: Final = "held"
 _SUFFIX: Final = ".volume"
-# So many accounts of volumes without a folder here are kept.
+# The most objects to keep of volumes that are gone: the master does not list them, and they have no folder
+# here.
 _GONE_MAX: Final = 256
 _RETRY_SECONDS: Final = 30.0
 
 
 def _gist(volume: storage.PersistentVolume) -> object:
-    """The parts of a volume whose change is worth a write to the disk."""
+    """Returns the parts of a volume whose change requires saving it again."""
     its = volume.metadata
     return (
         its.uid,
@@ -42,9 +46,9 @@ def _gist(volume: storage.PersistentVolume) -> object:
 
 
 class HeldVolumes:
-    """Fills `held` and `erased` of the catalog.
+    """Maintains `last_known` and `erased` of the catalog.
 
-    Call `load` before any pod starts, and give `run` to a supervisor.
+    Call `load` before any pod starts, and run `run` as a background task.
     """
 
     def __init__(
@@ -55,7 +59,8 @@ class HeldVolumes:
         self._catalog = catalog
         self._report = report
         self._folder = data_dir / FOLDER
-        # The master's list, and each volume of it, as they were last looked at.
+        # The catalog's dictionary of volumes and a copy of it, as of the last comparison. The catalog
+        # replaces the dictionary for each new session with a master, and an object for each update of it.
         self._list: object = None
         self._seen: dict[str, storage.PersistentVolume] = {}
         self._unsaved: set[str] = set()
@@ -63,7 +68,7 @@ class HeldVolumes:
         catalog.subscribe(self._compare)
 
     def load(self) -> None:
-        """Reads the accounts from the disk. It blocks."""
+        """Reads the saved objects from disk. It blocks."""
         for path in self._folder.glob(f"*{_SUFFIX}"):
             try:
                 volume = storage.PersistentVolume.FromString(path.read_bytes())
@@ -80,6 +85,7 @@ class HeldVolumes:
         return os.path.isdir(self._home(volume) / volumes.DATA_FOLDER)
 
     def _compare(self) -> None:
+        """Handles the catalog's changes. In a new session, also reports the volumes that the master lacks."""
         catalog = self._catalog
         if not catalog.is_current:
             return
@@ -94,6 +100,7 @@ class HeldVolumes:
                 self._heard(name, volume)
 
     def _heard(self, name: str, volume: storage.PersistentVolume) -> None:
+        """Saves a version that the master has sent, or reports the saved version if that is newer."""
         catalog = self._catalog
         held = self._catalog.held.get(name)
         catalog.erased.discard(name)
@@ -101,7 +108,7 @@ class HeldVolumes:
             if held.metadata.uid == volume.metadata.uid and not self._has_data(held):
                 catalog.erased.add(name)
                 return
-            # The data is still there, or back from a backup, and the master's word on it counts.
+            # The data was not erased yet, or is restored, or this is a new volume. The master's version wins.
             del catalog.held[name]
             held = None
         if catalog.is_outdated(name):
@@ -129,14 +136,13 @@ class HeldVolumes:
             gone = [
                 name for name in held if name not in listed and not os.path.exists(self._home(held[name]))
             ]
-            for name in sorted(gone, key=lambda name: held[name].metadata.creationTimestamp.seconds)[
-                :-_GONE_MAX
-            ]:
+            gone.sort(key=lambda name: held[name].metadata.creationTimestamp.seconds)
+            for name in gone[:-_GONE_MAX]:
                 del held[name]
                 self._unsaved.add(name)
 
     async def run(self) -> None:
-        """Saves what has changed, until it is cancelled. A full disk delays that, and nothing else."""
+        """Saves changed objects until it is cancelled. After a disk error it retries later."""
         while True:
             await self._changed.wait()
             name = min(self._unsaved)

@@ -1,6 +1,10 @@
-"""Provides the volumes of one pod that outlive it: those of claims, and NFS exports.
+"""Sets up the volumes of one pod that outlive it: those of PersistentVolumeClaims, and inline NFS volumes.
 
-The pod's directory has only a symlink to each, so that removing the directory removes no data.
+`pod_volumes.py` calls it. The pod's directory has only a symlink to each such volume, so that removing the
+directory removes no data.
+
+The *spawner* is the node's container runtime, a separate process. NFS exports and block devices are mounted
+in its mount namespace, which the agent sees through the path prefix `spawner_root`.
 """
 
 import contextlib
@@ -23,19 +27,19 @@ from orchestra_agent.volumes.sources.host_path import check_visible, provide_hos
 
 @dataclass(frozen=True, slots=True)
 class VolumeAccess:
-    """What the agent gives a pod so that it can use persistent volumes."""
+    """The parts of the agent that a pod needs to use persistent volumes."""
 
     catalog: VolumeCatalog = field(default_factory=VolumeCatalog)
-    # The path of the spawner's mount namespace, as LocalRuntime gives it.
+    # The path of the spawner's mount namespace, for nsenter; "" if it has none.
     mount_namespace: str = ""
-    # Records an event about the pod, with a reason and a message.
+    # Records an Event about the pod, given a reason and a message.
     record: Callable[[str, str], None] = lambda reason, message: None
 
 
 def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) -> storage.PersistentVolume:
-    """Returns the volume of a pod's claim, if the pod may start with it.
+    """Returns the volume that is bound to the claim `name`, after checking that the pod may start with it.
 
-    Raises: VolumeFailure, NotKnownYet.
+    Raises: VolumeFailure; NotKnownYet if the pod should wait for the catalog to change, without an Event.
     """
     claim = catalog.claims.get((pod.metadata.namespace, name))
     title = f'persistentvolumeclaim "{name}"'
@@ -52,13 +56,13 @@ def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) ->
         raise VolumeFailure(why)
     if catalog.unlisted_users(volume.metadata.name) - {pod.metadata.uid}:
         raise NotKnownYet(f"a pod that is gone from the API is still stopping, and has {title} open")
-    if "ReadWriteOncePod" in claim.spec.accessModes and catalog.users(volume.metadata.name) - {
-        pod.metadata.uid
-    }:
+    other_users = catalog.users(volume.metadata.name) - {pod.metadata.uid}
+    if "ReadWriteOncePod" in claim.spec.accessModes and other_users:
         raise VolumeFailure(f"{title} is ReadWriteOncePod, and another pod uses it")
     if volumes.is_provisioned(volume):
         if volumes.node_of(volume) != node:
             raise VolumeFailure(f"the data of {title} is on node {volumes.node_of(volume)}")
+        # The annotation is set once this node has created the volume's folder.
         if volumes.PROVIDED not in volume.metadata.annotations:
             why = catalog.failures.get(volume.metadata.name, "")
             raise VolumeFailure(why) if why else NotKnownYet(f"the folder of {title} is being made")
@@ -68,8 +72,8 @@ def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) ->
 class PersistentVolumes:
     """The persistent volumes of one pod.
 
-    `take` runs in the event loop, so that no order can come between checking a volume and using it. `provide`
-    blocks.
+    `acquire` runs in the event loop, so that no update from the master can come between checking a volume and
+    registering its use. `provide` blocks, and runs in a thread.
     """
 
     def __init__(
@@ -80,12 +84,15 @@ class PersistentVolumes:
         self._access = access
         self._catalog = access.catalog
         self._spawner_root = spawner_root
+        # The volume of each of the pod's claims, by the claim's name.
         self._bound: dict[str, storage.PersistentVolume] = {}
+        # The names of the volumes that another pod was using before this pod.
         self._shared: set[str] = set()
+        # The devices that were formatted, and have no Event yet.
         self._formatted: list[Path] = []
 
     def take(self, node: str) -> None:
-        """Makes the pod a user of its claims' volumes. Raises: VolumeFailure, NotKnownYet."""
+        """Registers the pod as a user of its claims' volumes. Raises: VolumeFailure, NotKnownYet."""
         pod = self._pod
         was_first = {volume.metadata.name for volume in self._bound.values()} - self._shared
         self._bound = {
@@ -96,7 +103,7 @@ class PersistentVolumes:
         self._shared = {name for name in names - was_first if len(self._catalog.users(name)) > 1}
 
     def resume(self) -> None:
-        """Makes the pod a user of the volumes that an earlier agent has provided."""
+        """Registers the pod as a user of the volumes that were set up before the agent restarted."""
         with contextlib.suppress(FileNotFoundError):
             self._catalog.use(self._pod.metadata.uid, set(os.listdir(self._directory.used)))
 
@@ -124,19 +131,20 @@ class PersistentVolumes:
             not wanted.volumeSource.persistentVolumeClaim.readOnly and "ro" not in volume.spec.mountOptions
         )
         is_folder = volume.spec.persistentVolumeSource.HasField("local") and volume.spec.volumeMode != "Block"
-        # A running program may depend on the modes that it has given its files.
+        # fsGroup is not applied to a volume that is in use: a running program may depend on its files' modes.
         if group >= 0 and is_writable and is_folder and volume.metadata.name not in self._shared:
             from orchestra_agent.volumes.files.ownership import give_to_group
 
-            trusts_top = self._pod.spec.securityContext.fsGroupChangePolicy == "OnRootMismatch"
-            seen_from = self._spawner_root if path.parent == self._directory.mounts(self._pod) else ""
-            give_to_group(Path(f"{seen_from}{path}"), group, trusts_top=trusts_top)
+            on_root_mismatch = self._pod.spec.securityContext.fsGroupChangePolicy == "OnRootMismatch"
+            prefix = self._spawner_root if path.parent == self._directory.mounts(self._pod) else ""
+            give_to_group(Path(f"{prefix}{path}"), group, skip_if_top_matches=on_root_mismatch)
         link = self._directory.link(wanted.name)
         link.parent.mkdir(parents=True, exist_ok=True)
         link.unlink(missing_ok=True)
         link.symlink_to(path)
 
     def _path(self, volume: storage.PersistentVolume, name: str) -> Path:
+        """Returns the volume's directory or block device. It first mounts the volume if that is needed."""
         source = volume.spec.persistentVolumeSource
         if volumes.is_provisioned(volume):
             return self._visible(existing_data(self._directory.data_dir, volume))
@@ -157,6 +165,7 @@ class PersistentVolumes:
         return self._mount(volume, name) if is_device and source.HasField("local") else self._visible(path)
 
     def _visible(self, path: Path) -> Path:
+        """Resolves a path of the node, and checks that containers will see the same folder there."""
         path = path.resolve()
         check_visible(path, self._spawner_root)
         return path
@@ -192,6 +201,7 @@ class PersistentVolumes:
 
 
 def _check_mode(pod: core.Pod, name: str, mode: str) -> None:
+    """Raises VolumeFailure if a container uses a volume in a way that contradicts its volumeMode."""
     wrong, right = ("volumeMounts", "volumeDevices") if mode == "Block" else ("volumeDevices", "volumeMounts")
     for container in (*pod.spec.initContainers, *pod.spec.containers):
         if any(each.name == name for each in getattr(container, wrong)):

@@ -1,6 +1,8 @@
-"""Makes, resizes and erases the provisioned volumes that this node holds, and reports it.
+"""The node's side of dynamic provisioning: creates, resizes and erases local PersistentVolumes.
 
-It erases only on a master's order. A volume that the master does not list stays as it is.
+It reconciles the disk with the volumes that the master has sent (`catalog.py`), and reports each result to
+the master. It erases a volume only if the master has marked it for erasure, never because the master does not
+list it.
 """
 
 import asyncio
@@ -24,7 +26,7 @@ _RETRY_MAX_MS = 30_000
 
 
 class Folders(Protocol):
-    """What the keeper needs of the node's disks.
+    """The disk operations that the provisioner needs. `folders.py` implements them.
 
     Both methods are safe to repeat. They raise VolumeFailure and OSError.
     """
@@ -39,9 +41,9 @@ class Folders(Protocol):
 
 
 class VolumeKeeper:
-    """Provides or erases each volume as the catalog demands, and tries again after a failure.
+    """Provisions or erases each volume as its object demands, and retries after a failure.
 
-    Give `run` to a supervisor.
+    The caller runs `run` as a background task.
     """
 
     def __init__(
@@ -51,15 +53,17 @@ class VolumeKeeper:
         self._catalog = catalog
         self._folders = folders
         self._report = report
-        # For each volume, the object whose work is done. Every order, also one of a new session, brings a new
-        # object, and so makes the work due again.
+        # For each volume, the version of its object that was last reconciled, compared by identity. Every
+        # update from the master, also the initial list of a new session, brings a new object and so a new
+        # reconciliation.
         self._done: dict[str, storage.PersistentVolume] = {}
+        # The names of the volumes that have a running task.
         self._busy: set[str] = set()
         self._changed = asyncio.Event()
         catalog.subscribe(self._changed.set)
 
     async def run(self) -> None:
-        """Starts a task for each volume that has work due, until it is cancelled.
+        """Starts a task for each volume that needs reconciling, until it is cancelled.
 
         Each volume has its own task, so that a long erasure delays no new volume.
         """
@@ -81,6 +85,7 @@ class VolumeKeeper:
         self._changed.set()
 
     def _due(self, name: str) -> storage.PersistentVolume | None:
+        """Returns the volume if this node has to provision or erase it now, and otherwise None."""
         volume = self._catalog.volumes.get(name)
         if volume is None or not self._catalog.is_current or self._done.get(name) is volume:
             return None
@@ -98,7 +103,8 @@ class VolumeKeeper:
             try:
                 await self._carry_out(volume)
             except (VolumeFailure, OSError) as error:
-                if self._catalog.failures.get(name) != (why := in_words(error)):
+                why = in_words(error)
+                if self._catalog.failures.get(name) != why:
                     self._catalog.fail(name, why)
                     log.warning("a volume has failed", volume=name, why=why)
                     self._report(wire.VolumeReport(name=name, uid=volume.metadata.uid, failure=why))
@@ -107,6 +113,7 @@ class VolumeKeeper:
                 self._done[name] = volume
 
     async def _wait_for_order(self, volume: storage.PersistentVolume, seconds: float) -> None:
+        """Waits until the master sends another version of the volume, but at most `seconds`."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 await self._catalog.wait_for(

@@ -1,4 +1,6 @@
-"""Limits a folder's size by a project quota, on XFS and ext4 that are mounted with `prjquota`.
+"""Enforces the capacity of a local PersistentVolume with a project quota. `folders.py` calls it.
+
+That works on XFS and ext4, if they are mounted with `prjquota`. Each volume's files get their own project id.
 
 Source: quotactl(2), ioctl_xfs_fsgetxattr(2).
 """
@@ -18,35 +20,42 @@ from orchestra_agent.volumes.files.walk import walk
 
 # quotactl_fd has this number on x86-64 and aarch64, since Linux 5.14.
 _QUOTACTL_FD = 443
+# The commands Q_XGETQSTAT, Q_GETQUOTA and Q_SETQUOTA, and the quota type PRJQUOTA.
 _GET_STATE = 0x5805
 _GET_QUOTA = 0x800007
 _SET_QUOTA = 0x800008
 _PROJECTS = 2
-# struct fs_quota_stat, of which only the flags matter.
+# struct fs_quota_stat, of which only the flags matter, and its flag FS_QUOTA_PDQ_ENFD.
 _STATE = struct.Struct("2xH124x")
 _PROJECTS_ENFORCED = 0x20
-# struct if_dqblk: hard and soft limit, used bytes, two limits of files, used files, two times, valid fields.
+# struct if_dqblk: the hard and soft limit in blocks, the used bytes, the hard and soft limit of inodes, the
+# used inodes, two grace times, and a mask of the valid fields.
 _QUOTA = struct.Struct("8QI4x")
 _BLOCK_BYTES = 1024
+# QIF_BLIMITS in that mask: only the limits of blocks are set.
 _BLOCK_LIMITS = 1
-# struct fsxattr: flags, two others, project, the rest.
+# struct fsxattr: the flags, two fields that stay unchanged, the project id, and the rest.
 _ATTRIBUTES = struct.Struct("I8sI12s")
+# FS_XFLAG_PROJINHERIT: new files in a directory get its project id.
 _INHERITS = 0x200
+# The ioctls FS_IOC_FSGETXATTR and FS_IOC_FSSETXATTR.
 _GET_ATTRIBUTES = 0x801C581F
 _SET_ATTRIBUTES = 0x401C5820
 _NO_QUOTAS = (errno.ENOSYS, errno.ESRCH, errno.EINVAL, errno.EPERM, errno.EOPNOTSUPP)
-# The first project id that is used here. It is far above the numbers that people give to projects.
+# The first project id that is used here. It is far above the ids that administrators choose.
 _FIRST_PROJECT = 1 << 30
+# How many ids are tried in search of an unused one.
 _TRIES_MAX = 1000
 
 
 def limit_folder(folder: Path, size: int) -> bool:
     """Limits a folder to `size` bytes, and returns whether it could.
 
-    It cannot where the file system, the kernel or the agent's rights allow no project quota. Raises: OSError,
-    VolumeFailure.
+    It returns False if the file system, the kernel or the agent's privileges allow no project quota.
+    Raises: OSError, VolumeFailure.
     """
-    if user_ids.machine_user():
+    # Only the host's real root, uid 0, may set quotas.
+    if user_ids.machine_user() != 0:
         return False
     fd = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
@@ -55,7 +64,8 @@ def limit_folder(folder: Path, size: int) -> bool:
         project = _attributes(fd)[2]
         if project < _FIRST_PROJECT:
             project = _unused_project(fd, zlib.crc32(os.fsencode(folder)))
-            # A volume that was moved or restored has files already. The folder itself comes last.
+            # A moved or restored volume has files already. The folder itself gets the id last, so that an
+            # interrupted walk is repeated.
             for path, found in walk(folder):
                 _join(path, project, _INHERITS if stat.S_ISDIR(found.st_mode) else 0)
         blocks = -(-size // _BLOCK_BYTES)
@@ -83,6 +93,7 @@ def _enforces_projects(fd: int) -> bool:
 
 
 def _unused_project(fd: int, start: int) -> int:
+    """Returns a project id that no file has. The search begins at a position that `start` determines."""
     for step in range(_TRIES_MAX):
         project = _FIRST_PROJECT + (start + step) % _FIRST_PROJECT
         try:
@@ -91,7 +102,7 @@ def _unused_project(fd: int, start: int) -> int:
             # XFS answers ENOENT for a project that it has never seen.
             return project
         if not files:
-            # An earlier folder's limit must not stop files from joining.
+            # Clear the limit of a deleted volume that had this id, or it could reject the existing files.
             _control(fd, _SET_QUOTA, project, _QUOTA.pack(0, 0, 0, 0, 0, 0, 0, 0, _BLOCK_LIMITS))
             return project
     raise VolumeFailure("the file system has no unused project for a quota")

@@ -1,7 +1,7 @@
-"""Mounts NFS exports and block devices with the system's own programs.
+"""Mounts NFS exports and block devices for `pod_claims.py`, with the system's `mount` and `mkfs` programs.
 
-The mounts are in the spawner's mount namespace and outside of pods' directories. So they end with the
-spawner, and nothing that removes a directory of the node can reach their files.
+The mounts are in the mount namespace of the spawner (the node's container runtime), and outside of pods'
+directories. So they end with the spawner, and removing a directory of the node can never delete their files.
 """
 
 import os
@@ -17,9 +17,10 @@ from orchestra_agent.volumes.failures import VolumeFailure
 
 _MOUNT_SECONDS = 30
 _FORMAT_SECONDS = 900
-# A device counts as blank if this much is zero at both ends, where file systems, RAID and LUKS leave marks.
+# A device counts as blank if this many bytes at both ends are zero. File systems, RAID and LUKS put their
+# signatures there.
 _BLANK_BYTES = 4 << 20
-# Two pods of one claim may start together.
+# Two pods of one claim may start at the same time, and must not both format its device.
 _FORMATTING = threading.Lock()
 
 
@@ -28,7 +29,7 @@ def nfs_arguments(source: core.NFSVolumeSource, options: Sequence[str]) -> list[
     server = (
         f"[{source.server}]" if ":" in source.server and not source.server.startswith("[") else source.server
     )
-    # `mount` must not retry: the agent does that itself, and says meanwhile what is wrong.
+    # `mount` must not retry: the agent does that itself, and reports the error between attempts.
     options = ["retry=0", *options, *(["ro"] if source.readOnly else [])]
     return mount_arguments("nfs", f"{server}:{source.path}", options)
 
@@ -64,12 +65,12 @@ def _is_blank(device: Path) -> bool:
 class SystemMounts:
     """Mounts file systems in the spawner's mount namespace.
 
-    `spawner_root` and `namespace` are the paths of the spawner's root and of that namespace, as LocalRuntime
-    gives them. Methods block, and raise VolumeFailure and OSError.
+    `spawner_root` is the path prefix through which the agent sees that namespace's files, and `namespace` is
+    the path of the namespace itself, for nsenter. The methods block, and raise VolumeFailure and OSError.
     """
 
     def __init__(self, spawner_root: str, namespace: str) -> None:
-        if not namespace or user_ids.machine_user():
+        if not namespace or user_ids.machine_user() != 0:
             raise VolumeFailure("only an agent that runs as root, with namespaces, mounts NFS and devices")
         self._root = spawner_root
         self._enter = ["nsenter", f"--mount={namespace}", "--"]

@@ -1,4 +1,6 @@
-"""Replaces all files of a volume at once: readers see the old ones or the new ones, never a mixture.
+"""Replaces all files of a configMap, secret, downwardAPI or projected volume atomically.
+
+Readers see the old files or the new files, never a mixture.
 
 The layout is that of the kubelet's AtomicWriter, on which programs that watch their configuration rely:
 
@@ -35,12 +37,12 @@ _GROUP_ENTERS = 0o2550
 def write_files(root: Path, files: Mapping[str, File], group: int = -1) -> bool:
     """Replaces the files of the volume at `root`. Returns whether anything changed.
 
-    The old files stay until `remove_replaced`, for programs that are just opening one. `group` is the pod's
-    fsGroup, or -1 if it has none. Raises: OSError.
+    The old files stay until `remove_replaced`, since a program may be in the middle of opening one. `group`
+    is the pod's fsGroup, or -1 if it has none. Raises: OSError.
     """
     wanted = {os.path.normpath(path): _owned(file, group) for path, file in files.items()}
     for path in wanted:
-        # A stored pod may be older than the masters' check of its paths.
+        # The masters validate these paths, but the pod may have been stored by a release that did not.
         if path.startswith(("/", _RESERVED)):
             raise OSError(errno.EINVAL, f"the path {path} is outside of the volume")
     current = _current(root)

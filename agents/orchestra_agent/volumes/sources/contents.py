@@ -1,4 +1,6 @@
-"""Computes the files of configMap, secret, downwardAPI and projected volumes. Pure.
+"""Computes the files of configMap, secret, downwardAPI and projected volumes, without any I/O.
+
+`pod_volumes.py` calls it, and writes the result with `atomic_writer.py`.
 
 Source: Kubernetes, "Projected Volumes", "Downward API".
 """
@@ -44,7 +46,7 @@ Tokens: TypeAlias = Callable[[core.ServiceAccountTokenProjection], bytes]
 
 
 def no_tokens(wanted: core.ServiceAccountTokenProjection) -> bytes:
-    """Refuses every projection of a token. It serves as the Tokens of a pod that has none."""
+    """A `TokenLookup` that always fails, for callers that have no source of tokens."""
     raise VolumeFailure("projected: this node does not support serviceAccountToken")
 
 
@@ -54,6 +56,7 @@ class Sources:
 
     pod: core.Pod
     node: NodeFacts
+    # Returns one of the ConfigMaps or Secrets in the pod's namespace by kind and name; None if it is missing.
     configs: ConfigLookup
     tokens: Tokens = no_tokens
 
@@ -64,16 +67,17 @@ def has_contents(source: core.VolumeSource) -> bool:
 
 
 def is_secret(source: core.VolumeSource) -> bool:
-    """Whether a volume has a Secret or a token in it, which must not be written to a disk."""
+    """Returns whether a volume has a Secret or a token in it, and so should be kept off the disk."""
     return source.HasField("secret") or any(
         part.HasField("secret") or part.HasField("serviceAccountToken") for part in source.projected.sources
     )
 
 
 def contents_of(source: core.VolumeSource, of: Sources) -> Files:
-    """The files of a volume for which has_contents() is true.
+    """Returns the files of a configMap, secret, downwardAPI or projected volume.
 
-    Raises: VolumeFailure if a required object or key is missing, NotKnownYet.
+    Raises: VolumeFailure if a required object or key is missing; NotKnownYet if the master has not sent it
+    yet.
     """
     if source.HasField("configMap"):
         wanted = source.configMap
@@ -124,6 +128,7 @@ def _projected(part: core.VolumeProjection, default: File, of: Sources) -> Files
 
 
 def _bundle(wanted: core.ClusterTrustBundleProjection, default: File, of: Sources) -> File:
+    # The master sends the selected ClusterTrustBundles as a synthetic ConfigMap, with their PEM or an error.
     name = trust_bundles.bundle_config_map_name(wanted)
     found = of.configs(CONFIG_MAP, name)
     data = dict(found.data) if isinstance(found, core.ConfigMap) else {}
@@ -142,7 +147,8 @@ def _token(wanted: core.ServiceAccountTokenProjection, default: File, of: Source
 def token_file(token: bytes, spec: core.PodSpec, mode: int = _MODE_DEFAULT) -> File:
     """Returns the file for a ServiceAccount token.
 
-    It is closed to other users if the pod says who reads it: one user, or its fsGroup.
+    As under the kubelet, the mode is 0600 if all containers run as the same runAsUser or the pod has an
+    fsGroup.
     """
     usual = spec.securityContext.runAsUser if spec.securityContext.HasField("runAsUser") else -1
     users = {
@@ -155,6 +161,7 @@ def token_file(token: bytes, spec: core.PodSpec, mode: int = _MODE_DEFAULT) -> F
 
 
 def _like(default: File, item: core.KeyToPath | core.DownwardAPIVolumeFile, data: bytes) -> File:
+    """Returns a file with the item's mode and owner, or else the volume's defaults."""
     return File(
         data,
         item.mode if item.HasField("mode") else default.mode,

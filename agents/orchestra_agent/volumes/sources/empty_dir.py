@@ -1,4 +1,4 @@
-"""An emptyDir volume is a directory that lives as long as the pod, on the node's disk or in memory.
+"""Creates emptyDir volumes, and computes the size of those in memory. `pod_volumes.py` calls it.
 
 Source: Kubernetes, "Volumes", emptyDir.
 """
@@ -23,14 +23,21 @@ _KEEPS_GROUP: Final = 0o2000
 
 
 def is_like_kubelet(pod: core.Pod, spawner_root: str) -> bool:
-    """Whether a pod's volumes get the kubelet's modes and sizes: if they are mounted, and it has an image."""
+    """Returns whether a pod's volumes get exactly the kubelet's modes and sizes.
+
+    They do if the node can mount volumes (`spawner_root` is not empty) and a container of the pod names an
+    image. Unlike Kubernetes, Orchestra also runs pods without images, whose programs come from the node.
+    """
     return bool(spawner_root) and any(each.image for each in (*pod.spec.initContainers, *pod.spec.containers))
 
 
 def fs_group(pod: core.Pod) -> int:
-    """The pod's fsGroup, -1 for none. Changing a file's group takes root."""
+    """Returns the pod's fsGroup, or -1 if it has none or the agent cannot give files to that group.
+
+    A rootless agent can use only the groups that its user namespace maps.
+    """
     context = pod.spec.securityContext
-    can_give = not user_ids.machine_user() or context.fsGroup < user_ids.own.count
+    can_give = user_ids.machine_user() == 0 or context.fsGroup < user_ids.own.count
     return context.fsGroup if context.HasField("fsGroup") and can_give else -1
 
 
@@ -54,8 +61,9 @@ def provide_empty_dir(
 def memory_limit(source: core.EmptyDirVolumeSource, pod: core.Pod, node: NodeFacts | None = None) -> int:
     """Returns the size limit of a volume in memory, in bytes, or 0 if it has none.
 
-    It is the lesser of its sizeLimit and the pod's memory limit, or else those of all its containers
-    together. With `node` it is the kubelet's, for which init containers and the node's memory count too.
+    It is the lesser of the volume's sizeLimit and the pod's memory limit. Without a pod-level limit, the sum
+    of the containers' limits counts, if each container has one. With `node` it follows the kubelet's rule,
+    which also considers init containers and the node's memory.
     """
     limits = [parse_quantity(source.sizeLimit.string).value()] if source.sizeLimit.string else []
     amounts = [container.resources.limits for container in pod.spec.containers]

@@ -1,4 +1,4 @@
-"""A hostPath volume is a file or directory of the node itself.
+"""Creates and checks the paths of hostPath volumes, and checks that containers can mount a path of the node.
 
 Source: Kubernetes, "Volumes", hostPath.
 """
@@ -15,7 +15,7 @@ from orchestra_agent.runtime.spawner.linux import mountinfo
 from orchestra_agent.runtime.spawner.linux.syscalls import is_host_root
 from orchestra_agent.volumes.failures import VolumeFailure
 
-# For each type of hostPath, the check of its file mode and the words for an error.
+# For each type of hostPath: the check of its file mode, and the description for an error message.
 _CHECKS: Final[dict[str, tuple[Callable[[int], bool], str]]] = {
     "Directory": (stat.S_ISDIR, "a directory"),
     "DirectoryOrCreate": (stat.S_ISDIR, "a directory"),
@@ -25,14 +25,14 @@ _CHECKS: Final[dict[str, tuple[Callable[[int], bool], str]]] = {
     "CharDevice": (stat.S_ISCHR, "a character device"),
     "BlockDevice": (stat.S_ISBLK, "a block device"),
 }
-# Types for which a missing directory is made. Container engines do so without a type, too.
+# The types for which a missing directory is created. Container runtimes also do that if the type is empty.
 _MAKES_DIRECTORY: Final = ("DirectoryOrCreate", "")
 
 
 def provide_host_path(source: core.HostPathVolumeSource) -> Path:
     """Returns the path of a hostPath volume, and creates it first if its type allows that.
 
-    Raises: VolumeFailure if it is not of its type.
+    Raises: VolumeFailure if the path is missing or does not have the required type.
     """
     path = Path(source.path)
     kind = source.type
@@ -44,22 +44,26 @@ def provide_host_path(source: core.HostPathVolumeSource) -> Path:
         mode = path.stat().st_mode
     except OSError as error:
         raise VolumeFailure(f"hostPath {path}: {error.strerror}") from None
-    if kind in _CHECKS and not _CHECKS[kind][0](mode):
-        raise VolumeFailure(f"hostPath type check failed: {path} is not {_CHECKS[kind][1]}")
+    if kind in _CHECKS:
+        has_type, description = _CHECKS[kind]
+        if not has_type(mode):
+            raise VolumeFailure(f"hostPath type check failed: {path} is not {description}")
     return path
 
 
 def check_visible(path: Path, spawner_root: str) -> None:
-    """Checks that containers will find the same folder at a path of the node as the agent does.
+    """Checks that containers will see the same folder at a path of the node as the agent does.
 
-    Otherwise they would write to the folder that is hidden under a disk's mount point. Only root's containers
+    A rootless agent's containers get their mounts from the mount namespace of the spawner (the container
+    runtime), which the agent sees below `spawner_root`. That namespace may lack a disk that was mounted
+    later, and containers would then write to the folder under the mount point. The containers of a root agent
     get the agent's own mounts. Raises: VolumeFailure, OSError.
     """
     if not spawner_root or is_host_root():
         return
     path = path.resolve()
     inside = f"{spawner_root}{path}"
-    # An ordinary user's spawner has a /proc of its own.
+    # A rootless spawner has its own /proc, so paths there always differ.
     if not path.is_relative_to("/proc") and not (os.path.exists(inside) and path.samefile(inside)):
         raise VolumeFailure(
             f"the disk of {path} was mounted or unmounted after the agent's first start, and this machine "
@@ -68,7 +72,10 @@ def check_visible(path: Path, spawner_root: str) -> None:
 
 
 def check_shared(path: Path) -> None:
-    """Checks that a container's mounts can reach the node at a path. Raises: VolumeFailure, OSError."""
+    """Checks that a path is on a shared mount, as Bidirectional mount propagation requires.
+
+    Raises: VolumeFailure, OSError.
+    """
     if not is_host_root():
         raise VolumeFailure("only an agent that runs as root passes a container's mounts on to the node")
     fd = os.open(path, os.O_PATH | os.O_CLOEXEC)

@@ -1,18 +1,19 @@
-"""Tracks the ServiceAccount tokens of all pods on a node.
+"""Tracks the ServiceAccount tokens of all pods on a node, so that they can be renewed or stopped together.
 
-`pod_tokens.py` fetches and writes those of one pod.
+`pod_tokens.py` fetches and writes the tokens of one pod. The master also sends a first token along with a new
+pod, which saves a request. This module keeps such *offered* tokens until the pods' workers take them.
 """
 
 from typing import Final, Protocol
 
 from orchestra_agent.masters.identity.node_identity import NodeIdentity
 
-# The most tokens that wait for their pods' workers. A pod whose token was dropped asks for one.
+# The most offered tokens to keep. The oldest is dropped first, and its pod then requests a token itself.
 _OFFERED_MAX: Final = 256
 
 
 class RenewableTokens(Protocol):
-    """The tokens of one pod, as `PodTokens` keeps them."""
+    """The tokens of one pod. `pod_tokens.PodTokens` implements it."""
 
     async def refresh(self) -> None:
         """Fetches all tokens of the pod, unless they are current."""
@@ -24,32 +25,33 @@ class RenewableTokens(Protocol):
 
 
 class NodeTokens:
-    """The tokens of all pods of the node. identity: None for a node that has no masters, as in tests."""
+    """The tokens of all pods of the node. `identity` is None for a node without masters, as in tests."""
 
     def __init__(self, identity: NodeIdentity | None = None) -> None:
         self.identity = identity
         self.pods: set[RenewableTokens] = set()
-        # By the pod's uid: the token that came with its order, and the node's state at that time.
+        # By the pod's uid: its offered token, and `identity.state` (the node's certificate authorities and
+        # masters) when the token arrived.
         self._offered: dict[str, tuple[bytes, object]] = {}
 
     def offer(self, uid: str, token: str) -> None:
-        """Keeps the token that has come with the order of a new pod, which saves the pod a call."""
+        """Keeps the token that the master has sent along with a new pod."""
         if self.identity is not None:
             self._offered[uid] = token.encode(), self.identity.state
             if len(self._offered) > _OFFERED_MAX:
                 del self._offered[next(iter(self._offered))]
 
     def take_offered(self, uid: str, state: object) -> bytes:
-        """Returns a pod's offered token once, unless the node's authorities or masters have changed since."""
+        """Removes and returns a pod's offered token. Returns b"" if there is none, or `state` has changed."""
         token, offered_in = self._offered.pop(uid, (b"", None))
         return token if offered_in == state else b""
 
     async def renew(self) -> None:
-        """Renews tokens that are missing, due, or from before the node's authorities or masters changed."""
+        """Renews the tokens that are missing or due, or that predate a change of `identity.state`."""
         for tokens in tuple(self.pods):
             await tokens.refresh()
 
     def close(self) -> None:
-        """The agent ends."""
+        """Stops all renewals, because the agent is shutting down."""
         for tokens in tuple(self.pods):
             tokens.stop()

@@ -1,13 +1,17 @@
-"""The tokens of a pod's ServiceAccount: fetches them, writes the mounted files, and renews them.
+"""Fetches the ServiceAccount tokens of one pod from a master, writes their files, and renews them.
 
-A pod never waits long for the token that it gets unasked: without a master it starts with an empty file,
-which is filled later. No clock of the node matters: tokens are renewed when half of their time is over.
+A pod's worker creates one `PodTokens`. It handles the automounted token, and the tokens of projected volumes.
+A pod never waits long for the automounted token: if no master answers, it starts with an empty file, which is
+filled later. A token is renewed after half of its lifetime, so a wrong wall clock on the node does not
+matter.
+
+The *spawner* is the node's container runtime, a separate process with its own mount namespace.
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.rpc.contract import CallError, Code, Tls
@@ -36,15 +40,17 @@ from orchestra_agent.volumes.tokens.node_tokens import NodeTokens
 
 _CALL_SECONDS: Final = 3.0
 _FILE_MODE: Final = 0o644
+# The first and the longest delay between retries.
 _RETRY_MS: Final = (500, 30_000)
 
 
 class PodTokens:
     """Fetches and renews the ServiceAccount tokens of one pod.
 
-    `changed` is called when a projected token is new, and `warn` records an event. `spawner_root` is the path
-    through which the agent sees the spawner's mounts. `masters` turns the agent's list of masters into the
-    pod's.
+    `changed` is called when the tokens of projected volumes have changed, and `warn` records an Event.
+    `spawner_root` is the path prefix through which the agent sees the spawner's mounts; "" if the node cannot
+    mount. `masters` translates the masters' addresses as the agent uses them into addresses that the pod can
+    reach.
     """
 
     def __init__(
@@ -57,13 +63,14 @@ class PodTokens:
         warn: Callable[[str], None],
         masters: Callable[[str], str] = str,
     ) -> None:
-        # The folder to mount, as the spawner sees it; None if the pod gets none.
+        # The folder of the automounted token, as the spawner sees it; None while the pod has none.
         self.folder: Path | None = None
         self._pod = pod
         self._node = node
+        # The token's folder as the spawner sees it, and as the agent does.
         self._place = directory.account(pod, in_memory=bool(spawner_root))
         self._path = f"{spawner_root}{self._place}"
-        # On a disk other users of the node could read it.
+        # Without a mount namespace the folder is on disk, where other users of the node must not read it.
         self._mode = 0o755 if spawner_root else 0o700
         self._is_like_kubelet = is_like_kubelet(pod, spawner_root)
         self._changed = changed
@@ -72,17 +79,23 @@ class PodTokens:
         self._is_automatic = pod.spec.automountServiceAccountToken or not pod.spec.HasField(
             "automountServiceAccountToken"
         )
+        # The tokens of projected volumes, by audience and expirationSeconds.
         self._projected: dict[tuple[str, int], bytes] = {}
+        # The reason to report for a missing token: the last error, or at first this text. An open cluster is
+        # one that runs without TLS and authentication.
         self._why = "static pods, and the pods of an open cluster, get none"
+        # The `identity.state` (certificate authorities and masters) with which the tokens were fetched.
         self._made_for: object = None
+        # The time of the next renewal or retry, by `boot_time_ns`; 0 before the first attempt.
         self._due_ns = 0
         self._backoff = Backoff(*_RETRY_MS)
         self._working = asyncio.Lock()
         self._task: asyncio.Task[None] | None = None
+        # Set once the first attempt has ended, successfully or not. Containers wait for it before they start.
         self.tried = asyncio.Event()
 
     def start(self) -> None:
-        """Begins to fetch. `tried` is set once containers need not wait any more."""
+        """Starts the background task that fetches and renews the tokens, if the pod gets any."""
         wants = self._is_automatic or list(projected_tokens(self._pod))
         if self._node.identity is None or is_static(self._pod) or not wants:
             self.tried.set()
@@ -91,7 +104,8 @@ class PodTokens:
             self._task = asyncio.create_task(self._run())
 
     async def _run(self) -> None:
-        # The pod first asks for its sandbox, so that the spawner works while the files are written.
+        # Yield, so that the pod requests its sandbox first. The spawner then works while the files are
+        # written.
         await asyncio.sleep(0)
         while True:
             try:
@@ -101,7 +115,7 @@ class PodTokens:
                 self.tried.set()
             if is_first and list(projected_tokens(self._pod)):
                 self._changed()
-            # Not longer: the loop's clock stands still while the machine sleeps.
+            # The sleep is capped, because the event loop's clock stops while the machine is suspended.
             left_s = (self._due_ns - boot_time_ns()) / NS_PER_SECOND if self._due_ns else TOKEN_SECONDS_MIN
             await asyncio.sleep(min(left_s, TOKEN_SECONDS_MIN / 2))
 
@@ -135,10 +149,11 @@ class PodTokens:
                 self._due_ns = boot_time_ns() + self._backoff.next_ms() * NS_PER_MS
             else:
                 self._backoff.reset()
-                self._made_for, self._due_ns = state, began_ns + seconds * 500_000_000
+                self._made_for = state
+                self._due_ns = began_ns + seconds * NS_PER_SECOND // 2
 
     async def _fetch_all(self, identity: NodeIdentity, tls: Tls) -> int:
-        """Returns the seconds that the shortest token lasts."""
+        """Fetches all tokens. Returns the shortest lifetime among them, in seconds."""
         shortest = TOKEN_SECONDS
         if self._is_automatic:
             is_unasked = not self._pod.spec.HasField("automountServiceAccountToken")
@@ -151,6 +166,7 @@ class PodTokens:
             if token:
                 self._provide(identity, tls, token)
             else:
+                # The master answers with no token if the ServiceAccount has turned automounting off.
                 self._is_automatic = False
                 self.folder = None
         for wanted in projected_tokens(self._pod):
@@ -164,7 +180,15 @@ class PodTokens:
             self._changed()
         return shortest
 
-    async def _ask(self, identity: NodeIdentity, **more: Any) -> pb.TokenResponse:
+    async def _ask(
+        self,
+        identity: NodeIdentity,
+        *,
+        automatic: bool = False,
+        audiences: Iterable[str] = (),
+        expiration_seconds: int = 0,
+    ) -> pb.TokenResponse:
+        """Requests a token. With `automatic`, the ServiceAccount's automountServiceAccountToken decides."""
         if identity.calls is None:
             raise CallError(Code.UNAVAILABLE, "no master has been reached")
         metadata = self._pod.metadata
@@ -173,12 +197,15 @@ class PodTokens:
             service_account=account_of(self._pod),
             pod=metadata.name,
             pod_uid=metadata.uid,
-            **more,
+            automatic=automatic,
+            audiences=audiences,
+            expiration_seconds=expiration_seconds,
         )
         answer: pb.TokenResponse = await identity.calls.CreateToken(request, timeout=_CALL_SECONDS)
         return answer
 
     def _provide(self, identity: NodeIdentity, tls: Tls, token: bytes) -> None:
+        """Writes the automounted token, the CA certificates, the namespace and the masters' addresses."""
         texts = {
             service_account_files.AUTHORITIES: tls.authorities,
             service_account_files.NAMESPACE: self._pod.metadata.namespace.encode(),
@@ -187,11 +214,11 @@ class PodTokens:
         }
         folder = Path(self._path)
         own = Path(self._path, service_account_files.TOKEN)
-        # A pod of version 0.4.0 keeps its plain files.
+        # The kubelet's layout has symlinks. A pod that release 0.4.0 has started keeps its plain files.
         if self._is_like_kubelet and (own.is_symlink() or not own.exists()):
             files = {name: File(text, _FILE_MODE) for name, text in texts.items()}
-            # An ordinary user may lack the ids of the token's owner.
-            if not user_ids.machine_user():
+            # Only the host's root can give the token to any uid. A rootless agent may not have it mapped.
+            if user_ids.machine_user() == 0:
                 files[service_account_files.TOKEN] = token_file(token, self._pod.spec)
             provide_empty_dir(core.EmptyDirVolumeSource(), folder, fs_group(self._pod), is_sticky=True)
             write_files(folder, files, fs_group(self._pod))
@@ -210,7 +237,7 @@ class PodTokens:
             return None
 
     def stop(self) -> None:
-        """Renews no more. The files stay, for the pod and the next agent."""
+        """Stops renewing the tokens. The files stay, since the pod keeps running when the agent restarts."""
         self._node.pods.discard(self)
         self.tried.set()
         if self._task is not None:
@@ -218,6 +245,6 @@ class PodTokens:
             self._task = None
 
     def remove(self) -> None:
-        """The pod has ended."""
+        """Stops renewing the tokens and removes their files, because the pod has ended."""
         self.stop()
         remove_tree(Path(self._path))

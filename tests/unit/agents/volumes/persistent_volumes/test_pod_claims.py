@@ -35,7 +35,7 @@ async def test_only_what_a_master_orders_and_no_pod_uses_is_erased(tmp_path: Pat
     catalog.handle(wire.Orders(orders=[_erasure("stored")]))
     keeper = VolumeKeeper("n1", catalog, DiskFolders(tmp_path, are_mounted=True), reports.put_nowait)
     running = asyncio.create_task(keeper.run())
-    # The keeper's turn, and that of a task that it must not start.
+    # The provisioner's step, and that of a task that it must not start.
     for _ in range(2):
         await asyncio.sleep(0)
     catalog.use("pod", {"used"})
@@ -55,9 +55,9 @@ def test_fs_group_stays_in_the_volume(tmp_path: Path) -> None:
     for path in (top / "file", outside):
         path.touch(0o600)
     (top / "link").symlink_to(outside)
-    give_to_group(top, os.getegid(), trusts_top=True)
+    give_to_group(top, os.getegid(), skip_if_top_matches=True)
     (top / "later").touch(0o600)
-    give_to_group(top, os.getegid(), trusts_top=True)
+    give_to_group(top, os.getegid(), skip_if_top_matches=True)
     assert [path.stat().st_mode & 0o777 for path in (top / "file", outside, top / "later")] == [
         0o660,
         0o600,
