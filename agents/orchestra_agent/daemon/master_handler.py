@@ -62,7 +62,7 @@ class MasterHandler:
         for order in orders.orders:
             if order.object.HasField("node_resources"):
                 parts.allocatable.set_extended(order.object.node_resources.extended)
-                parts.disks.follow(order.object.node_resources.folders)
+                parts.disks.set_folders(order.object.node_resources.folders)
         catching_up = await parts.updates.handle(orders)
         # `synced` marks the last batch of a session's initial snapshot.
         if orders.synced:
@@ -83,7 +83,7 @@ class MasterHandler:
 
     def follow_loads(self, uids: Sequence[str]) -> None:
         """Replaces the set of pods whose CPU and memory usage the node reports for autoscalers."""
-        self._loads.follow(uids)
+        self._loads.set_folders(uids)
 
     def handle_load_query(self, query: wire.LoadQuery) -> None:
         """Reports the current usage of the pods that were passed to `follow_loads`."""

@@ -46,8 +46,8 @@ from orchestra_agent.server.streams.dispatcher import StreamServer
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.persistent_volumes.disk_meter import DiskMeter
 from orchestra_agent.volumes.persistent_volumes.folders import DiskFolders
-from orchestra_agent.volumes.persistent_volumes.known_volumes import HeldVolumes
-from orchestra_agent.volumes.persistent_volumes.provisioner import VolumeKeeper
+from orchestra_agent.volumes.persistent_volumes.known_volumes import KnownVolumes
+from orchestra_agent.volumes.persistent_volumes.provisioner import VolumeProvisioner
 from orchestra_agent.volumes.tokens.node_tokens import NodeTokens
 
 
@@ -159,12 +159,12 @@ class AgentParts:
         self.address_change = AddressChangeHandler(self.address, self.registry, self.reporter.record)
         self.lease = lease
         folders = DiskFolders(settings.data_dir, are_mounted=bool(runtime.spawner_root))
-        self.provisioner = VolumeKeeper(
+        self.provisioner = VolumeProvisioner(
             settings.name, self.context.volumes, folders, self.session.outbox.report_volume
         )
         self.disks = DiskMeter(self.session.outbox.report_disks)
         # Remembers the node's volumes, to correct a cluster store that was restored from an old backup.
-        self.known_volumes = HeldVolumes(
+        self.known_volumes = KnownVolumes(
             settings.name, settings.data_dir, self.context.volumes, self.session.outbox.report_volume
         )
         self.updates = UpdateHandler(self.context, self.registry, self.network, self.session.outbox.report)

@@ -21,7 +21,7 @@ from orchestra_agent.node.tree_removal import mounts_below, remove_tree
 from orchestra_agent.runtime.launcher import SpawnerFiles
 from orchestra_agent.runtime.spawner.linux import mountinfo, process_tags, syscalls
 from orchestra_agent.volumes import node_logs
-from orchestra_agent.volumes.directory import remove_others
+from orchestra_agent.volumes.directory import remove_orphaned_directories
 
 # What agents create in their data directory. Other files are kept.
 _FOLDERS: Final = (
@@ -103,7 +103,7 @@ def _remove(data_dir: Path) -> Sequence[str]:
             ) from None
     # Remove every pod's directory (the set of pods to keep is empty). Unlike deleting the folder `pods`, this
     # also removes logs that are outside the data directory.
-    remove_others(data_dir, set)
+    remove_orphaned_directories(data_dir, set)
     for name in _FOLDERS:
         remove_tree(data_dir / name)
     for name in _FILES:

@@ -24,7 +24,7 @@ from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.messages import PodChanged
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.pods.worker_factory import new_worker
-from orchestra_agent.volumes.directory import PodDirectory, remove_others
+from orchestra_agent.volumes.directory import PodDirectory, remove_orphaned_directories
 
 log = get_logger("agent")
 
@@ -248,7 +248,7 @@ class UpdateHandler:
         self._registry.unpack(except_uids=initial.pods)
         for worker in self._registry:
             if worker.uid not in initial.pods and not is_static(worker.pod):
-                self._context.volumes.unlist(worker.uid)
+                self._context.volumes.mark_pod_unlisted(worker.uid)
                 if not self._restore_grace.keep_if_serving(worker.pod, worker.network.addresses):
                     await self._stop_unlisted(worker.uid)
         for uid, pod in initial.new.items():
@@ -259,7 +259,9 @@ class UpdateHandler:
                 await self._start_assigned(pod)
         self._stored.clear()
         self._network.pods.pool.keep_only(self._registry.uids())
-        await asyncio.to_thread(remove_others, self._context.settings.data_dir, self._registry.uids)
+        await asyncio.to_thread(
+            remove_orphaned_directories, self._context.settings.data_dir, self._registry.uids
+        )
 
     def _update_mirror_pod(self, pod: core.Pod) -> None:
         """Handles a mirror pod, which shows a static pod in the API."""
@@ -293,7 +295,7 @@ class UpdateHandler:
             self._initial.new.pop(uid, None)
         if removed:
             if worker is not None:
-                self._context.volumes.unlist(uid)
+                self._context.volumes.mark_pod_unlisted(uid)
                 await self._registry.tell(worker, events.PodDeleted(_ORPHAN_GRACE_NS, skip_drain=True))
             return
         if self._initial is not None:

@@ -26,7 +26,7 @@ from orchestra_agent.volumes import node_logs
 from orchestra_agent.volumes.files.disk_use import DiskUse, disk_use
 
 # The pod's name is truncated to this length, so that the directory's name stays within 255 bytes.
-_NAME_MAX = 120
+_POD_NAME_LENGTH_MAX = 120
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,8 +38,10 @@ class PodDirectory:
     @classmethod
     def of(cls, data_dir: Path, pod: core.Pod) -> "PodDirectory":
         """The directory of a pod, which may not exist yet."""
-        found = pod.metadata
-        return cls(data_dir / "pods" / f"{found.namespace}_{found.name[:_NAME_MAX]}_{found.uid}")
+        metadata = pod.metadata
+        return cls(
+            data_dir / "pods" / f"{metadata.namespace}_{metadata.name[:_POD_NAME_LENGTH_MAX]}_{metadata.uid}"
+        )
 
     @property
     def scratch(self) -> Path:
@@ -77,7 +79,7 @@ class PodDirectory:
         """
         return self.data_dir.resolve() / "spawner" / f"mounts-{pod.metadata.uid}"
 
-    def account(self, pod: core.Pod, *, in_memory: bool) -> Path:
+    def service_account_folder(self, pod: core.Pod, *, in_memory: bool) -> Path:
         """Returns the folder for the token and the other files of the pod's ServiceAccount.
 
         With `in_memory` it is in the spawner's tmpfs, so that the pod needs no tmpfs of its own.
@@ -115,17 +117,17 @@ class PodDirectory:
         """
         return 1 if self.logs.is_symlink() else 0
 
-    def name_log(self, container: str, run: int, container_id: str) -> None:
+    def link_log_for_shippers(self, container: str, run: int, container_id: str) -> None:
         """Adds the symlink by which log shippers find a new run's log, and removes the dangling ones."""
-        if (folder := node_logs.published(self.logs)) is not None:
-            node_logs.name_run(folder, container, self.log(container, run).name, container_id)
+        if (folder := node_logs.published_folder(self.logs)) is not None:
+            node_logs.add_container_link(folder, container, self.log(container, run).name, container_id)
             if run > 1:
-                node_logs.forget_runs(folder)
+                node_logs.remove_container_links(folder)
 
     def disk_use(self) -> DiskUse:
         """Returns the disk usage of the pod's files, including its logs. It blocks."""
         own = disk_use(self.path)
-        folder = node_logs.published(self.logs)
+        folder = node_logs.published_folder(self.logs)
         logs = DiskUse() if folder is None else disk_use(folder)
         return DiskUse(own.size + logs.size, own.files + logs.files)
 
@@ -139,7 +141,7 @@ class PodDirectory:
         os.makedirs(self.scratch, exist_ok=True)
         if logs_in is not None:
             node_logs.publish(self.logs, logs_in, pod)
-        if (folder := node_logs.published(self.logs)) is not None:
+        if (folder := node_logs.published_folder(self.logs)) is not None:
             # /var/log may be in memory, and empty after a boot.
             folder.mkdir(parents=True, exist_ok=True)
         names = [container.name for container in (*pod.spec.initContainers, *pod.spec.containers)]
@@ -149,11 +151,11 @@ class PodDirectory:
 
     def remove(self) -> None:
         """Removes the pod's directory and logs, except for files that the agent may not delete."""
-        node_logs.withdraw(self.logs)
+        node_logs.unpublish(self.logs)
         remove_tree(self.path)
 
 
-def remove_others(data_dir: Path, uids: Callable[[], set[str]]) -> None:
+def remove_orphaned_directories(data_dir: Path, uids: Callable[[], set[str]]) -> None:
     """Removes the directories of pods that are not on this node any more.
 
     `uids` returns the uids of the node's pods. It is called after listing the disk, so that a pod that is

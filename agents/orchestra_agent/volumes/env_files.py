@@ -14,7 +14,9 @@ from orchestra_agent.volumes.files.subpath import read_subpath
 _BYTES_MAX = 1 << 20
 
 
-def env_files(pod: core.Pod, directory: PodDirectory, spawner_root: str) -> Callable[[str, str], str | None]:
+def env_file_reader(
+    pod: core.Pod, directory: PodDirectory, spawner_root: str
+) -> Callable[[str, str], str | None]:
     """Returns a function that reads a file, given a volume's name and a path in that volume.
 
     That function returns None for a missing file, and raises EnvironmentFailure, also for files over 1 MiB.

@@ -7,7 +7,7 @@ class VolumeFailure(OrchestraError):
     """A volume cannot be set up, although a retry may succeed. The message goes into the pod's Events."""
 
 
-def in_words(error: VolumeFailure | OSError) -> str:
+def describe_error(error: VolumeFailure | OSError) -> str:
     """Returns an error's text for an Event. An OSError need not have a file name; ENOSPC often has none."""
     if isinstance(error, VolumeFailure):
         return str(error)

@@ -20,45 +20,45 @@ from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra_agent.runtime.spawner.control_groups import cgroupfs
 
 LOCK_FILE: Final = "pause.lock"
-_V1: Final = "freezer.state"
+_V1_FREEZER_FILE: Final = "freezer.state"
 # Matches the path of a container's own cgroup, without any child cgroups that its programs have created.
-_CONTAINER: Final = lazy_pattern(r".*/orchestra-[0-9a-f]+/[^/]+/[^/]+")
+_CONTAINER_CGROUP: Final = lazy_pattern(r".*/orchestra-[0-9a-f]+/[^/]+/[^/]+")
 
 
-def switch_of(pid: int) -> str:
+def freezer_file_of(pid: int) -> str:
     """Returns the freezer file of a process's container, or "" if it has none that we may write."""
     groups = cgroupfs.groups_of(f"/proc/{pid}")
     for controller, mount_point, mount_root in cgroupfs.mounts("/proc/self"):
         # The controller "" is the unified hierarchy of cgroup v2.
         if controller not in ("freezer", ""):
             continue
-        container = _CONTAINER.match(groups.get(controller, ""))
+        container = _CONTAINER_CGROUP.match(groups.get(controller, ""))
         if container:
             folder = mount_point + container[0].removeprefix(mount_root.rstrip("/"))
-            switch = f"{folder}/{_V1 if controller else 'cgroup.freeze'}"
-            if os.access(switch, os.W_OK):
-                return switch
+            freezer_file = f"{folder}/{_V1_FREEZER_FILE if controller else 'cgroup.freeze'}"
+            if os.access(freezer_file, os.W_OK):
+                return freezer_file
     return ""
 
 
-def freeze(switch: str) -> None:
+def freeze(freezer_file: str) -> None:
     """Starts freezing a container, without waiting. It is no error if the container has ended meanwhile."""
-    cgroupfs.write_if_exists(switch, "FROZEN" if switch.endswith(_V1) else "1")
+    cgroupfs.write_if_exists(freezer_file, "FROZEN" if freezer_file.endswith(_V1_FREEZER_FILE) else "1")
 
 
-def is_frozen(switch: str) -> bool:
+def is_frozen(freezer_file: str) -> bool:
     """Returns whether all processes of a container are frozen or gone."""
-    if switch.endswith(_V1):
-        return cgroupfs.read(switch).strip() in ("FROZEN", "")
-    return "frozen 0" not in cgroupfs.read(f"{os.path.dirname(switch)}/cgroup.events")
+    if freezer_file.endswith(_V1_FREEZER_FILE):
+        return cgroupfs.read(freezer_file).strip() in ("FROZEN", "")
+    return "frozen 0" not in cgroupfs.read(f"{os.path.dirname(freezer_file)}/cgroup.events")
 
 
-def thaw(switches: Iterable[str]) -> None:
+def thaw(freezer_files: Iterable[str]) -> None:
     """Resumes frozen containers."""
-    for switch in switches:
+    for freezer_file in freezer_files:
         # The cgroup may be in the middle of its removal.
         with contextlib.suppress(OSError):
-            cgroupfs.write(switch, "THAWED" if switch.endswith(_V1) else "0")
+            cgroupfs.write(freezer_file, "THAWED" if freezer_file.endswith(_V1_FREEZER_FILE) else "0")
 
 
 def thaw_abandoned(lock: Path) -> None:
@@ -66,6 +66,6 @@ def thaw_abandoned(lock: Path) -> None:
     # The file may be missing, locked, or owned by another user.
     with contextlib.suppress(OSError), lock.open("r+") as file:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        if switches := file.read().splitlines():
-            thaw(switches)
+        if freezer_files := file.read().splitlines():
+            thaw(freezer_files)
             file.truncate(0)

@@ -18,8 +18,8 @@ from orchestra_agent.runtime.contract import VolumeMount
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.files.subpath import make_subpath
-from orchestra_agent.volumes.node_logs import host_path
-from orchestra_agent.volumes.sources.contents import has_contents, is_secret
+from orchestra_agent.volumes.node_logs import resolve_host_path
+from orchestra_agent.volumes.sources.contents import has_generated_files, is_secret
 from orchestra_agent.volumes.sources.empty_dir import MEMORY
 from orchestra_agent.volumes.sources.host_path import check_shared, check_visible
 
@@ -32,7 +32,9 @@ def is_persistent(volume: core.Volume) -> bool:
     return source.HasField("persistentVolumeClaim") or source.HasField("ephemeral") or source.HasField("nfs")
 
 
-def covered_claims(pod: core.Pod, container: core.Container, image_volumes: Sequence[str]) -> Iterator[str]:
+def hidden_volume_warnings(
+    pod: core.Pod, container: core.Container, image_volumes: Sequence[str]
+) -> Iterator[str]:
     """Yields a warning for each VOLUME of the image that hides a part of a persistent volume's mount.
 
     The user expects the files there to persist, but they would be lost with the container.
@@ -52,12 +54,12 @@ def covered_claims(pod: core.Pod, container: core.Container, image_volumes: Sequ
 def volume_root(volume: core.Volume, directory: PodDirectory) -> Path:
     """The directory of a volume on the node. Raises: VolumeFailure for a kind that is not supported."""
     source = volume.volumeSource
-    if has_contents(source) and is_secret(source):
+    if has_generated_files(source) and is_secret(source):
         return directory.secrets / volume.name
-    if has_contents(source) or source.HasField("emptyDir"):
+    if has_generated_files(source) or source.HasField("emptyDir"):
         return directory.volume(volume.name)
     if source.HasField("hostPath"):
-        return host_path(directory.logs, Path(source.hostPath.path))
+        return resolve_host_path(directory.logs, Path(source.hostPath.path))
     if is_persistent(volume):
         return directory.link(volume.name).readlink()
     kinds = ", ".join(field.name for field, _ in source.ListFields())
@@ -70,7 +72,7 @@ def _kind_of(volume: core.Volume, root: Path, pod: core.Pod, directory: PodDirec
     In particular, "node" is a directory of the node itself, and "" is an image volume.
     """
     source = volume.volumeSource
-    if has_contents(source):
+    if has_generated_files(source):
         return "secrets" if is_secret(source) else "files"
     if source.HasField("emptyDir"):
         return "memory" if source.emptyDir.medium == MEMORY else "disk"
@@ -104,12 +106,12 @@ def mounts_of(
         image = (images or {}).get(mount.name)
         root = Path(image) if image else volume_root(volume, directory)
         kind = _kind_of(volume, root, pod, directory)
-        subpath = mount.subPath or _expanded(mount, environment)
+        subpath = mount.subPath or _expand_subpath(mount, environment)
         try:
-            _provide_source(mount, kind, root, subpath, spawner_root)
+            _prepare_source(mount, kind, root, subpath, spawner_root)
         except VolumeFailure as error:
             raise VolumeFailure(f'volumeMount "{mount.name}": {error}') from None
-        read_only = mount.readOnly or bool(image) or has_contents(volume.volumeSource)
+        read_only = mount.readOnly or bool(image) or has_generated_files(volume.volumeSource)
         found.append(
             VolumeMount(
                 str(root / subpath),
@@ -126,7 +128,7 @@ def mounts_of(
     return found
 
 
-def _provide_source(mount: core.VolumeMount, kind: str, root: Path, subpath: str, spawner_root: str) -> None:
+def _prepare_source(mount: core.VolumeMount, kind: str, root: Path, subpath: str, spawner_root: str) -> None:
     """Checks that this node supports the options of a volumeMount, and creates a missing subPath."""
     for option in mount.bindMountOptions:
         if option not in _OPTIONS:
@@ -137,12 +139,12 @@ def _provide_source(mount: core.VolumeMount, kind: str, root: Path, subpath: str
         raise VolumeFailure(f"subPath {subpath} leads out of the volume")
     if kind == "node":
         check_visible(root, spawner_root)
-    seen = str(root) if kind == "node" else f"{spawner_root}{root}"
-    if subpath and not os.path.lexists(f"{seen}/{subpath}"):
+    path_for_agent = str(root) if kind == "node" else f"{spawner_root}{root}"
+    if subpath and not os.path.lexists(f"{path_for_agent}/{subpath}"):
         if not kind:
             raise VolumeFailure(f"the image has no {subpath}")
         try:
-            make_subpath(seen, subpath)
+            make_subpath(path_for_agent, subpath)
         except VolumeFailure as error:
             raise VolumeFailure(f"subPath {subpath} {error}") from None
     if kind == "node" and spawner_root and mount.mountPropagation == "Bidirectional":
@@ -167,7 +169,7 @@ def devices_of(pod: core.Pod, container: core.Container, directory: PodDirectory
     return found
 
 
-def _expanded(mount: core.VolumeMount, environment: Mapping[str, str]) -> str:
+def _expand_subpath(mount: core.VolumeMount, environment: Mapping[str, str]) -> str:
     """Returns the mount's subPathExpr with its variables expanded. Raises: VolumeFailure."""
     missing = unknown_references(mount.subPathExpr, environment)
     if missing:
@@ -183,6 +185,6 @@ def volume_paths(container: core.Container, mounts: list[VolumeMount], *, mounte
     If nothing can be mounted, `mounted` is False, and the path is the one on the node.
     """
     found: dict[str, str] = {}
-    for wanted, mount in zip(container.volumeMounts, mounts, strict=True):
-        found.setdefault(wanted.name, mount.target if mounted else mount.source)
+    for volume_mount, mount in zip(container.volumeMounts, mounts, strict=True):
+        found.setdefault(volume_mount.name, mount.target if mounted else mount.source)
     return found

@@ -52,19 +52,19 @@ def publish(link: Path, node_logs: Path, pod: core.Pod) -> None:
     """
     if os.path.lexists(link):
         return
-    found = pod.metadata
-    name = found.name[: _NAME_MAX - len(found.namespace) - len(found.uid) - 2]
-    folder = node_logs / _PODS / f"{found.namespace}_{name}_{found.uid}"
+    metadata = pod.metadata
+    name = metadata.name[: _NAME_MAX - len(metadata.namespace) - len(metadata.uid) - 2]
+    folder = node_logs / _PODS / f"{metadata.namespace}_{name}_{metadata.uid}"
     # The link is created first, so that a crash cannot leave a folder to which no link points.
     link.symlink_to(folder)
     try:
         folder.mkdir(parents=True, exist_ok=True)
     except OSError as error:
         link.unlink()
-        log.warning("log shippers will not find a pod's logs", pod=found.name, why=error)
+        log.warning("log shippers will not find a pod's logs", pod=metadata.name, why=error)
 
 
-def published(link: Path) -> Path | None:
+def published_folder(link: Path) -> Path | None:
     """Returns the pod's folder in the node's log folder, or None if its logs are in its own directory."""
     try:
         return link.readlink()
@@ -72,11 +72,11 @@ def published(link: Path) -> Path | None:
         return None
 
 
-def name_run(folder: Path, container: str, file: str, container_id: str) -> None:
+def add_container_link(folder: Path, container: str, file: str, container_id: str) -> None:
     """Adds the symlink in containers/ to a log file. Log shippers expect an id of 64 hexadecimal digits."""
     namespace, pod, _ = folder.name.split("_", 2)
-    end = f"_{namespace}_{container}-{hashlib.sha256(container_id.encode()).hexdigest()}.log"
-    link = folder.parents[1] / _CONTAINERS / (pod[: _NAME_MAX - len(end)] + end)
+    suffix = f"_{namespace}_{container}-{hashlib.sha256(container_id.encode()).hexdigest()}.log"
+    link = folder.parents[1] / _CONTAINERS / (pod[: _NAME_MAX - len(suffix)] + suffix)
     try:
         link.parent.mkdir(exist_ok=True)
         # The link is relative, so that it works wherever a log shipper mounts the folder.
@@ -87,24 +87,26 @@ def name_run(folder: Path, container: str, file: str, container_id: str) -> None
         log.warning("log shippers will not find a container's log", link=link, why=error)
 
 
-def forget_runs(folder: Path, *, all_of_them: bool = False) -> None:
+def remove_container_links(folder: Path, *, all_of_them: bool = False) -> None:
     """Removes a pod's dangling symlinks in containers/, or with `all_of_them` all its symlinks there."""
     links = folder.parents[1] / _CONTAINERS
-    start = f"../{_PODS}/{folder.name}/"
+    target_prefix = f"../{_PODS}/{folder.name}/"
     # A link's name begins with the pod's name, which may be truncated. This check saves most readlink calls.
     prefix = folder.name.split("_")[1][:32]
     with contextlib.suppress(OSError), os.scandir(links) as entries:
         for entry in entries:
             # Another agent may remove its own links meanwhile.
             with contextlib.suppress(OSError):
-                is_ours = entry.name.startswith(prefix) and os.readlink(entry).startswith(start)
-                if is_ours and (all_of_them or not os.path.exists(entry)):
+                belongs_to_pod = entry.name.startswith(prefix) and os.readlink(entry).startswith(
+                    target_prefix
+                )
+                if belongs_to_pod and (all_of_them or not os.path.exists(entry)):
                     os.unlink(entry)
 
 
-def withdraw(link: Path) -> None:
+def unpublish(link: Path) -> None:
     """Removes a pod's logs and their symlinks from the node's folder."""
-    folder = published(link)
+    folder = published_folder(link)
     # Remove only a folder that was created for this pod. A pod without Linux namespaces can redirect the
     # link.
     if (
@@ -112,11 +114,11 @@ def withdraw(link: Path) -> None:
         and folder.parent.name == _PODS
         and folder.name.endswith("_" + link.parent.name.rpartition("_")[2])
     ):
-        forget_runs(folder, all_of_them=True)
+        remove_container_links(folder, all_of_them=True)
         remove_tree(folder)
 
 
-def host_path(link: Path, path: Path) -> Path:
+def resolve_host_path(link: Path, path: Path) -> Path:
     """Returns the real path for a hostPath volume.
 
     If the node's log folder is not /var/log, then /var/log and its pods/ and containers/ are redirected to
@@ -125,5 +127,5 @@ def host_path(link: Path, path: Path) -> Path:
     is_about_logs = path == MACHINE_LOGS or any(
         path.is_relative_to(MACHINE_LOGS / each) for each in (_PODS, _CONTAINERS)
     )
-    folder = published(link) if is_about_logs else None
+    folder = published_folder(link) if is_about_logs else None
     return path if folder is None else folder.parents[1] / path.relative_to(MACHINE_LOGS)

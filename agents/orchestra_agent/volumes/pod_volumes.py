@@ -20,23 +20,23 @@ from orchestra.pb import core
 from orchestra_agent.pod_model.spec.configs import ConfigCache, NotKnownYet
 from orchestra_agent.pod_model.spec.environment import NodeFacts
 from orchestra_agent.volumes.directory import PodDirectory
-from orchestra_agent.volumes.failures import VolumeFailure, in_words
+from orchestra_agent.volumes.failures import VolumeFailure, describe_error
 from orchestra_agent.volumes.mounts import is_persistent, volume_root
 from orchestra_agent.volumes.persistent_volumes.pod_claims import PersistentVolumes, VolumeAccess
 from orchestra_agent.volumes.sources.atomic_writer import remove_replaced, write_files
 from orchestra_agent.volumes.sources.contents import (
-    File,
-    Sources,
-    Tokens,
+    ContentInputs,
+    TokenLookup,
+    VolumeFile,
     contents_of,
-    has_contents,
+    has_generated_files,
     is_secret,
     no_tokens,
 )
 from orchestra_agent.volumes.sources.empty_dir import (
     MEMORY,
+    follows_kubelet_defaults,
     fs_group,
-    is_like_kubelet,
     memory_limit,
     provide_empty_dir,
 )
@@ -56,7 +56,7 @@ _SECRETS_MODE = 0o755
 # Its mode on disk, on a node that cannot mount. The files are then readable only by their owner and fsGroup.
 _DISK_SECRETS_MODE = 0o711
 _OWNER_ONLY = 0o700
-_GROUP_TOO = 0o770
+_OWNER_AND_GROUP = 0o770
 
 
 # One step of `refresh`. It runs in a thread, and returns the step to run after a delay, or None.
@@ -77,7 +77,7 @@ class PodVolumes:
         node: NodeFacts,
         configs: ConfigCache,
         spawner_root: str = "",
-        tokens: Tokens = no_tokens,
+        tokens: TokenLookup = no_tokens,
         access: VolumeAccess | None = None,
     ) -> None:
         access = access or VolumeAccess()
@@ -90,47 +90,51 @@ class PodVolumes:
         self._node = node
         self._configs = configs
         self._spawner_root = spawner_root
-        self._is_like_kubelet = is_like_kubelet(pod, spawner_root)
+        self._follows_kubelet_defaults = follows_kubelet_defaults(pod, spawner_root)
         self._changed = asyncio.Event()
-        self._writing = asyncio.Lock()
-        self._filled = False
+        self._write_lock = asyncio.Lock()
+        self._is_populated = False
         self._closed = False
 
     # -- before the first container --------------------------------------------------------------------
 
-    async def prepare(self, refused: Callable[[str], None]) -> bool:
+    async def prepare(self, report_failure: Callable[[str], None]) -> bool:
         """Waits until the volumes' sources exist, and creates their directories.
 
         Returns False if `close` is called meanwhile. `report_failure` is called with the text of each new
         error.
         """
-        if not await self._persist(partial(asyncio.to_thread, self._prepare), refused):
+        if not await self._retry_until_success(partial(asyncio.to_thread, self._prepare), report_failure):
             return False
         if not self._has_persistent:
             return True
         unsubscribe = self._catalog.subscribe(self._changed.set)
         try:
-            return await self._persist(self._provide_persistent, refused, repeat_on_change=False)
+            return await self._retry_until_success(
+                self._provide_persistent, report_failure, repeat_on_change=False
+            )
         finally:
             unsubscribe()
 
     async def _provide_persistent(self) -> None:
         """Sets up the pod's PersistentVolumes and NFS exports. Raises: VolumeFailure, NotKnownYet."""
-        self._persistent.take(self._node.name)
+        self._persistent.acquire(self._node.name)
         try:
             for volume in filter(is_persistent, self.pod.spec.volumes):
-                with _named(volume):
+                with _errors_with_volume_name(volume):
                     await asyncio.to_thread(self._persistent.provide, volume, fs_group(self.pod))
         finally:
-            self._persistent.report()
+            self._persistent.record_format_events()
 
-    async def fill(self, refused: Callable[[str], None]) -> bool:
+    async def populate(self, report_failure: Callable[[str], None]) -> bool:
         """Writes the volumes' files. Call it once the `tmpfs_volumes` are mounted.
 
         It retries, reports failures and returns like `prepare`.
         """
-        self._filled = await self._persist(partial(asyncio.to_thread, self._fill), refused)
-        return self._filled
+        self._is_populated = await self._retry_until_success(
+            partial(asyncio.to_thread, self._populate), report_failure
+        )
+        return self._is_populated
 
     def resume(self, *, is_running: bool = True) -> None:
         """Takes over volumes that were set up before the agent restarted.
@@ -139,15 +143,17 @@ class PodVolumes:
         """
         if is_running and self._has_persistent:
             self._persistent.resume()
-        self._filled = True
+        self._is_populated = True
 
-    def memory(self) -> tuple[tuple[str, int], ...]:
+    def tmpfs_volumes(self) -> tuple[tuple[str, int], ...]:
         """Returns the directory and the size limit in bytes (0 for none) of each tmpfs that the pod needs."""
         found = []
         for volume in self.pod.spec.volumes:
             source = volume.volumeSource
             if source.HasField("emptyDir") and source.emptyDir.medium == MEMORY:
-                size = memory_limit(source.emptyDir, self.pod, self._node if self._is_like_kubelet else None)
+                size = memory_limit(
+                    source.emptyDir, self.pod, self._node if self._follows_kubelet_defaults else None
+                )
                 found.append((str(self._directory.volume(volume.name)), size))
         if self._spawner_root and self._has_secrets():
             found.append((str(self._directory.secrets), 0))
@@ -163,10 +169,10 @@ class PodVolumes:
     def _root(self, volume: core.Volume) -> Path:
         return self._in_spawner(volume_root(volume, self._directory))
 
-    async def _persist(
+    async def _retry_until_success(
         self,
-        act: Callable[[], Awaitable[None]],
-        refused: Callable[[str], None],
+        attempt: Callable[[], Awaitable[None]],
+        report_failure: Callable[[str], None],
         *,
         repeat_on_change: bool = True,
     ) -> bool:
@@ -181,8 +187,8 @@ class PodVolumes:
         while not self._closed:
             self._changed.clear()
             try:
-                async with self._writing:
-                    await act()
+                async with self._write_lock:
+                    await attempt()
             except NotKnownYet:
                 # The master has not sent a needed object yet. Its arrival sets the event.
                 await self._changed.wait()
@@ -190,7 +196,7 @@ class PodVolumes:
             except (VolumeFailure, OSError) as error:
                 if str(error) != reported:
                     reported = str(error)
-                    refused(reported)
+                    report_failure(reported)
             else:
                 if not (repeat_on_change and self._changed.is_set()):
                     return not self._closed
@@ -206,24 +212,24 @@ class PodVolumes:
         Raises: VolumeFailure, NotKnownYet, OSError.
         """
         # A look-up raises NotKnownYet until the master has sent the object, or reported that it is missing.
-        look = self._configs.lookup(self.pod.metadata.namespace)
+        lookup = self._configs.lookup(self.pod.metadata.namespace)
         for kind, name in volume_and_env_references(self.pod):
-            look(kind, name)
+            lookup(kind, name)
         for volume in self.pod.spec.volumes:
             source = volume.volumeSource
             if source.HasField("image") or is_persistent(volume):
                 # An image is pulled when a container that mounts it starts.
                 continue
-            with _named(volume):
+            with _errors_with_volume_name(volume):
                 root = volume_root(volume, self._directory)
                 if source.HasField("hostPath"):
                     provide_host_path(core.HostPathVolumeSource(path=str(root), type=source.hostPath.type))
                     continue
-                if has_contents(source):
+                if has_generated_files(source):
                     contents_of(source, self._sources())
                 root.mkdir(parents=True, exist_ok=True)
 
-    def _fill(self) -> None:
+    def _populate(self) -> None:
         """Sets up emptyDirs, and writes the files of configMap, secret, downwardAPI and projected volumes.
 
         Raises: VolumeFailure, NotKnownYet, OSError.
@@ -234,18 +240,18 @@ class PodVolumes:
             )
         for volume in self.pod.spec.volumes:
             source = volume.volumeSource
-            with _named(volume):
+            with _errors_with_volume_name(volume):
                 if source.HasField("emptyDir"):
-                    is_sticky = self._is_like_kubelet and source.emptyDir.medium == MEMORY
+                    is_sticky = self._follows_kubelet_defaults and source.emptyDir.medium == MEMORY
                     provide_empty_dir(
                         source.emptyDir, self._root(volume), fs_group(self.pod), is_sticky=is_sticky
                     )
-                elif has_contents(source):
-                    if self._is_like_kubelet:
-                        self._open_like_empty_dir(volume)
+                elif has_generated_files(source):
+                    if self._follows_kubelet_defaults:
+                        self._set_kubelet_mode(volume)
                     self._write(volume)
 
-    def _open_like_empty_dir(self, volume: core.Volume) -> None:
+    def _set_kubelet_mode(self, volume: core.Volume) -> None:
         """Gives a volume's root the world-writable mode that the kubelet gives it.
 
         Programs depend on that mode, for example because `cp -a` copies it.
@@ -256,16 +262,20 @@ class PodVolumes:
         root.parent.chmod(_OWNER_ONLY)
         provide_empty_dir(core.EmptyDirVolumeSource(), root, fs_group(self.pod), is_sticky=is_sticky)
 
-    def _sources(self) -> Sources:
-        return Sources(self.pod, self._node, self._configs.lookup(self.pod.metadata.namespace), self._tokens)
+    def _sources(self) -> ContentInputs:
+        return ContentInputs(
+            self.pod, self._node, self._configs.lookup(self.pod.metadata.namespace), self._tokens
+        )
 
     def _write(self, volume: core.Volume) -> bool:
         """Writes the files of one volume. Returns whether they have changed."""
         files = contents_of(volume.volumeSource, self._sources())
         group = fs_group(self.pod)
         if is_secret(volume.volumeSource) and not self._spawner_root:
-            kept = _GROUP_TOO if group >= 0 else _OWNER_ONLY
-            files = {path: File(file.data, file.mode & kept, file.user) for path, file in files.items()}
+            mode_mask = _OWNER_AND_GROUP if group >= 0 else _OWNER_ONLY
+            files = {
+                path: VolumeFile(file.data, file.mode & mode_mask, file.user) for path, file in files.items()
+            }
         root = self._root(volume)
         root.mkdir(exist_ok=True)
         return write_files(root, files, group)
@@ -278,55 +288,57 @@ class PodVolumes:
         A volume keeps its files when its ConfigMap or Secret is deleted, unless that is optional.
         """
         self._changed.set()
-        if not self._filled or not any(has_contents(volume.volumeSource) for volume in self.pod.spec.volumes):
+        if not self._is_populated or not any(
+            has_generated_files(volume.volumeSource) for volume in self.pod.spec.volumes
+        ):
             return
         backoff = Backoff(_REWRITE_MS, _REWRITE_MAX_MS)
-        act = self._rewrite
+        attempt = self._rewrite
         while True:
-            async with self._writing:
+            async with self._write_lock:
                 if self._closed:
                     return
-                after = await asyncio.to_thread(act)
-            if after is None:
+                next_step = await asyncio.to_thread(attempt)
+            if next_step is None:
                 return
             self._changed.clear()
             try:
                 async with asyncio.timeout(backoff.next_ms() / 1000):
                     await self._changed.wait()
             except TimeoutError:
-                act = after
+                attempt = next_step
             else:
                 # There is a newer change, and its own call of `refresh` takes over.
                 return
 
     def _rewrite(self) -> _Step | None:
         """Writes the files. Returns the next step: a retry, the removal of the replaced files, or None."""
-        after: _Step | None = None
+        next_step: _Step | None = None
         for volume in self.pod.spec.volumes:
-            if not has_contents(volume.volumeSource):
+            if not has_generated_files(volume.volumeSource):
                 continue
             name = f"{self.pod.metadata.namespace}/{self.pod.metadata.name}/{volume.name}"
             try:
                 if self._write(volume):
                     log.debug("updated a volume's files", volume=name)
-                    after = after or self._sweep
+                    next_step = next_step or self._remove_replaced_files
             except (VolumeFailure, NotKnownYet) as error:
                 log.info("a volume keeps its files", volume=name, why=error)
             except OSError as error:
                 log.warning("cannot write a volume's files", volume=name, why=error)
-                after = self._rewrite
-        return after
+                next_step = self._rewrite
+        return next_step
 
-    def _sweep(self) -> None:
+    def _remove_replaced_files(self) -> None:
         for volume in self.pod.spec.volumes:
-            if has_contents(volume.volumeSource):
+            if has_generated_files(volume.volumeSource):
                 remove_replaced(self._root(volume))
 
     async def close(self) -> None:
         """Stops all updates because the pod is ending, and waits for a running write."""
         self._closed = True
         self._changed.set()
-        async with self._writing:
+        async with self._write_lock:
             pass
 
     async def release(self) -> None:
@@ -340,11 +352,11 @@ class PodVolumes:
 
 
 @contextlib.contextmanager
-def _named(volume: core.Volume) -> Iterator[None]:
+def _errors_with_volume_name(volume: core.Volume) -> Iterator[None]:
     """Turns an error in the `with` block into a VolumeFailure that names the volume, as the kubelet does."""
     try:
         yield
     except (VolumeFailure, OSError) as error:
         raise VolumeFailure(
-            f'MountVolume.SetUp failed for volume "{volume.name}": {in_words(error)}'
+            f'MountVolume.SetUp failed for volume "{volume.name}": {describe_error(error)}'
         ) from None

@@ -83,6 +83,6 @@ async def test_an_agent_mounts_the_offered_token_without_a_call(master, tmp_path
     node.offer(pod.metadata.uid, "offered")
     tokens = PodTokens(pod, node, PodDirectory(tmp_path / "p"), "", pytest.fail, pytest.fail)
     tokens.start()
-    await until(tokens.tried.is_set)
+    await until(tokens.first_attempt_done.is_set)
     assert (tokens.folder / "token").read_text() == "offered"
     tokens.remove()

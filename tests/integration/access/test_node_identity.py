@@ -84,7 +84,7 @@ async def test_a_pods_token_is_renewed_after_half_an_hour(master, tmp_path, monk
         pytest.fail,
     )
     tokens.start()
-    await until(tokens.tried.is_set)
+    await until(tokens.first_attempt_done.is_set)
     seen, clock = [], time.clock_gettime_ns
     for minutes in (0, 20, 31):
         monkeypatch.setattr(

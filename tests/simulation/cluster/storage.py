@@ -12,7 +12,7 @@ from orchestra.objects.kinds import PERSISTENT_VOLUME as PV
 from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM as PVC
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
-from orchestra_agent.volumes.persistent_volumes.provisioner import VolumeKeeper
+from orchestra_agent.volumes.persistent_volumes.provisioner import VolumeProvisioner
 from tests.conformance import claims
 from tests.conformance.place import message
 from tests.simulation.cluster import builders
@@ -44,7 +44,7 @@ class Disk:
         if node.session is not self._agent:
             self._catalog.is_current = False
             self._agent, self._catalog = node.session, VolumeCatalog()
-            keeper = VolumeKeeper(node.name, self._catalog, self, node.session.outbox.report_volume)
+            keeper = VolumeProvisioner(node.name, self._catalog, self, node.session.outbox.report_volume)
             node.process.start(keeper.run(), "keeper")
         self._catalog.start_list()
         return self._node_register()

@@ -43,9 +43,9 @@ from orchestra_agent.pods.sandboxes.network_attachment import NetworkAttachment
 from orchestra_agent.pods.start_errors import explain_start_error
 from orchestra_agent.runtime.contract import ContainerSpec, RuntimeFailure, RuntimeLost
 from orchestra_agent.volumes.directory import PodDirectory
-from orchestra_agent.volumes.env_files import env_files
+from orchestra_agent.volumes.env_files import env_file_reader
 from orchestra_agent.volumes.failures import VolumeFailure
-from orchestra_agent.volumes.mounts import covered_claims, is_persistent
+from orchestra_agent.volumes.mounts import hidden_volume_warnings, is_persistent
 from orchestra_agent.volumes.tokens.pod_tokens import PodTokens
 
 log = get_logger("agent.pod")
@@ -92,7 +92,7 @@ class ContainerRunner:
     async def start(self, instruction: instructions.StartContainer) -> None:
         """Starts a container, and sends Started or StartFailed."""
         # Wait for the first attempt to get the pod's ServiceAccount token.
-        await self._tokens.tried.wait()
+        await self._tokens.first_attempt_done.wait()
         name = self.name(instruction.container, instruction.run)
         spec = None
         try:
@@ -137,7 +137,7 @@ class ContainerRunner:
                 events.Started(instruction.container, instruction.run, running.started_ns, running.user)
             )
             run_id = container_id(self.pod.metadata.uid, instruction.container, instruction.run)
-            self._directory.name_log(instruction.container, instruction.run, run_id)
+            self._directory.link_log_for_shippers(instruction.container, instruction.run, run_id)
 
     async def _build_spec(self, instruction: instructions.StartContainer, name: str) -> ContainerSpec:
         """Gets a container's images, and builds the spec from which the runtime starts it.
@@ -206,7 +206,7 @@ class ContainerRunner:
         services = variables(context.services(namespace))
         # The Service `kubernetes`, which is None until the agent has received it.
         api_service = variables(filter(None, [context.network.masters_service]))
-        files = env_files(self.pod, self._directory, context.runtime.spawner_root)
+        files = env_file_reader(self.pod, self._directory, context.runtime.spawner_root)
         return VariableSources(
             services, context.configs.lookup(namespace), files, api_service, context.network.domain
         )
@@ -221,7 +221,7 @@ class ContainerRunner:
         has_users = has_user_namespace(self.pod.spec) and self._directory.user_ids.exists()
         ignored += ignored_ids(self.pod, self.manifest_of(container), spec, has_users=has_users)
         warnings = [("PortNotTold", port_warning), *(("FieldIgnored", each) for each in ignored)]
-        covered = covered_claims(self.pod, self.manifest_of(container), spec.root.image_volumes)
+        covered = hidden_volume_warnings(self.pod, self.manifest_of(container), spec.root.image_volumes)
         warnings += [("VolumeCovered", each) for each in covered]
         if (
             self.manifest_of(container).image

@@ -110,7 +110,7 @@ class PodSandbox:
         limits = limits_of_pod(self._allocated(), settings.pod_pids_max)
         links = self._context.network
         dns = ClusterDns(links.nameserver if network.has_cluster_ips else "", links.domain)
-        spec = sandbox_spec(self.pod, network, dns, self._volumes.memory(), limits, leased=self.leased)
+        spec = sandbox_spec(self.pod, network, dns, self._volumes.tmpfs_volumes(), limits, leased=self.leased)
         if has_user_namespace(self.pod.spec):
             spec = _with_user_namespace(spec, self._directory.user_ids)
         await runtime.open_sandbox(spec)
@@ -124,7 +124,7 @@ class PodSandbox:
                 # The next attempt has to begin with a new network namespace.
                 await self.close()
                 raise
-        return await self._volumes.fill(self._volume_failed)
+        return await self._volumes.populate(self._volume_failed)
 
     async def _wait_for_address(self) -> None:
         """Waits until the node's IP address is assigned to a network interface, or until the pod stops."""

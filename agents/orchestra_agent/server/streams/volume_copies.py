@@ -19,7 +19,7 @@ from orchestra_agent.node.pressure import disk_thresholds
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.server.streams.call import StreamCall
 from orchestra_agent.volumes import freezer
-from orchestra_agent.volumes.persistent_volumes.catalog import OUTDATED, VolumeCatalog
+from orchestra_agent.volumes.persistent_volumes.catalog import OUTDATED_MESSAGE, VolumeCatalog
 
 _WAIT_S: Final = 60.0
 _PIECE_BYTES: Final = 256 << 10
@@ -33,7 +33,7 @@ def objection(command: CopyCommand, catalog: VolumeCatalog, node: str) -> str:
     if volume.metadata.uid != command.uid or not volumes.node_of(volume) or volumes.is_to_erase(volume):
         return "the volume was deleted"
     if catalog.is_outdated(command.volume):
-        return OUTDATED
+        return OUTDATED_MESSAGE
     is_held = volumes.HOLD in volume.metadata.annotations
     takes_data = command.verb == CopyCommand.RETIRE or volumes.DATA_FOLDER in command.folders
     if takes_data and volumes.node_of(volume) == node:

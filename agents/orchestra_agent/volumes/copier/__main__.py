@@ -22,46 +22,48 @@ from pathlib import Path
 from orchestra.base.errors import OrchestraError
 from orchestra.base.startup.garbage_collection import skip_last_collections
 from orchestra.pb.copies_v1_pb2 import CopyCommand
-from orchestra_agent.volumes.copier.frames import Frames
+from orchestra_agent.volumes.copier.frames import FrameStream
 from orchestra_agent.volumes.copier.pause import paused
-from orchestra_agent.volumes.copier.verbs import carry_out
+from orchestra_agent.volumes.copier.verbs import run_command
 
 _PR_SET_PDEATHSIG = 1
 
 
-def main(home: str, lock: str, descriptor: str, command: str, *thresholds: str) -> None:
+def main(volume_directory: str, lock: str, descriptor: str, command: str, *thresholds: str) -> None:
     """Runs the command.
 
     The process is killed when the agent exits, so that it cannot act on an outdated command.
     """
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL))
     # Walking a directory tree keeps a file descriptor open for each level.
-    most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
     agent = socket.socket(fileno=int(descriptor)).makefile("rw")
 
-    def tell(**message: object) -> None:
+    def send_to_agent(**message: object) -> None:
         print(json.dumps(message), file=agent, flush=True)
 
     @contextlib.contextmanager
     def pause() -> Iterator[None]:
-        tell(pause=True)
+        send_to_agent(pause=True)
         with paused(json.loads(agent.readline()), Path(lock)):
             yield
-        tell(pause=False)
+        send_to_agent(pause=False)
 
     # This empty message fails if the agent has died before the prctl took effect.
-    tell()
-    frames = Frames(sys.stdin.buffer, sys.stdout.buffer)
+    send_to_agent()
+    frames = FrameStream(sys.stdin.buffer, sys.stdout.buffer)
     try:
-        order = CopyCommand.FromString(bytes.fromhex(command))
-        result = carry_out(order, Path(home), frames, pause, list(map(int, thresholds)))
+        parsed_command = CopyCommand.FromString(bytes.fromhex(command))
+        result = run_command(
+            parsed_command, Path(volume_directory), frames, pause, list(map(int, thresholds))
+        )
     except OSError as error:
-        tell(error=f"{error.filename or home}: {error.strerror}")
+        send_to_agent(error=f"{error.filename or volume_directory}: {error.strerror}")
     except OrchestraError as error:
-        tell(error=str(error))
+        send_to_agent(error=str(error))
     else:
-        tell(result=result.SerializeToString().hex())
+        send_to_agent(result=result.SerializeToString().hex())
 
 
 if __name__ == "__main__":

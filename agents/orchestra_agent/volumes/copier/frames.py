@@ -23,7 +23,7 @@ class Interrupted(OrchestraError):
         super().__init__("the copy was interrupted")
 
 
-class Frames:
+class FrameStream:
     """The sender's or the receiver's connection to its peer. Its methods block."""
 
     def __init__(self, reader: IO[bytes], writer: IO[bytes]) -> None:
@@ -47,11 +47,11 @@ class Frames:
         except DecodeError:
             raise OrchestraError("the other node has sent a damaged message") from None
 
-    def recording(self) -> "Frames":
+    def recording(self) -> "FrameStream":
         """Returns a stream for a sender that writes a backup, and so has no receiver to answer it."""
         return _Recording(self._reader, self._writer)
 
-    def replaying(self) -> "Frames":
+    def replaying(self) -> "FrameStream":
         """Returns a stream for a receiver that reads a backup, and so has no sender to read its answers."""
         return _Replaying(self._reader, self._writer)
 
@@ -62,7 +62,7 @@ class Frames:
         return data
 
 
-class _Recording(Frames):
+class _Recording(FrameStream):
     """Writes the sender's frames, and simulates the answers of a receiver that has an empty folder."""
 
     def __init__(self, reader: IO[bytes], writer: IO[bytes]) -> None:
@@ -78,7 +78,7 @@ class _Recording(Frames):
         return self._answers.pop(0)
 
 
-class _Replaying(Frames):
+class _Replaying(FrameStream):
     """Gives a receiver the recorded frames, and drops its answers."""
 
     def send(self, **fields: Any) -> None:

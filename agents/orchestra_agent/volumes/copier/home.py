@@ -31,11 +31,13 @@ from orchestra_agent.node.tree_removal import mounts_below, remove_tree
 from orchestra_agent.runtime.spawner.linux import mountinfo
 from orchestra_agent.volumes.copier.tree import opened, sync_directory
 
-_FOLDER: Final = re.compile(rf"{DATA_FOLDER}|{COPY_FOLDER}|{RESTORED_FOLDER}|{SNAPSHOTS_FOLDER}/\w[\w.-]*")
-_LOCK_S: Final = 10.0
+_VALID_FOLDER_NAME: Final = re.compile(
+    rf"{DATA_FOLDER}|{COPY_FOLDER}|{RESTORED_FOLDER}|{SNAPSHOTS_FOLDER}/\w[\w.-]*"
+)
+_LOCK_TIMEOUT_S: Final = 10.0
 
 
-class Home:
+class VolumeHome:
     """The directory of one volume, with the renames that move its folders from one role to the next.
 
     Use it inside `locked`. Its methods raise OrchestraError and OSError.
@@ -43,9 +45,9 @@ class Home:
 
     def __init__(self, path: Path, thresholds: Sequence[int] = ()) -> None:
         self._path = path
-        self.room = DiskBudget(path, thresholds)
+        self.disk_budget = DiskBudget(path, thresholds)
         self.draft = path / "draft"
-        self._next = path / "next-copy"
+        self._next_copy = path / "next-copy"
 
     @contextlib.contextmanager
     def locked(self) -> Iterator[None]:
@@ -55,19 +57,19 @@ class Home:
         renames.
         """
         with opened(self._path, os.O_RDONLY | os.O_DIRECTORY) as fd:
-            until = time.monotonic() + _LOCK_S
-            while not _lock(fd):
-                if time.monotonic() > until:
+            deadline = time.monotonic() + _LOCK_TIMEOUT_S
+            while not _try_lock(fd):
+                if time.monotonic() > deadline:
                     raise OrchestraError(
                         f"another copy uses {self._path}: do two nodes share this directory?"
                     )
                 time.sleep(0.02)
-            self._settle()
+            self._promote_next_copy()
             yield
 
     def folder(self, name: str) -> Path:
         """Returns the path of a folder, after checking that its name, which is from a command, is valid."""
-        if not _FOLDER.fullmatch(name):
+        if not _VALID_FOLDER_NAME.fullmatch(name):
             raise OrchestraError(f"{name!r} is no folder of a volume")
         return self._path / name
 
@@ -92,44 +94,44 @@ class Home:
         """Removes the draft, so that the next copy begins with an empty folder."""
         self._remove(self.draft)
 
-    def accept(self, name: str) -> None:
+    def commit_draft(self, name: str) -> None:
         """Renames the finished draft to `name`, which is `copy`, `restored` or a snapshot."""
         if name == DATA_FOLDER:
             raise OrchestraError("nothing is received in the place of a volume's data")
         if name == COPY_FOLDER:
-            self._rename(self.draft, self._next)
-            self._settle()
+            self._rename(self.draft, self._next_copy)
+            self._promote_next_copy()
         elif self.folder(name).exists():
             # An earlier attempt of the same task has created the folder, but its result did not reach the
             # master.
             self._remove(self.folder(name))
-            self.accept(name)
+            self.commit_draft(name)
         else:
             self._rename(self.draft, self.folder(name))
 
-    def _settle(self) -> None:
+    def _promote_next_copy(self) -> None:
         """Promotes `next-copy` to `copy`, if it exists. The previous copy becomes the draft."""
-        if self._next.exists():
+        if self._next_copy.exists():
             copy = self.folder(COPY_FOLDER)
             if copy.exists():
                 self._rename(copy, self.draft)
-            self._rename(self._next, copy)
+            self._rename(self._next_copy, copy)
 
-    def install(self, task: str, source: str, aside: str) -> bool:
+    def install(self, task: str, source: str, old_data_name: str) -> bool:
         """Makes the folder `source` the volume's data. A repeat with the same `task` id changes nothing.
 
         Returns whether there was data before, which is then in the folder `old_data_name`.
         """
-        note = self._path / "installed"
+        task_file = self._path / "installed"
         copy = self.folder(source)
-        if copy.exists() or not note.exists() or note.read_text() != task:
+        if copy.exists() or not task_file.exists() or task_file.read_text() != task:
             self.existing(source)
-            with opened(note, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_SYNC) as fd:
+            with opened(task_file, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_SYNC) as fd:
                 os.write(fd, task.encode())
             sync_directory(self._path)
-            self.retire(aside)
+            self.retire(old_data_name)
             self._rename(copy, self.folder(DATA_FOLDER))
-        return self.folder(aside).exists()
+        return self.folder(old_data_name).exists()
 
     def retire(self, name: str) -> bool:
         """Renames the data folder to `name`. Returns whether a folder of that name now exists."""
@@ -176,7 +178,7 @@ class Home:
             sync_directory(directory)
 
 
-def _lock(fd: int) -> bool:
+def _try_lock(fd: int) -> bool:
     try:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:

@@ -28,7 +28,7 @@ from orchestra_agent.volumes import freezer
 # The longest pause.
 PAUSE_S_MAX: Final = 15.0
 # How long each attempt waits for all processes to stop. A process cannot stop while it waits for the disk.
-_TRIES_S: Final = (0.1, 0.1, 0.5, 2.0, 5.0)
+_ATTEMPT_TIMEOUTS_S: Final = (0.1, 0.1, 0.5, 2.0, 5.0)
 
 
 @contextlib.contextmanager
@@ -41,10 +41,10 @@ def paused(pids: Sequence[int], lock: Path, seconds: float = PAUSE_S_MAX) -> Ite
     if not pids:
         yield
         return
-    words = [sys.executable, "-P", "-m", __name__, str(lock), str(seconds), *map(str, pids)]
+    command = [sys.executable, "-P", "-m", __name__, str(lock), str(seconds), *map(str, pids)]
     pipe = subprocess.PIPE
     try:
-        with subprocess.Popen(words, stdin=pipe, stdout=pipe, start_new_session=True) as process:
+        with subprocess.Popen(command, stdin=pipe, stdout=pipe, start_new_session=True) as process:
             assert process.stdout is not None
             if not process.stdout.readline():
                 raise OrchestraError("the processes of the volume's pods do not pause")
@@ -55,7 +55,7 @@ def paused(pids: Sequence[int], lock: Path, seconds: float = PAUSE_S_MAX) -> Ite
         raise OrchestraError(f"the last difference takes longer than the {seconds:g} s that pods may pause")
 
 
-def _is_still(pid: int) -> bool:
+def _is_stopped(pid: int) -> bool:
     """Returns whether all threads of a process are stopped or dead. False if the process is gone."""
     try:
         threads = [(each / "stat").read_bytes() for each in Path(f"/proc/{pid}/task").iterdir()]
@@ -82,19 +82,19 @@ def _stop(marks: set[int], seconds: float, undo: contextlib.ExitStack) -> bool:
     Closing `undo` resumes only the processes that were stopped here; others stay stopped. A parent is stopped
     before its children and resumed after them, so that wait(2) never reports their stop to it.
     """
-    until = time.monotonic() + seconds
+    deadline = time.monotonic() + seconds
     stopped: set[int] = set()
     listed: list[int] | None = None
     while True:
         before, listed = listed, [pid for pid, mark in process_tags.tagged_processes() if mark in marks]
-        running = [pid for pid in listed if not _is_still(pid)]
+        running = [pid for pid in listed if not _is_stopped(pid)]
         if not running:
             # The list must be stable, because a process may have forked between being listed and being
             # stopped.
             if listed == before:
                 return True
             continue
-        if stopped and time.monotonic() > until:
+        if stopped and time.monotonic() > deadline:
             return False
         for pid in [pid for pid in running if _parent(pid) not in running]:
             if pid not in stopped:
@@ -105,15 +105,15 @@ def _stop(marks: set[int], seconds: float, undo: contextlib.ExitStack) -> bool:
         time.sleep(0.001)
 
 
-def _freeze(switches: Sequence[str], seconds: float, undo: contextlib.ExitStack) -> bool:
+def _freeze(freezer_files: Sequence[str], seconds: float, undo: contextlib.ExitStack) -> bool:
     """Freezes containers, and returns whether that succeeded in time."""
-    until = time.monotonic() + seconds
-    undo.callback(freezer.thaw, switches)
-    while thawed := [switch for switch in switches if not freezer.is_frozen(switch)]:
-        if time.monotonic() > until:
+    deadline = time.monotonic() + seconds
+    undo.callback(freezer.thaw, freezer_files)
+    while thawed := [freezer_file for freezer_file in freezer_files if not freezer.is_frozen(freezer_file)]:
+        if time.monotonic() > deadline:
             return False
-        for switch in thawed:
-            freezer.freeze(switch)
+        for freezer_file in thawed:
+            freezer.freeze(freezer_file)
         time.sleep(0.001)
     return True
 
@@ -123,26 +123,26 @@ def _main(lock: str, seconds: str, *pids: str) -> int:
     # Terminating the helper would leave the containers paused.
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     # Pauses are serialized, because the first of two overlapping pauses to end would resume a shared pod.
-    note = os.open(lock, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600)
-    fcntl.flock(note, fcntl.LOCK_EX)
+    lock_fd = os.open(lock, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600)
+    fcntl.flock(lock_fd, fcntl.LOCK_EX)
     # The lock file lists the containers that a killed helper may have left frozen.
     freezer.thaw(Path(lock).read_text().splitlines())
-    switch_of = {int(pid): freezer.switch_of(int(pid)) for pid in pids}
-    switches = list(filter(None, switch_of.values()))
-    marks = {mark for pid, mark in process_tags.tagged_processes() if switch_of.get(pid) == ""}
+    freezer_file_by_pid = {int(pid): freezer.freezer_file_of(int(pid)) for pid in pids}
+    freezer_files = list(filter(None, freezer_file_by_pid.values()))
+    marks = {mark for pid, mark in process_tags.tagged_processes() if freezer_file_by_pid.get(pid) == ""}
     # Errors are ignored, because it must be possible to copy a volume off a full disk.
     with contextlib.suppress(OSError):
-        os.write(note, "".join(f"{switch}\n" for switch in switches).encode())
+        os.write(lock_fd, "".join(f"{freezer_file}\n" for freezer_file in freezer_files).encode())
     try:
-        for patience in _TRIES_S:
+        for timeout_s in _ATTEMPT_TIMEOUTS_S:
             with contextlib.ExitStack() as undo:
-                if _freeze(switches, patience, undo) and (not marks or _stop(marks, patience, undo)):
+                if _freeze(freezer_files, timeout_s, undo) and (not marks or _stop(marks, timeout_s, undo)):
                     os.write(1, b"paused\n")
                     return 0 if select.select([0], [], [], float(seconds))[0] else 1
             time.sleep(0.02)
         return 1
     finally:
-        os.ftruncate(note, 0)
+        os.ftruncate(lock_fd, 0)
 
 
 if __name__ == "__main__":

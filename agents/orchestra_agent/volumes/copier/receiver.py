@@ -20,7 +20,7 @@ from orchestra.base.system.disk_space import DiskBudget
 from orchestra.pb.trees_v1_pb2 import Block, Entry, Frame
 from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.volumes.copier import tree
-from orchestra_agent.volumes.copier.frames import Frames
+from orchestra_agent.volumes.copier.frames import FrameStream
 from orchestra_agent.volumes.copier.tree import handle_of, opened
 
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
@@ -29,10 +29,10 @@ _PUNCH_HOLE: Final = 3
 # If more files have changed, one sync of the whole file system is faster than an fsync for each.
 _FSYNCS_MAX: Final = 200
 # Opens the file itself, even a symbolic link, without access to its contents.
-_ITSELF: Final = os.O_PATH | os.O_NOFOLLOW
+_O_PATH_NOFOLLOW: Final = os.O_PATH | os.O_NOFOLLOW
 
 
-def receive_tree(frames: Frames, root: Path, hashes: Path, room: DiskBudget) -> str:
+def receive_tree(frames: FrameStream, root: Path, hashes: Path, disk_budget: DiskBudget) -> str:
     """Makes `root` equal to the sender's tree, and returns its checksum.
 
     It returns once the copy is on disk and has the same checksum as the sender's. The caller then sends that
@@ -43,57 +43,61 @@ def receive_tree(frames: Frames, root: Path, hashes: Path, room: DiskBudget) -> 
     # The file of hashes is absent while a copy is under way. If it is missing now, an earlier copy was
     # interrupted, and what it wrote may not be on disk.
     was_interrupted = not hashes.exists() and any(root.iterdir())
-    ours, known = _read(root, tree.load_hashes(hashes), set())
-    for entry in ours.values():
+    local_tree, hash_cache = _scan_tree(root, tree.load_hashes(hashes), set())
+    for entry in local_tree.values():
         frames.send(entry=entry)
-    frames.send(end="", room=room.remaining())
+    frames.send(end="", room=disk_budget.remaining())
     hashes.unlink(missing_ok=True)
     tree.sync_directory(hashes.parent)
-    with contextlib.closing(_Writer(root, ours, room)) as writer:
+    with contextlib.closing(_Writer(root, local_tree, disk_budget)) as writer:
         while True:
             frame = frames.receive()
             if frame.HasField("end"):
                 break
             writer.apply(frame)
         writer.finish(sync_all=was_interrupted)
-    ours, known = _read(root, known, writer.touched)
-    if tree.checksum(ours) != frame.end:
+    local_tree, hash_cache = _scan_tree(root, hash_cache, writer.touched)
+    if tree.checksum(local_tree) != frame.end:
         raise OrchestraError(
             "the copy has another checksum than the volume: "
             "the disk is faulty, or its file system does not keep owners, modes, exact times or attributes"
         )
-    tree.save_hashes(hashes, known)
+    tree.save_hashes(hashes, hash_cache)
     tree.sync_directory(root.parent)
     return frame.end
 
 
-def _read(root: Path, known: dict[str, bytes], touched: set[bytes]) -> tuple[tree.Tree, dict[str, bytes]]:
+def _scan_tree(
+    root: Path, hash_cache: dict[str, bytes], touched: set[bytes]
+) -> tuple[tree.Tree, dict[str, bytes]]:
     """Returns the entries of a tree with their block hashes, and the new cache of these hashes.
 
     It reads only the files that are in `touched` or are missing from `hash_cache`.
     """
     entries = {}
     hashes = {}
-    for found in tree.walk(root):
-        entry = entries[found.entry.path] = found.entry
+    for item in tree.walk(root):
+        entry = entries[item.entry.path] = item.entry
         if not entry.size:
             continue
-        if found.version in known and entry.path not in touched:
-            entry.hashes = known[found.version]
+        if item.version in hash_cache and entry.path not in touched:
+            entry.hashes = hash_cache[item.version]
         else:
-            with tree.naming(entry.path):
-                entry.hashes = b"".join(tree.HASH.pack(at, digest) for at, digest, _ in tree.blocks(found))
-        hashes[found.version] = entry.hashes
+            with tree.errors_with_path(entry.path):
+                entry.hashes = b"".join(
+                    tree.BLOCK_HASH.pack(at, digest) for at, digest, _ in tree.blocks(item)
+                )
+        hashes[item.version] = entry.hashes
     return entries, hashes
 
 
 class _Writer:
     """Applies the sender's frames to the directory."""
 
-    def __init__(self, root: Path, entries: tree.Tree, room: DiskBudget) -> None:
+    def __init__(self, root: Path, entries: tree.Tree, disk_budget: DiskBudget) -> None:
         self._root = root
         self._entries = entries
-        self._room = room
+        self._disk_budget = disk_budget
         # The entry to which the next blocks belong, and its file descriptor; -1 unless it is a regular file.
         self._file = -1
         self._current = Entry()
@@ -107,25 +111,25 @@ class _Writer:
 
     def apply(self, frame: Frame) -> None:
         if frame.HasField("block"):
-            with tree.naming(self._current.path):
+            with tree.errors_with_path(self._current.path):
                 self._write(frame.block)
             return
         self.close()
         if frame.HasField("remove"):
-            with tree.naming(frame.remove), self._changing(frame.remove) as place:
-                _remove(place)
+            with tree.errors_with_path(frame.remove), self._safe_path_for_change(frame.remove) as safe_path:
+                _remove(safe_path)
             return
         entry = self._current = frame.create if frame.HasField("create") else frame.entry
-        with tree.naming(entry.path):
+        with tree.errors_with_path(entry.path):
             if entry.same_as:
                 self._link(entry)
                 return
             if frame.HasField("create"):
                 self._create(entry)
-            self._begin(entry)
+            self._begin_entry(entry)
 
     @contextlib.contextmanager
-    def _place(self, path: bytes) -> Iterator[bytes]:
+    def _safe_path(self, path: bytes) -> Iterator[bytes]:
         """Validates a path from the sender, and yields an equivalent path that no symbolic link can redirect.
 
         Only its last component may be a symbolic link.
@@ -133,47 +137,47 @@ class _Writer:
         names = path.split(b"/") if path else [b"."]
         if path and (b"\0" in path or {b"", b".", b".."} & set(names) or len(names) > tree.DEPTH_MAX):
             raise OrchestraError(f"the other node has sent {path[:200]!r}, which is no path in a volume")
-        fd = os.open(self._root, _ITSELF | os.O_DIRECTORY)
+        fd = os.open(self._root, _O_PATH_NOFOLLOW | os.O_DIRECTORY)
         try:
             for name in names[:-1]:
-                fd, parent = os.open(name, _ITSELF | os.O_DIRECTORY, dir_fd=fd), fd
+                fd, parent = os.open(name, _O_PATH_NOFOLLOW | os.O_DIRECTORY, dir_fd=fd), fd
                 os.close(parent)
             yield handle_of(fd).encode() + b"/" + names[-1]
         finally:
             os.close(fd)
 
     @contextlib.contextmanager
-    def _changing(self, path: bytes) -> Iterator[bytes]:
+    def _safe_path_for_change(self, path: bytes) -> Iterator[bytes]:
         """Works like `_safe_path`, and also prepares the parent directory to create or remove the path."""
         if not path:
             raise OrchestraError("the other node asks to replace the volume's own directory")
-        with self._place(path) as place:
+        with self._safe_path(path) as safe_path:
             # An agent that is not root cannot write in a read-only directory.
-            os.chmod(os.path.dirname(place), 0o700)
+            os.chmod(os.path.dirname(safe_path), 0o700)
             self.touched.add(os.path.dirname(path))
             self.touched.discard(path)
-            yield place
+            yield safe_path
 
     def _create(self, entry: Entry) -> None:
-        self._room.check()
-        with self._changing(entry.path) as place:
-            _remove(place)
+        self._disk_budget.check()
+        with self._safe_path_for_change(entry.path) as safe_path:
+            _remove(safe_path)
             if stat.S_ISDIR(entry.mode):
-                os.mkdir(place, 0o700)
+                os.mkdir(safe_path, 0o700)
             elif stat.S_ISLNK(entry.mode):
-                os.symlink(entry.target, place)
+                os.symlink(entry.target, safe_path)
             else:
-                os.mknod(place, stat.S_IFMT(entry.mode) | 0o600, entry.device)
+                os.mknod(safe_path, stat.S_IFMT(entry.mode) | 0o600, entry.device)
 
     def _link(self, entry: Entry) -> None:
-        with self._place(entry.same_as) as first, self._changing(entry.path) as place:
-            if not (os.path.lexists(place) and os.path.samestat(os.lstat(first), os.lstat(place))):
-                _remove(place)
-                os.link(first, place, follow_symlinks=False)
+        with self._safe_path(entry.same_as) as first, self._safe_path_for_change(entry.path) as safe_path:
+            if not (os.path.lexists(safe_path) and os.path.samestat(os.lstat(first), os.lstat(safe_path))):
+                _remove(safe_path)
+                os.link(first, safe_path, follow_symlinks=False)
 
-    def _begin(self, entry: Entry) -> None:
+    def _begin_entry(self, entry: Entry) -> None:
         """Records an entry's new metadata. Resizes a regular file, and opens it for the next blocks."""
-        with self._place(entry.path) as place, opened(place, _ITSELF) as fd:
+        with self._safe_path(entry.path) as safe_path, opened(safe_path, _O_PATH_NOFOLLOW) as fd:
             if stat.S_IFMT(os.fstat(fd).st_mode) != stat.S_IFMT(entry.mode):
                 raise OrchestraError(f"the other node takes {entry.path[:200]!r} for another type of file")
             if stat.S_ISREG(entry.mode):
@@ -194,7 +198,7 @@ class _Writer:
             if _LIBC.fallocate(self._file, _PUNCH_HOLE, ctypes.c_int64(offset), ctypes.c_int64(length)):
                 data = bytes(length)
         if data:
-            self._room.check(len(data))
+            self._disk_budget.check(len(data))
         while data:
             written = os.pwrite(self._file, data, offset)
             offset = offset + written
@@ -207,15 +211,15 @@ class _Writer:
         """
         sync_all = sync_all or len(self.touched) > _FSYNCS_MAX
         if self.touched:
-            for found in tree.walk(self._root):
-                path = found.entry.path
-                mode = found.entry.mode
+            for item in tree.walk(self._root):
+                path = item.entry.path
+                mode = item.entry.mode
                 if path not in self.touched:
                     continue
-                with tree.naming(path):
-                    _set_attributes(found, self._entries[path])
+                with tree.errors_with_path(path):
+                    _set_attributes(item, self._entries[path])
                     if not sync_all and (stat.S_ISREG(mode) or stat.S_ISDIR(mode)):
-                        with opened(found.handle, os.O_RDONLY) as fd:
+                        with opened(item.handle, os.O_RDONLY) as fd:
                             os.fsync(fd)
         if sync_all:
             with opened(self._root, os.O_RDONLY) as fd:
@@ -223,18 +227,18 @@ class _Writer:
                     raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
 
 
-def _remove(place: bytes) -> None:
+def _remove(safe_path: bytes) -> None:
     try:
-        os.unlink(place)
+        os.unlink(safe_path)
     except FileNotFoundError:
         return
     except IsADirectoryError:
-        remove_tree(Path(os.fsdecode(place)))
+        remove_tree(Path(os.fsdecode(safe_path)))
 
 
-def _set_attributes(found: tree.Found, entry: Entry) -> None:
-    handle = found.handle
-    if stat.S_ISDIR(found.status.st_mode):
+def _set_attributes(item: tree.TreeItem, entry: Entry) -> None:
+    handle = item.handle
+    if stat.S_ISDIR(item.status.st_mode):
         # An agent that is not root cannot set the attributes of a read-only directory.
         os.chmod(handle, 0o700)
     # The owner is set first, because chown clears the setuid bit and capabilities.
@@ -244,6 +248,6 @@ def _set_attributes(found: tree.Found, entry: Entry) -> None:
             os.removexattr(handle, attribute.name)
         for attribute in entry.attributes:
             os.setxattr(handle, attribute.name, attribute.value)
-    if not stat.S_ISLNK(found.status.st_mode):
+    if not stat.S_ISLNK(item.status.st_mode):
         os.chmod(handle, stat.S_IMODE(entry.mode))
     os.utime(handle, ns=tree.times_of(entry))

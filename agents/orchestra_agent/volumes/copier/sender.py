@@ -19,22 +19,22 @@ from orchestra.pb.copies_v1_pb2 import CopyResult
 from orchestra.pb.trees_v1_pb2 import Block, Entry
 from orchestra_agent.runtime.spawner.linux import mountinfo
 from orchestra_agent.volumes.copier import tree
-from orchestra_agent.volumes.copier.frames import Frames
-from orchestra_agent.volumes.copier.tree import HASH, Found
+from orchestra_agent.volumes.copier.frames import FrameStream
+from orchestra_agent.volumes.copier.tree import BLOCK_HASH, TreeItem
 
 # A file is *settled* when its last change is at least this old. File timestamps are coarse, so a file that
 # has changed more recently may change again without getting a new timestamp.
 SETTLED_NS: Final = 2_000_000_000
 # The rounds before the pause end after this many, or once a round has sent less than `_SMALL_ROUND_BYTES`.
 _ROUNDS_MAX: Final = 4
-_SMALL_BYTES: Final = 8 << 20
-_NO_ROOM: Final = "it needs {}, and its disk can spare {} before pods are evicted"
+_SMALL_ROUND_BYTES: Final = 8 << 20
+_NO_SPACE_MESSAGE: Final = "it needs {}, and its disk can spare {} before pods are evicted"
 
 # Returns a context manager that keeps the volume's pods paused.
 Pause = Callable[[], AbstractContextManager[object]]
 
 
-def send_tree(frames: Frames, root: Path, hashes: Path, pause: Pause | None) -> CopyResult:
+def send_tree(frames: FrameStream, root: Path, hashes: Path, pause: Pause | None) -> CopyResult:
     """Copies `root` to the receiver, and returns once the receiver has synced the copy to disk.
 
     `hashes` is the file that caches the block hashes of the files in `root`. `pause` stops the writers for
@@ -43,35 +43,35 @@ def send_tree(frames: Frames, root: Path, hashes: Path, pause: Pause | None) -> 
 
     Raises: OrchestraError, OSError.
     """
-    known = tree.load_hashes(hashes)
-    sender = _Sender(frames, root, known)
-    sender.check_room()
+    hash_cache = tree.load_hashes(hashes)
+    sender = _Sender(frames, root, hash_cache)
+    sender.check_space()
     for _ in range(_ROUNDS_MAX):
-        if sender.round() < _SMALL_BYTES or sender.is_exact():
+        if sender.send_round() < _SMALL_ROUND_BYTES or sender.is_up_to_date():
             break
-    if pause is not None and not sender.is_exact():
+    if pause is not None and not sender.is_up_to_date():
         with pause():
-            sender.round()
+            sender.send_round()
             if sender.has_changed():
                 raise OrchestraError("something other than the volume's pods keeps changing its files")
-    checksum = tree.checksum(sender.theirs)
+    checksum = tree.checksum(sender.receiver_tree)
     frames.send(end=checksum)
-    if sender.known != known:
-        tree.save_hashes(hashes, sender.known)
+    if sender.hash_cache != hash_cache:
+        tree.save_hashes(hashes, sender.hash_cache)
     if frames.receive().end != checksum:
         raise OrchestraError("the copy has another checksum than the volume")
-    size = sum(entry.size for entry in sender.theirs.values())
+    size = sum(entry.size for entry in sender.receiver_tree.values())
     return CopyResult(checksum=checksum, size=size, sent=sender.sent)
 
 
 class _Sender:
     """Sends the differences between a tree and the receiver's copy of it, in rounds."""
 
-    def __init__(self, frames: Frames, root: Path, known: dict[str, bytes]) -> None:
+    def __init__(self, frames: FrameStream, root: Path, hash_cache: dict[str, bytes]) -> None:
         self._frames = frames
         self._root = root
         # The block hashes of the settled files, by their `TreeItem.version`.
-        self.known = known
+        self.hash_cache = hash_cache
         self._trusts_times = not _is_in_memory(root)
         # The version of each file as the last round saw it, and whether all these files were settled.
         self._versions: list[str] = []
@@ -79,121 +79,124 @@ class _Sender:
         # The bytes of all blocks that were sent.
         self.sent = 0
         # The receiver's tree, as it will be once it has applied everything that was sent.
-        self.theirs: tree.Tree = {}
+        self.receiver_tree: tree.Tree = {}
         frame = frames.receive()
         while frame.HasField("entry"):
-            self.theirs[frame.entry.path] = frame.entry
+            self.receiver_tree[frame.entry.path] = frame.entry
             frame = frames.receive()
         # The receiver's available disk space as [bytes, inodes]. Receivers of older releases send none.
-        self._room = list(frame.room)
+        self._receiver_space = list(frame.room)
 
-    def check_room(self) -> None:
+    def check_space(self) -> None:
         """Raises NoSpaceForCopy, before anything is sent, if the copy cannot fit at the receiver."""
-        if len(self._room) < 2:
+        if len(self._receiver_space) < 2:
             return
-        free_bytes, free_inodes = self._room[:2]
-        held = sum(len(each.hashes) // HASH.size for each in self.theirs.values()) * tree.BLOCK_BYTES
-        sizes = [found.entry.size for found in tree.walk(self._root) if not found.entry.same_as]
-        needed_inodes = len(sizes) - len(self.theirs)
+        free_bytes, free_inodes = self._receiver_space[:2]
+        bytes_at_receiver = (
+            sum(len(each.hashes) // BLOCK_HASH.size for each in self.receiver_tree.values())
+            * tree.BLOCK_BYTES
+        )
+        sizes = [item.entry.size for item in tree.walk(self._root) if not item.entry.same_as]
+        needed_inodes = len(sizes) - len(self.receiver_tree)
         if needed_inodes > free_inodes:
-            raise tree.NoRoom(_NO_ROOM.format(f"{needed_inodes} inodes", free_inodes))
+            raise tree.NoSpaceForCopy(_NO_SPACE_MESSAGE.format(f"{needed_inodes} inodes", free_inodes))
         # The exact count reads the files, so it is made only if their apparent sizes do not fit.
-        if sum(sizes) - held > free_bytes:
-            needed_bytes = self._bytes_in_blocks() - held
+        if sum(sizes) - bytes_at_receiver > free_bytes:
+            needed_bytes = self._bytes_in_blocks() - bytes_at_receiver
             if needed_bytes > free_bytes:
-                raise tree.NoRoom(
-                    _NO_ROOM.format(format_mebibytes(needed_bytes), format_mebibytes(free_bytes))
+                raise tree.NoSpaceForCopy(
+                    _NO_SPACE_MESSAGE.format(format_mebibytes(needed_bytes), format_mebibytes(free_bytes))
                 )
 
     def _bytes_in_blocks(self) -> int:
         """Returns the disk space that a copy needs. Blocks of zeros become holes, and need none."""
         count = 0
-        for found in tree.walk(self._root):
-            size = found.entry.size
+        for item in tree.walk(self._root):
+            size = item.entry.size
             if not size:
                 continue
-            hashes = self.known.get(found.version)
+            hashes = self.hash_cache.get(item.version)
             if hashes is not None:
-                count += min(size, len(hashes) // HASH.size * tree.BLOCK_BYTES)
+                count += min(size, len(hashes) // BLOCK_HASH.size * tree.BLOCK_BYTES)
             else:
-                with tree.naming(found.entry.path):
-                    count += sum(len(data) for _, _, data in tree.blocks(found))
+                with tree.errors_with_path(item.entry.path):
+                    count += sum(len(data) for _, _, data in tree.blocks(item))
         return count
 
     def has_changed(self) -> bool:
         """Returns whether any file was added or removed, or has a new size or time, since the last round."""
-        return self._versions != [found.version for found in tree.walk(self._root)]
+        return self._versions != [item.version for item in tree.walk(self._root)]
 
-    def is_exact(self) -> bool:
+    def is_up_to_date(self) -> bool:
         """Returns whether it is certain that nothing has changed since the last round began."""
         return self._all_settled and not self.has_changed()
 
-    def round(self) -> int:
+    def send_round(self) -> int:
         """Sends every difference once. Returns how many bytes of blocks it has sent."""
         before = self.sent
-        ours = {}
-        known = {}
+        local_tree = {}
+        hash_cache = {}
         self._versions = []
         self._all_settled = True
-        for found in tree.walk(self._root):
-            entry = found.entry
-            settled = self._trusts_times and found.status.st_ctime_ns < time.time_ns() - SETTLED_NS
-            with tree.naming(entry.path):
-                if settled and entry.size and found.version not in self.known:
+        for item in tree.walk(self._root):
+            entry = item.entry
+            settled = self._trusts_times and item.status.st_ctime_ns < time.time_ns() - SETTLED_NS
+            with tree.errors_with_path(entry.path):
+                if settled and entry.size and item.version not in self.hash_cache:
                     # A write through mmap updates the file's times only if its page was clean. Syncing cleans
                     # all pages, so that later writes invalidate the cached hashes.
-                    with tree.opened(found.handle, os.O_RDONLY) as fd:
+                    with tree.opened(item.handle, os.O_RDONLY) as fd:
                         os.fdatasync(fd)
-                self._send(found)
-            ours[entry.path] = entry
+                self._send(item)
+            local_tree[entry.path] = entry
             if settled and entry.size:
-                known[found.version] = entry.hashes
-            self._versions.append(found.version)
+                hash_cache[item.version] = entry.hashes
+            self._versions.append(item.version)
             self._all_settled &= settled
         # Only the topmost removed path is sent. The receiver removes a directory with its contents.
-        for path in self.theirs.keys() - ours.keys():
-            parent = ours.get(os.path.dirname(path))
+        for path in self.receiver_tree.keys() - local_tree.keys():
+            parent = local_tree.get(os.path.dirname(path))
             if parent is not None and stat.S_ISDIR(parent.mode):
                 self._frames.send(remove=path)
-        self.theirs = ours
-        self.known = known
+        self.receiver_tree = local_tree
+        self.hash_cache = hash_cache
         return self.sent - before
 
-    def _send(self, found: Found) -> None:
+    def _send(self, item: TreeItem) -> None:
         """Sends the parts of one entry that the receiver lacks, and fills in the entry's hashes."""
-        entry = found.entry
-        old = self.theirs.get(found.entry.path)
+        entry = item.entry
+        old = self.receiver_tree.get(item.entry.path)
         # A hard link is always sent, because the file that it links to may have been created again.
-        if old is None or entry.same_as or _shape(old) != _shape(entry):
+        if old is None or entry.same_as or _immutable_properties(old) != _immutable_properties(entry):
             self._frames.send(create=entry)
-            entry.hashes = self._send_blocks(found, b"")
-        elif not entry.size or (old.size == entry.size and self.known.get(found.version) == old.hashes):
+            entry.hashes = self._send_blocks(item, b"")
+        elif not entry.size or (old.size == entry.size and self.hash_cache.get(item.version) == old.hashes):
             entry.hashes = old.hashes if entry.size else b""
-            if tree.compared(entry) != tree.compared(old):
+            if tree.comparison_key(entry) != tree.comparison_key(old):
                 self._frames.send(entry=entry)
         else:
             self._frames.send(entry=entry)
-            entry.hashes = self._send_blocks(found, old.hashes)
+            entry.hashes = self._send_blocks(item, old.hashes)
 
-    def _send_blocks(self, found: Found, old_hashes: bytes) -> bytes:
+    def _send_blocks(self, item: TreeItem, old_hashes: bytes) -> bytes:
         """Sends the blocks of a file that differ from `old_hashes`, and returns the file's new hashes."""
-        if not found.entry.size:
+        if not item.entry.size:
             return b""
-        old = dict(HASH.iter_unpack(old_hashes))
+        old = dict(BLOCK_HASH.iter_unpack(old_hashes))
         hashes = bytearray()
-        for offset, digest, data in tree.blocks(found):
-            hashes += HASH.pack(offset, digest)
+        for offset, digest, data in tree.blocks(item):
+            hashes += BLOCK_HASH.pack(offset, digest)
             if old.pop(offset, None) != digest:
                 self._frames.send(block=Block(offset=offset, data=data))
                 self.sent += len(data)
         # The remaining old blocks are all zeros now. A block without data makes a hole.
         for offset in old:
-            if offset < found.entry.size:
+            if offset < item.entry.size:
                 self._frames.send(block=Block(offset=offset))
         return bytes(hashes)
 
 
-def _shape(entry: Entry) -> tuple[int, bytes, int]:
+def _immutable_properties(entry: Entry) -> tuple[int, bytes, int]:
     """Returns the properties of an entry that cannot be changed in place, only by creating it again."""
     return stat.S_IFMT(entry.mode), entry.target, entry.device
 

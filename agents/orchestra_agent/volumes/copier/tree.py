@@ -26,10 +26,10 @@ BLOCK_BYTES: Final = 64 << 10
 # No path of PATH_MAX bytes has more components.
 DEPTH_MAX: Final = 2048
 # One item of `Entry.hashes`: a block's offset, and the first 16 bytes of its SHA-256.
-HASH: Final = struct.Struct(">Q16s")
+BLOCK_HASH: Final = struct.Struct(">Q16s")
 _ZEROS: Final = bytes(BLOCK_BYTES)
 # The SELinux label is not copied, because each node's own policy sets it.
-_LABEL: Final = "security.selinux"
+_SELINUX_ATTRIBUTE: Final = "security.selinux"
 # The latest time that fits into an int64 of nanoseconds, in the year 2262.
 _NS_MAX: Final = (1 << 63) - 1
 # The earliest time that ext4 and XFS can store, in 1901.
@@ -39,14 +39,14 @@ _EARLIEST_NS: Final = (1 - (1 << 31)) * NS_PER_SECOND
 Tree = dict[bytes, Entry]
 
 
-class NoRoom(OrchestraError):
+class NoSpaceForCopy(OrchestraError):
     """The copy does not fit on the disk."""
 
     def __init__(self, why: str) -> None:
         super().__init__(f"{NO_ROOM}: {why}")
 
 
-class Found(NamedTuple):
+class TreeItem(NamedTuple):
     """A file, directory or link that `walk` has found."""
 
     # The entry, without its hashes.
@@ -63,9 +63,9 @@ class Found(NamedTuple):
 
 
 @contextlib.contextmanager
-def opened(path: str | bytes | Path, flags: int, at: int | None = None) -> Iterator[int]:
+def opened(path: str | bytes | Path, flags: int, dir_fd: int | None = None) -> Iterator[int]:
     """Opens a file descriptor for the duration of a `with` block."""
-    fd = os.open(path, flags, 0o600, dir_fd=at)
+    fd = os.open(path, flags, 0o600, dir_fd=dir_fd)
     try:
         yield fd
     finally:
@@ -78,7 +78,7 @@ def handle_of(fd: int) -> str:
 
 
 @contextlib.contextmanager
-def naming(path: bytes) -> Iterator[None]:
+def errors_with_path(path: bytes) -> Iterator[None]:
     """Turns an OSError into an OrchestraError that names `path`, instead of a meaningless /proc/self/fd/N."""
     try:
         yield
@@ -86,11 +86,11 @@ def naming(path: bytes) -> Iterator[None]:
         raise
     except OSError as error:
         if error.errno in (errno.ENOSPC, errno.EDQUOT):
-            raise NoRoom(str(error.strerror)) from error
+            raise NoSpaceForCopy(str(error.strerror)) from error
         raise OrchestraError(f"./{path.decode(errors='replace')[-300:]}: {error.strerror}") from error
 
 
-def walk(root: Path) -> Iterator[Found]:
+def walk(root: Path) -> Iterator[TreeItem]:
     """Yields everything in a tree, sorted by name, each directory before its content."""
     # The first path of each file that has several hard links, by device and inode.
     linked: dict[tuple[int, int], bytes] = {}
@@ -99,11 +99,11 @@ def walk(root: Path) -> Iterator[Found]:
     try:
         while levels:
             fd, path, names = levels[-1]
-            with naming(path):
-                found = _look_at(fd, path, linked)
-                yield found
-                if stat.S_ISDIR(found.status.st_mode):
-                    names += sorted(os.listdir(found.handle.encode()), reverse=True)
+            with errors_with_path(path):
+                item = _make_item(fd, path, linked)
+                yield item
+                if stat.S_ISDIR(item.status.st_mode):
+                    names += sorted(os.listdir(item.handle.encode()), reverse=True)
             _open_next(levels)
     finally:
         for fd, _, _ in levels:
@@ -122,18 +122,18 @@ def _open_next(levels: list[tuple[int, bytes, list[bytes]]]) -> None:
         name = names.pop()
         inner = os.path.join(path, name)
         # The pod may have removed the file since the directory was listed.
-        with naming(inner), contextlib.suppress(FileNotFoundError):
+        with errors_with_path(inner), contextlib.suppress(FileNotFoundError):
             levels.append((os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=fd), inner, []))
             return
 
 
-def _look_at(fd: int, path: bytes, linked: dict[tuple[int, int], bytes]) -> Found:
+def _make_item(fd: int, path: bytes, linked: dict[tuple[int, int], bytes]) -> TreeItem:
     status = os.fstat(fd)
     first = path
     if status.st_nlink > 1 and not stat.S_ISDIR(status.st_mode):
         first = linked.setdefault((status.st_dev, status.st_ino), path)
     entry = _entry(fd, path, status) if first == path else Entry(path=path, same_as=first)
-    return Found(entry, handle_of(fd), status)
+    return TreeItem(entry, handle_of(fd), status)
 
 
 def _entry(fd: int, path: bytes, status: os.stat_result) -> Entry:
@@ -174,7 +174,7 @@ def attributes_of(handle: str) -> list[Attribute]:
     The list is empty if the file system has none, or if the pod removes one while they are read.
     """
     try:
-        names = sorted(os.fsencode(name) for name in os.listxattr(handle) if name != _LABEL)
+        names = sorted(os.fsencode(name) for name in os.listxattr(handle) if name != _SELINUX_ATTRIBUTE)
         return [Attribute(name=name, value=os.getxattr(handle, name)) for name in names]
     except OSError as error:
         if error.errno not in (errno.ENOTSUP, errno.ENODATA):
@@ -182,13 +182,13 @@ def attributes_of(handle: str) -> list[Attribute]:
         return []
 
 
-def blocks(found: Found) -> Iterator[tuple[int, bytes, bytes]]:
+def blocks(item: TreeItem) -> Iterator[tuple[int, bytes, bytes]]:
     """Yields the offset, hash and data of each block of a file that is not all zeros. Holes are not read."""
     # Only root and the file's owner may use O_NOATIME.
-    quietly = os.O_NOATIME if os.geteuid() in (0, found.status.st_uid) else 0
+    no_atime = os.O_NOATIME if os.geteuid() in (0, item.status.st_uid) else 0
     offset = 0
-    size = found.entry.size
-    with opened(found.handle, os.O_RDONLY | quietly) as fd:
+    size = item.entry.size
+    with opened(item.handle, os.O_RDONLY | no_atime) as fd:
         while offset < size:
             offset = _next_data(fd, offset, size)
             if offset >= size:
@@ -211,7 +211,7 @@ def _next_data(fd: int, offset: int, size: int) -> int:
         return size
 
 
-def compared(entry: Entry) -> bytes:
+def comparison_key(entry: Entry) -> bytes:
     """Serializes everything in which a copy must equal its original, which is all but the access time."""
     copy = Entry()
     copy.CopyFrom(entry)
@@ -223,19 +223,19 @@ def checksum(tree: Tree) -> str:
     """The SHA-256 of all names, attributes and contents."""
     total = hashlib.sha256()
     for path in sorted(tree):
-        total.update(hashlib.sha256(compared(_with_common_date(tree[path]))).digest())
+        total.update(hashlib.sha256(comparison_key(_with_clamped_mtime(tree[path]))).digest())
     return total.hexdigest()
 
 
-def _with_common_date(entry: Entry) -> Entry:
+def _with_clamped_mtime(entry: Entry) -> Entry:
     """Clamps a modification time to the years 1901 to 2262. File systems truncate other times differently."""
     if not entry.mtime_far_seconds and entry.mtime_ns >= _EARLIEST_NS:
         return entry
-    near = Entry()
-    near.CopyFrom(entry)
-    near.mtime_far_seconds = 0
-    near.mtime_ns = _NS_MAX if entry.mtime_far_seconds > 0 else _EARLIEST_NS
-    return near
+    clamped = Entry()
+    clamped.CopyFrom(entry)
+    clamped.mtime_far_seconds = 0
+    clamped.mtime_ns = _NS_MAX if entry.mtime_far_seconds > 0 else _EARLIEST_NS
+    return clamped
 
 
 def load_hashes(file: Path) -> dict[str, bytes]:
@@ -249,9 +249,9 @@ def load_hashes(file: Path) -> dict[str, bytes]:
         return {}
 
 
-def save_hashes(file: Path, known: Mapping[str, bytes]) -> None:
+def save_hashes(file: Path, hash_cache: Mapping[str, bytes]) -> None:
     """Saves the hashes of files by their versions, so that the next copy need not read unchanged files."""
-    data = KnownHashes(files=known).SerializeToString()
+    data = KnownHashes(files=hash_cache).SerializeToString()
     # A failure is ignored, because it must be possible to move a volume off a full disk.
     with contextlib.suppress(OSError):
         file.parent.mkdir(mode=0o700, exist_ok=True)

@@ -13,15 +13,15 @@ from pathlib import Path
 from orchestra.base.errors import OrchestraError
 from orchestra.objects.volumes import DATA_FOLDER
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
-from orchestra_agent.volumes.copier.frames import Frames, Interrupted
-from orchestra_agent.volumes.copier.home import Home
+from orchestra_agent.volumes.copier.frames import FrameStream, Interrupted
+from orchestra_agent.volumes.copier.home import VolumeHome
 from orchestra_agent.volumes.copier.receiver import receive_tree
 from orchestra_agent.volumes.copier.sender import Pause, send_tree
-from orchestra_agent.volumes.copier.tree import NoRoom
+from orchestra_agent.volumes.copier.tree import NoSpaceForCopy
 
 
-def carry_out(
-    command: CopyCommand, path: Path, frames: Frames, pause: Pause, thresholds: Sequence[int] = ()
+def run_command(
+    command: CopyCommand, path: Path, frames: FrameStream, pause: Pause, thresholds: Sequence[int] = ()
 ) -> CopyResult:
     """Runs a command on the volume whose directory is `path`. Raises: OrchestraError, OSError.
 
@@ -34,7 +34,7 @@ def carry_out(
         if command.verb in (CopyCommand.REMOVE, CopyCommand.RETIRE):
             return CopyResult()
         raise OrchestraError(f"{path} is missing")
-    home = Home(path, thresholds)
+    home = VolumeHome(path, thresholds)
     with home.locked():
         match command.verb:
             case CopyCommand.SEND:
@@ -63,7 +63,7 @@ def carry_out(
     return CopyResult()
 
 
-def _send(command: CopyCommand, home: Home, frames: Frames, pause: Pause) -> CopyResult:
+def _send(command: CopyCommand, home: VolumeHome, frames: FrameStream, pause: Pause) -> CopyResult:
     source = home.existing(command.source)
     # Pods write only to the data folder, so the other folders need no pause.
     if command.source != DATA_FOLDER:
@@ -72,36 +72,36 @@ def _send(command: CopyCommand, home: Home, frames: Frames, pause: Pause) -> Cop
     return send_tree(frames, source, home.hashes(source), pause if command.target else None)
 
 
-def _receive(command: CopyCommand, home: Home, frames: Frames) -> None:
+def _receive(command: CopyCommand, home: VolumeHome, frames: FrameStream) -> None:
     draft = home.open_draft()
     try:
-        checksum = receive_tree(frames, draft, home.hashes(draft), home.room)
-    except NoRoom:
+        checksum = receive_tree(frames, draft, home.hashes(draft), home.disk_budget)
+    except NoSpaceForCopy:
         home.drop_draft()
         raise
     if command.target:
-        home.accept(command.target)
+        home.commit_draft(command.target)
     frames.send(end=checksum)
 
 
 @contextlib.contextmanager
-def _frames_on(link: socket.socket) -> Iterator[Frames]:
+def _frames_on(link: socket.socket) -> Iterator[FrameStream]:
     with link, link.makefile("rb") as reader, link.makefile("wb") as writer:
-        yield Frames(reader, writer)
+        yield FrameStream(reader, writer)
 
 
-def _copy(command: CopyCommand, home: Home, pause: Pause) -> CopyResult:
+def _copy(command: CopyCommand, home: VolumeHome, pause: Pause) -> CopyResult:
     """Copies a folder within this node, with the receiver in a thread."""
-    ours, theirs = socket.socketpair()
+    sender_socket, receiver_socket = socket.socketpair()
 
     def receive() -> None:
-        with _frames_on(theirs) as frames:
+        with _frames_on(receiver_socket) as frames:
             _receive(command, home, frames)
 
     with ThreadPoolExecutor(1) as thread:
         receiving = thread.submit(receive)
         try:
-            with _frames_on(ours) as frames:
+            with _frames_on(sender_socket) as frames:
                 return _send(command, home, frames, pause)
         except (Interrupted, ConnectionError):
             # If the receiver has failed, this raises its error, which is the real cause.

@@ -32,12 +32,12 @@ def disk_use(path: str | os.PathLike[str]) -> DiskUse:
             with os.scandir(folders.pop()) as entries:
                 for entry in entries:
                     try:
-                        found = entry.stat(follow_symlinks=False)
+                        status = entry.stat(follow_symlinks=False)
                     except OSError:
                         continue
-                    if found.st_dev != device:
+                    if status.st_dev != device:
                         continue
-                    size += found.st_blocks * _BLOCK_BYTES
+                    size += status.st_blocks * _BLOCK_BYTES
                     files += 1
                     if entry.is_dir(follow_symlinks=False):
                         folders.append(entry.path)

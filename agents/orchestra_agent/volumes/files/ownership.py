@@ -13,26 +13,26 @@ _FILE_BITS = 0o660
 _DIRECTORY_BITS = 0o770 | stat.S_ISGID
 
 
-def give_to_group(top: Path, group: int, *, skip_if_top_matches: bool) -> None:
+def apply_fs_group(top: Path, group: int, *, skip_if_top_matches: bool) -> None:
     """Changes the group of `top` and the files below it, and lets the group read and write them.
 
     `skip_if_top_matches` is the fsGroupChangePolicy OnRootMismatch: nothing is changed if `top` has the group
     and the permissions already. That is safe after an interruption, because `top` is changed last.
     Raises: OSError, VolumeFailure.
     """
-    if skip_if_top_matches and _is_right(top.stat(), group):
+    if skip_if_top_matches and _has_group_access(top.stat(), group):
         return
-    for path, found in walk(top):
-        if not _is_right(found, group):
+    for path, status in walk(top):
+        if not _has_group_access(status, group):
             os.chown(path, -1, group)
             # The mode is read again, because chown clears the set-ID bits of programs, and they must stay
             # cleared.
-            os.chmod(path, stat.S_IMODE(os.stat(path).st_mode) | _bits(found))
+            os.chmod(path, stat.S_IMODE(os.stat(path).st_mode) | _required_bits(status))
 
 
-def _bits(found: os.stat_result) -> int:
-    return _DIRECTORY_BITS if stat.S_ISDIR(found.st_mode) else _FILE_BITS
+def _required_bits(status: os.stat_result) -> int:
+    return _DIRECTORY_BITS if stat.S_ISDIR(status.st_mode) else _FILE_BITS
 
 
-def _is_right(found: os.stat_result, group: int) -> bool:
-    return found.st_gid == group and found.st_mode & _bits(found) == _bits(found)
+def _has_group_access(status: os.stat_result, group: int) -> bool:
+    return status.st_gid == group and status.st_mode & _required_bits(status) == _required_bits(status)

@@ -24,17 +24,17 @@ def walk(top: Path) -> Iterator[tuple[str, os.stat_result]]:
 def _visit(fd: int, depth: int) -> Iterator[tuple[str, os.stat_result]]:
     try:
         path = f"/proc/self/fd/{fd}"
-        found = os.fstat(fd)
+        status = os.fstat(fd)
         if depth > _DEPTH_MAX:
             raise VolumeFailure(f"its folders are more than {_DEPTH_MAX} deep")
-        if stat.S_ISDIR(found.st_mode):
+        if stat.S_ISDIR(status.st_mode):
             for name in os.listdir(path):
                 try:
                     inner = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=fd)
                 except FileNotFoundError:
                     continue
                 yield from _visit(inner, depth + 1)
-        if stat.S_ISDIR(found.st_mode) or stat.S_ISREG(found.st_mode):
-            yield path, found
+        if stat.S_ISDIR(status.st_mode) or stat.S_ISREG(status.st_mode):
+            yield path, status
     finally:
         os.close(fd)

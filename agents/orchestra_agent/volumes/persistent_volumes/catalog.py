@@ -16,8 +16,8 @@ from orchestra.objects.volumes.versions import version_of
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import storage
 
-OUTDATED = "the masters' store is older than this node's disk, as after restoring a backup"
-_ERASED = (
+OUTDATED_MESSAGE = "the masters' store is older than this node's disk, as after restoring a backup"
+_ERASED_MESSAGE = (
     "the data was erased because its claim was deleted, and the store is from a backup before that: "
     "restore the volume from a backup, or delete the claim to start over"
 )
@@ -36,11 +36,11 @@ class VolumeCatalog:
         # The error that keeps the node from provisioning or erasing a volume, by the volume's name.
         self.failures: dict[str, str] = {}
         # The newest version seen of each volume that is or was stored on this node. See `known_volumes.py`.
-        self.held: dict[str, storage.PersistentVolume] = {}
+        self.last_known: dict[str, storage.PersistentVolume] = {}
         # The volumes that the node has erased, but that a store restored from a backup lists again.
         self.erased: set[str] = set()
         # Collects the initial list of a new session with a master. None once that list is complete.
-        self._listed: VolumeCatalog | None = None
+        self._initial_list: VolumeCatalog | None = None
         # The names of the volumes that each pod uses, by the pod's uid.
         self._used: dict[str, set[str]] = {}
         # A volume copy pauses pods briefly. These are the pod uids of each running pause, and the time at
@@ -59,12 +59,12 @@ class VolumeCatalog:
         self._listeners.append(changed)
         return lambda: self._listeners.remove(changed)
 
-    async def wait_for(self, holds: Callable[[], bool]) -> None:
+    async def wait_for(self, predicate: Callable[[], bool]) -> None:
         """Waits until `predicate` returns True. It is evaluated again after each change of the catalog."""
         changed = asyncio.Event()
         unsubscribe = self.subscribe(changed.set)
         try:
-            while not holds():
+            while not predicate():
                 await changed.wait()
                 changed.clear()
         finally:
@@ -87,14 +87,14 @@ class VolumeCatalog:
         Nothing is done with such a volume until the master has caught up.
         """
         listed = self.volumes.get(name)
-        held = self.held.get(name)
+        held = self.last_known.get(name)
         if not self.is_current or listed is None or held is None or name in self.erased:
             return False
         return version_of(held) > version_of(listed)
 
     def why_erased(self, name: str) -> str:
         """Explains a volume that is listed although the node has erased it; "" for any other."""
-        return _ERASED if name in self.erased else ""
+        return _ERASED_MESSAGE if name in self.erased else ""
 
     def used_by(self, uid: str) -> set[str]:
         """Returns the names of the volumes that a pod may have open."""
@@ -106,25 +106,25 @@ class VolumeCatalog:
 
     def start_list(self) -> None:
         """Begins a new session with a master, whose initial list replaces all objects once it is complete."""
-        self._listed = VolumeCatalog()
+        self._initial_list = VolumeCatalog()
         self.is_current = False
 
     def handle(self, orders: wire.Orders) -> None:
         """Applies the updates of volumes and claims in a batch. `synced` marks the initial list's end."""
-        target = self._listed or self
-        taken = False
+        target = self._initial_list or self
+        has_changed = False
         for order in orders.orders:
-            if target._take(order):
-                taken = True
+            if target._apply_update(order):
+                has_changed = True
         if orders.synced:
             self.volumes = target.volumes
             self.claims = target.claims
-            self._listed = None
+            self._initial_list = None
             self.is_current = True
-        if orders.synced or (taken and target is self):
+        if orders.synced or (has_changed and target is self):
             self._notify()
 
-    def _take(self, order: wire.Order) -> bool:
+    def _apply_update(self, order: wire.Order) -> bool:
         """Applies one update, and returns whether it was about a volume or a claim."""
         # The objects are copied, because a reference to a part of a message keeps all of it in memory.
         if order.object.HasField("persistent_volume"):
@@ -158,7 +158,7 @@ class VolumeCatalog:
         """
         return {uid for uid, used in self._used.items() if volume in used}
 
-    def unlist(self, uid: str) -> None:
+    def mark_pod_unlisted(self, uid: str) -> None:
         """Records that the master no longer lists a pod: it was force-deleted, or the store was restored."""
         if uid in self._used:
             self._unlisted.add(uid)

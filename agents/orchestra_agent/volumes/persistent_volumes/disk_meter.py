@@ -23,12 +23,12 @@ class DiskMeter:
     def __init__(self, report: Callable[[wire.DiskReport], None]) -> None:
         self._report = report
         self._folders: Sequence[str] = ()
-        self._asked = asyncio.Event()
+        self._folders_changed = asyncio.Event()
 
-    def follow(self, folders: Sequence[str]) -> None:
+    def set_folders(self, folders: Sequence[str]) -> None:
         """Replaces the list of folders to measure, and triggers a report at once."""
         self._folders = tuple(folders)
-        self._asked.set()
+        self._folders_changed.set()
 
     async def run(self) -> None:
         """Measures until it is cancelled."""
@@ -36,11 +36,11 @@ class DiskMeter:
         while True:
             try:
                 async with asyncio.timeout(_INTERVAL_SECONDS if self._folders else None):
-                    await self._asked.wait()
+                    await self._folders_changed.wait()
                 last = None
             except TimeoutError:
                 pass
-            self._asked.clear()
+            self._folders_changed.clear()
             if not self._folders:
                 continue
             # A thread is needed, because a folder may be on a file server that does not answer.

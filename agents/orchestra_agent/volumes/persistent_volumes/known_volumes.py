@@ -33,19 +33,19 @@ _GONE_MAX: Final = 256
 _RETRY_SECONDS: Final = 30.0
 
 
-def _gist(volume: storage.PersistentVolume) -> object:
+def _significant_fields(volume: storage.PersistentVolume) -> object:
     """Returns the parts of a volume whose change requires saving it again."""
-    its = volume.metadata
+    metadata = volume.metadata
     return (
-        its.uid,
-        its.HasField("deletionTimestamp"),
+        metadata.uid,
+        metadata.HasField("deletionTimestamp"),
         volumes.is_to_erase(volume),
         version_of(volume),
         volume.spec,
     )
 
 
-class HeldVolumes:
+class KnownVolumes:
     """Maintains `last_known` and `erased` of the catalog.
 
     Call `load` before any pod starts, and run `run` as a background task.
@@ -61,7 +61,7 @@ class HeldVolumes:
         self._folder = data_dir / FOLDER
         # The catalog's dictionary of volumes and a copy of it, as of the last comparison. The catalog
         # replaces the dictionary for each new session with a master, and an object for each update of it.
-        self._list: object = None
+        self._catalog_volumes: object = None
         self._seen: dict[str, storage.PersistentVolume] = {}
         self._unsaved: set[str] = set()
         self._changed = asyncio.Event()
@@ -76,7 +76,7 @@ class HeldVolumes:
                 log.warning("cannot read what this node knew of a volume", file=path, why=error)
                 continue
             if volume.metadata.name == path.stem and volumes.node_of(volume):
-                self._catalog.held[path.stem] = volume
+                self._catalog.last_known[path.stem] = volume
 
     def _home(self, volume: storage.PersistentVolume) -> Path:
         return self._data_dir / volumes.home_of(volume)
@@ -89,56 +89,56 @@ class HeldVolumes:
         catalog = self._catalog
         if not catalog.is_current:
             return
-        if self._list is not catalog.volumes:
-            self._list = catalog.volumes
-            for name in sorted(catalog.held.keys() - catalog.volumes.keys()):
-                if not volumes.is_to_erase(catalog.held[name]):
-                    self._tell(name)
+        if self._catalog_volumes is not catalog.volumes:
+            self._catalog_volumes = catalog.volumes
+            for name in sorted(catalog.last_known.keys() - catalog.volumes.keys()):
+                if not volumes.is_to_erase(catalog.last_known[name]):
+                    self._report_known_version(name)
         before, self._seen = self._seen, dict(catalog.volumes)
         for name, volume in self._seen.items():
             if before.get(name) is not volume:
-                self._heard(name, volume)
+                self._on_volume_received(name, volume)
 
-    def _heard(self, name: str, volume: storage.PersistentVolume) -> None:
+    def _on_volume_received(self, name: str, volume: storage.PersistentVolume) -> None:
         """Saves a version that the master has sent, or reports the saved version if that is newer."""
         catalog = self._catalog
-        held = self._catalog.held.get(name)
+        known = self._catalog.last_known.get(name)
         catalog.erased.discard(name)
-        if held and volumes.is_to_erase(held):
-            if held.metadata.uid == volume.metadata.uid and not self._has_data(held):
+        if known and volumes.is_to_erase(known):
+            if known.metadata.uid == volume.metadata.uid and not self._has_data(known):
                 catalog.erased.add(name)
                 return
             # The data was not erased yet, or is restored, or this is a new volume. The master's version wins.
-            del catalog.held[name]
-            held = None
+            del catalog.last_known[name]
+            known = None
         if catalog.is_outdated(name):
-            self._tell(name)
+            self._report_known_version(name)
         elif volumes.PROVIDED in volume.metadata.annotations and (
-            held or self._node in volumes.holders(volume)
+            known or self._node in volumes.holders(volume)
         ):
-            catalog.held[name] = volume
-            if held is None or _gist(held) != _gist(volume):
+            catalog.last_known[name] = volume
+            if known is None or _significant_fields(known) != _significant_fields(volume):
                 self._unsaved.add(name)
                 self._changed.set()
-            if held is None:
+            if known is None:
                 self._forget_oldest()
 
-    def _tell(self, name: str) -> None:
-        held = self._catalog.held[name]
+    def _report_known_version(self, name: str) -> None:
+        known = self._catalog.last_known[name]
         self._report(
-            wire.VolumeReport(name=name, uid=held.metadata.uid, held=held, has_data=self._has_data(held))
+            wire.VolumeReport(name=name, uid=known.metadata.uid, held=known, has_data=self._has_data(known))
         )
 
     def _forget_oldest(self) -> None:
-        held = self._catalog.held
+        known = self._catalog.last_known
         listed = self._catalog.volumes
-        if len(held) - len(listed) > _GONE_MAX:
+        if len(known) - len(listed) > _GONE_MAX:
             gone = [
-                name for name in held if name not in listed and not os.path.exists(self._home(held[name]))
+                name for name in known if name not in listed and not os.path.exists(self._home(known[name]))
             ]
-            gone.sort(key=lambda name: held[name].metadata.creationTimestamp.seconds)
+            gone.sort(key=lambda name: known[name].metadata.creationTimestamp.seconds)
             for name in gone[:-_GONE_MAX]:
-                del held[name]
+                del known[name]
                 self._unsaved.add(name)
 
     async def run(self) -> None:
@@ -148,7 +148,7 @@ class HeldVolumes:
             name = min(self._unsaved)
             self._unsaved.remove(name)
             try:
-                await asyncio.to_thread(self._save, name, self._catalog.held.get(name))
+                await asyncio.to_thread(self._save, name, self._catalog.last_known.get(name))
             except OSError as error:
                 log.warning("cannot save what this node knows of a volume", volume=name, why=error)
                 self._unsaved.add(name)

@@ -20,7 +20,7 @@ from orchestra.pb import core, storage
 from orchestra_agent.pod_model.spec.configs import NotKnownYet
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.failures import VolumeFailure
-from orchestra_agent.volumes.persistent_volumes.catalog import OUTDATED, VolumeCatalog
+from orchestra_agent.volumes.persistent_volumes.catalog import OUTDATED_MESSAGE, VolumeCatalog
 from orchestra_agent.volumes.persistent_volumes.folders import existing_data
 from orchestra_agent.volumes.sources.host_path import check_visible, provide_host_path
 
@@ -51,7 +51,7 @@ def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) ->
     if volume is None:
         raise VolumeFailure(f"{title} is not bound")
     if catalog.is_outdated(volume.metadata.name):
-        raise VolumeFailure(OUTDATED)
+        raise VolumeFailure(OUTDATED_MESSAGE)
     if why := volumes.why_held(volume) or catalog.why_erased(volume.metadata.name):
         raise VolumeFailure(why)
     if catalog.unlisted_users(volume.metadata.name) - {pod.metadata.uid}:
@@ -91,54 +91,55 @@ class PersistentVolumes:
         # The devices that were formatted, and have no Event yet.
         self._formatted: list[Path] = []
 
-    def take(self, node: str) -> None:
+    def acquire(self, node: str) -> None:
         """Registers the pod as a user of its claims' volumes. Raises: VolumeFailure, NotKnownYet."""
         pod = self._pod
-        was_first = {volume.metadata.name for volume in self._bound.values()} - self._shared
+        used_first = {volume.metadata.name for volume in self._bound.values()} - self._shared
         self._bound = {
             name: bound_volume(self._catalog, node, pod, name) for name in volumes.claim_names(pod)
         }
         names = {volume.metadata.name for volume in self._bound.values()}
         self._catalog.use(pod.metadata.uid, names)
-        self._shared = {name for name in names - was_first if len(self._catalog.users(name)) > 1}
+        self._shared = {name for name in names - used_first if len(self._catalog.users(name)) > 1}
 
     def resume(self) -> None:
         """Registers the pod as a user of the volumes that were set up before the agent restarted."""
         with contextlib.suppress(FileNotFoundError):
             self._catalog.use(self._pod.metadata.uid, set(os.listdir(self._directory.used)))
 
-    def report(self) -> None:
+    def record_format_events(self) -> None:
         """Records an event for each device that `provide` has formatted."""
         while self._formatted:
             self._access.record(
                 "Formatted", f"made a file system on {self._formatted.pop()}, which was blank"
             )
 
-    def provide(self, wanted: core.Volume, group: int) -> None:
+    def provide(self, pod_volume: core.Volume, group: int) -> None:
         """Makes a volume ready, and links it into the pod's directory.
 
         `group` is the pod's fsGroup, or -1 if it has none. Raises: VolumeFailure, OSError.
         """
-        if wanted.volumeSource.HasField("nfs"):
+        if pod_volume.volumeSource.HasField("nfs"):
             volume = storage.PersistentVolume()
-            volume.spec.persistentVolumeSource.nfs.CopyFrom(wanted.volumeSource.nfs)
+            volume.spec.persistentVolumeSource.nfs.CopyFrom(pod_volume.volumeSource.nfs)
         else:
-            volume = self._bound[volumes.claim_name(self._pod, wanted)]
+            volume = self._bound[volumes.claim_name(self._pod, pod_volume)]
             (self._directory.used / volume.metadata.name).mkdir(parents=True, exist_ok=True)
-        _check_mode(self._pod, wanted.name, volume.spec.volumeMode)
-        path = self._path(volume, wanted.name)
+        _check_mode(self._pod, pod_volume.name, volume.spec.volumeMode)
+        path = self._path(volume, pod_volume.name)
         is_writable = (
-            not wanted.volumeSource.persistentVolumeClaim.readOnly and "ro" not in volume.spec.mountOptions
+            not pod_volume.volumeSource.persistentVolumeClaim.readOnly
+            and "ro" not in volume.spec.mountOptions
         )
         is_folder = volume.spec.persistentVolumeSource.HasField("local") and volume.spec.volumeMode != "Block"
         # fsGroup is not applied to a volume that is in use: a running program may depend on its files' modes.
         if group >= 0 and is_writable and is_folder and volume.metadata.name not in self._shared:
-            from orchestra_agent.volumes.files.ownership import give_to_group
+            from orchestra_agent.volumes.files.ownership import apply_fs_group
 
             on_root_mismatch = self._pod.spec.securityContext.fsGroupChangePolicy == "OnRootMismatch"
             prefix = self._spawner_root if path.parent == self._directory.mounts(self._pod) else ""
-            give_to_group(Path(f"{prefix}{path}"), group, skip_if_top_matches=on_root_mismatch)
-        link = self._directory.link(wanted.name)
+            apply_fs_group(Path(f"{prefix}{path}"), group, skip_if_top_matches=on_root_mismatch)
+        link = self._directory.link(pod_volume.name)
         link.parent.mkdir(parents=True, exist_ok=True)
         link.unlink(missing_ok=True)
         link.symlink_to(path)

@@ -16,7 +16,7 @@ from orchestra.base.log import get_logger
 from orchestra.objects import volumes
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import storage
-from orchestra_agent.volumes.failures import VolumeFailure, in_words
+from orchestra_agent.volumes.failures import VolumeFailure, describe_error
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 
 log = get_logger("agent.volumes")
@@ -25,7 +25,7 @@ _RETRY_MS = 500
 _RETRY_MAX_MS = 30_000
 
 
-class Folders(Protocol):
+class VolumeFolders(Protocol):
     """The disk operations that the provisioner needs. `folders.py` implements them.
 
     Both methods are safe to repeat. They raise VolumeFailure and OSError.
@@ -40,14 +40,18 @@ class Folders(Protocol):
         ...
 
 
-class VolumeKeeper:
+class VolumeProvisioner:
     """Provisions or erases each volume as its object demands, and retries after a failure.
 
     The caller runs `run` as a background task.
     """
 
     def __init__(
-        self, node: str, catalog: VolumeCatalog, folders: Folders, report: Callable[[wire.VolumeReport], None]
+        self,
+        node: str,
+        catalog: VolumeCatalog,
+        folders: VolumeFolders,
+        report: Callable[[wire.VolumeReport], None],
     ) -> None:
         self._node = node
         self._catalog = catalog
@@ -56,7 +60,7 @@ class VolumeKeeper:
         # For each volume, the version of its object that was last reconciled, compared by identity. Every
         # update from the master, also the initial list of a new session, brings a new object and so a new
         # reconciliation.
-        self._done: dict[str, storage.PersistentVolume] = {}
+        self._reconciled: dict[str, storage.PersistentVolume] = {}
         # The names of the volumes that have a running task.
         self._busy: set[str] = set()
         self._changed = asyncio.Event()
@@ -70,24 +74,26 @@ class VolumeKeeper:
         async with asyncio.TaskGroup() as tasks:
             while True:
                 self._changed.clear()
-                self._done = {
-                    name: each for name, each in self._done.items() if name in self._catalog.volumes
+                self._reconciled = {
+                    name: each for name, each in self._reconciled.items() if name in self._catalog.volumes
                 }
                 for name in self._catalog.volumes:
-                    if name not in self._busy and self._due(name) is not None:
+                    if name not in self._busy and self._volume_to_reconcile(name) is not None:
                         self._busy.add(name)
-                        tasks.create_task(self._work(name)).add_done_callback(partial(self._ended, name))
+                        tasks.create_task(self._reconcile(name)).add_done_callback(
+                            partial(self._on_task_done, name)
+                        )
                 await self._changed.wait()
 
-    def _ended(self, name: str, _: object) -> None:
+    def _on_task_done(self, name: str, _: object) -> None:
         self._busy.discard(name)
         self._catalog.failures.pop(name, None)
         self._changed.set()
 
-    def _due(self, name: str) -> storage.PersistentVolume | None:
+    def _volume_to_reconcile(self, name: str) -> storage.PersistentVolume | None:
         """Returns the volume if this node has to provision or erase it now, and otherwise None."""
         volume = self._catalog.volumes.get(name)
-        if volume is None or not self._catalog.is_current or self._done.get(name) is volume:
+        if volume is None or not self._catalog.is_current or self._reconciled.get(name) is volume:
             return None
         if self._catalog.is_outdated(name):
             return None
@@ -97,22 +103,22 @@ class VolumeKeeper:
             is_due = self._node == volumes.node_of(volume) and not volumes.why_held(volume)
         return volume if is_due else None
 
-    async def _work(self, name: str) -> None:
+    async def _reconcile(self, name: str) -> None:
         backoff = Backoff(_RETRY_MS, _RETRY_MAX_MS)
-        while (volume := self._due(name)) is not None:
+        while (volume := self._volume_to_reconcile(name)) is not None:
             try:
-                await self._carry_out(volume)
+                await self._provision_or_erase(volume)
             except (VolumeFailure, OSError) as error:
-                why = in_words(error)
+                why = describe_error(error)
                 if self._catalog.failures.get(name) != why:
                     self._catalog.fail(name, why)
                     log.warning("a volume has failed", volume=name, why=why)
                     self._report(wire.VolumeReport(name=name, uid=volume.metadata.uid, failure=why))
-                await self._wait_for_order(volume, backoff.next_ms() / 1000)
+                await self._wait_for_update(volume, backoff.next_ms() / 1000)
             else:
-                self._done[name] = volume
+                self._reconciled[name] = volume
 
-    async def _wait_for_order(self, volume: storage.PersistentVolume, seconds: float) -> None:
+    async def _wait_for_update(self, volume: storage.PersistentVolume, seconds: float) -> None:
         """Waits until the master sends another version of the volume, but at most `seconds`."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds):
@@ -120,7 +126,7 @@ class VolumeKeeper:
                     lambda: self._catalog.volumes.get(volume.metadata.name) is not volume
                 )
 
-    async def _carry_out(self, volume: storage.PersistentVolume) -> None:
+    async def _provision_or_erase(self, volume: storage.PersistentVolume) -> None:
         report = wire.VolumeReport(name=volume.metadata.name, uid=volume.metadata.uid)
         if volumes.is_to_erase(volume):
             await self._folders.erase(volume)

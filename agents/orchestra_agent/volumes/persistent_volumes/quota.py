@@ -67,15 +67,15 @@ def limit_folder(folder: Path, size: int) -> bool:
             # A moved or restored volume has files already. The folder itself gets the id last, so that an
             # interrupted walk is repeated.
             for path, found in walk(folder):
-                _join(path, project, _INHERITS if stat.S_ISDIR(found.st_mode) else 0)
+                _set_project(path, project, _INHERITS if stat.S_ISDIR(found.st_mode) else 0)
         blocks = -(-size // _BLOCK_BYTES)
-        _control(fd, _SET_QUOTA, project, _QUOTA.pack(blocks, blocks, 0, 0, 0, 0, 0, 0, _BLOCK_LIMITS))
+        _quotactl(fd, _SET_QUOTA, project, _QUOTA.pack(blocks, blocks, 0, 0, 0, 0, 0, 0, _BLOCK_LIMITS))
         return True
     finally:
         os.close(fd)
 
 
-def _control(fd: int, command: int, project: int, data: bytes) -> bytes:
+def _quotactl(fd: int, command: int, project: int, data: bytes) -> bytes:
     buffer = ctypes.create_string_buffer(data, len(data))
     numbers = map(ctypes.c_long, (_QUOTACTL_FD, fd, command << 8 | _PROJECTS, project))
     if ctypes.CDLL(None, use_errno=True).syscall(*numbers, buffer) < 0:
@@ -85,7 +85,7 @@ def _control(fd: int, command: int, project: int, data: bytes) -> bytes:
 
 def _enforces_projects(fd: int) -> bool:
     try:
-        return bool(_STATE.unpack(_control(fd, _GET_STATE, 0, bytes(_STATE.size)))[0] & _PROJECTS_ENFORCED)
+        return bool(_STATE.unpack(_quotactl(fd, _GET_STATE, 0, bytes(_STATE.size)))[0] & _PROJECTS_ENFORCED)
     except OSError as error:
         if error.errno in _NO_QUOTAS:
             return False
@@ -97,13 +97,13 @@ def _unused_project(fd: int, start: int) -> int:
     for step in range(_TRIES_MAX):
         project = _FIRST_PROJECT + (start + step) % _FIRST_PROJECT
         try:
-            files = _QUOTA.unpack(_control(fd, _GET_QUOTA, project, bytes(_QUOTA.size)))[5]
+            files = _QUOTA.unpack(_quotactl(fd, _GET_QUOTA, project, bytes(_QUOTA.size)))[5]
         except FileNotFoundError:
             # XFS answers ENOENT for a project that it has never seen.
             return project
         if not files:
             # Clear the limit of a deleted volume that had this id, or it could reject the existing files.
-            _control(fd, _SET_QUOTA, project, _QUOTA.pack(0, 0, 0, 0, 0, 0, 0, 0, _BLOCK_LIMITS))
+            _quotactl(fd, _SET_QUOTA, project, _QUOTA.pack(0, 0, 0, 0, 0, 0, 0, 0, _BLOCK_LIMITS))
             return project
     raise VolumeFailure("the file system has no unused project for a quota")
 
@@ -112,7 +112,7 @@ def _attributes(fd: int) -> tuple[int, bytes, int, bytes]:
     return _ATTRIBUTES.unpack(fcntl.ioctl(fd, _GET_ATTRIBUTES, bytes(_ATTRIBUTES.size)))
 
 
-def _join(path: str, project: int, flag: int) -> None:
+def _set_project(path: str, project: int, flag: int) -> None:
     fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     try:
         flags, others, _, rest = _attributes(fd)

@@ -97,11 +97,11 @@ def _run(command: Sequence[str], seconds: int) -> None:
         raise VolumeFailure(f"this node has no program {command[0]}") from None
     with process:
         try:
-            _, said = process.communicate(timeout=seconds)
+            _, stderr = process.communicate(timeout=seconds)
         except subprocess.TimeoutExpired:
             # The whole process group is killed, because `mount` leaves the work to a helper program.
             os.killpg(process.pid, signal.SIGKILL)
             raise VolumeFailure(f"its server or device did not answer in {seconds} s") from None
     if process.returncode:
-        words = " ".join(said.decode(errors="replace").split())
-        raise VolumeFailure(words or f"{command[0]} ended with code {process.returncode}")
+        message = " ".join(stderr.decode(errors="replace").split())
+        raise VolumeFailure(message or f"{command[0]} ended with code {process.returncode}")

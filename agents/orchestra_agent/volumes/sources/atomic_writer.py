@@ -23,48 +23,48 @@ from pathlib import Path
 
 from orchestra.base.units import NS_PER_SECOND
 from orchestra_agent.node.tree_removal import remove_tree
-from orchestra_agent.volumes.sources.contents import File
+from orchestra_agent.volumes.sources.contents import VolumeFile
 
 _DATA = "..data"
 _NEXT = "..data_next"
-_RESERVED = ".."
+_RESERVED_PREFIX = ".."
 _DIRECTORY_MODE = 0o755
 # Added for a pod's fsGroup: read permission for files; set-group-ID and access for directories.
-_GROUP_READS = 0o440
-_GROUP_ENTERS = 0o2550
+_GROUP_FILE_BITS = 0o440
+_GROUP_DIRECTORY_BITS = 0o2550
 
 
-def write_files(root: Path, files: Mapping[str, File], group: int = -1) -> bool:
+def write_files(root: Path, files: Mapping[str, VolumeFile], group: int = -1) -> bool:
     """Replaces the files of the volume at `root`. Returns whether anything changed.
 
     The old files stay until `remove_replaced`, since a program may be in the middle of opening one. `group`
     is the pod's fsGroup, or -1 if it has none. Raises: OSError.
     """
-    wanted = {os.path.normpath(path): _owned(file, group) for path, file in files.items()}
+    wanted = {os.path.normpath(path): _with_group_read(file, group) for path, file in files.items()}
     for path in wanted:
         # The masters validate these paths, but the pod may have been stored by a release that did not.
-        if path.startswith(("/", _RESERVED)):
+        if path.startswith(("/", _RESERVED_PREFIX)):
             raise OSError(errno.EINVAL, f"the path {path} is outside of the volume")
     current = _current(root)
-    if current and _holds(root / current, wanted):
-        _link(root, wanted)
+    if current and _has_same_files(root / current, wanted):
+        _update_links(root, wanted)
         return False
-    made = _new_directory(root)
-    directory = root / made
+    new_name = _new_directory(root)
+    directory = root / new_name
     try:
         for path, file in wanted.items():
             _write(directory, path, file, group)
-        _enter_group(directory, group)
+        _grant_group_access(directory, group)
     except OSError:
         # The disk may be full.
         remove_tree(directory)
         raise
     with contextlib.suppress(FileNotFoundError):
         os.unlink(f"{root}/{_NEXT}")
-    os.symlink(made, f"{root}/{_NEXT}")
+    os.symlink(new_name, f"{root}/{_NEXT}")
     os.rename(f"{root}/{_NEXT}", f"{root}/{_DATA}")
-    _link(root, wanted)
-    _remove_all_but(root, _DATA, made, current)
+    _update_links(root, wanted)
+    _remove_all_but(root, _DATA, new_name, current)
     return True
 
 
@@ -75,12 +75,12 @@ def remove_replaced(root: Path) -> None:
 
 def _remove_all_but(root: Path, *kept: str) -> None:
     for name in os.listdir(root):
-        if name.startswith(_RESERVED) and name not in kept:
+        if name.startswith(_RESERVED_PREFIX) and name not in kept:
             remove_tree(root / name)
 
 
-def _owned(file: File, group: int) -> File:
-    return file if group < 0 else File(file.data, file.mode | _GROUP_READS, file.user)
+def _with_group_read(file: VolumeFile, group: int) -> VolumeFile:
+    return file if group < 0 else VolumeFile(file.data, file.mode | _GROUP_FILE_BITS, file.user)
 
 
 def _current(root: Path) -> str:
@@ -89,21 +89,21 @@ def _current(root: Path) -> str:
         name = os.readlink(root / _DATA)
     except OSError:
         return ""
-    return name if name.startswith(_RESERVED) and "/" not in name else ""
+    return name if name.startswith(_RESERVED_PREFIX) and "/" not in name else ""
 
 
-def _holds(directory: Path, wanted: Mapping[str, File]) -> bool:
+def _has_same_files(directory: Path, wanted: Mapping[str, VolumeFile]) -> bool:
     """Whether a directory has exactly these files, with their modes and owners."""
     missing = set(wanted)
     for folder, _, names in os.walk(directory):
         for name in names:
             path = os.path.join(folder, name)
             new = wanted.get(os.path.relpath(path, directory))
-            about = os.lstat(path)
+            status = os.lstat(path)
             if (
                 new is None
-                or (stat.S_IMODE(about.st_mode), about.st_size) != (new.mode, len(new.data))
-                or new.user not in (-1, about.st_uid)
+                or (stat.S_IMODE(status.st_mode), status.st_size) != (new.mode, len(new.data))
+                or new.user not in (-1, status.st_uid)
             ):
                 return False
             with open(path, "rb") as file:
@@ -117,7 +117,7 @@ def _new_directory(root: Path) -> str:
     now_ns = time.time_ns()
     while True:
         stamp = time.strftime("%Y_%m_%d_%H_%M_%S", time.gmtime(now_ns // NS_PER_SECOND))
-        name = f"{_RESERVED}{stamp}.{now_ns % NS_PER_SECOND:09}"
+        name = f"{_RESERVED_PREFIX}{stamp}.{now_ns % NS_PER_SECOND:09}"
         try:
             os.mkdir(root / name, _DIRECTORY_MODE)
         except FileExistsError:
@@ -127,13 +127,13 @@ def _new_directory(root: Path) -> str:
         return name
 
 
-def _write(directory: Path, path: str, file: File, group: int) -> None:
+def _write(directory: Path, path: str, file: VolumeFile, group: int) -> None:
     folder = directory
     for part in path.split("/")[:-1]:
         folder = folder / part
         with contextlib.suppress(FileExistsError):
             os.mkdir(folder, _DIRECTORY_MODE)
-            _enter_group(folder, group)
+            _grant_group_access(folder, group)
     fd = os.open(
         f"{directory}/{path}", os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600
     )
@@ -148,18 +148,18 @@ def _write(directory: Path, path: str, file: File, group: int) -> None:
         os.close(fd)
 
 
-def _enter_group(folder: Path, group: int) -> None:
+def _grant_group_access(folder: Path, group: int) -> None:
     if group >= 0:
         os.chown(folder, -1, group)
-        os.chmod(folder, _DIRECTORY_MODE | _GROUP_ENTERS)
+        os.chmod(folder, _DIRECTORY_MODE | _GROUP_DIRECTORY_BITS)
 
 
-def _link(root: Path, wanted: Mapping[str, File]) -> None:
+def _update_links(root: Path, wanted: Mapping[str, VolumeFile]) -> None:
     """Makes the symlinks that containers open, and removes those of files that are gone."""
-    tops = {path.split("/", 1)[0] for path in wanted}
-    there = set(os.listdir(root))
-    for name in tops - there:
+    top_level_names = {path.split("/", 1)[0] for path in wanted}
+    existing = set(os.listdir(root))
+    for name in top_level_names - existing:
         os.symlink(f"{_DATA}/{name}", f"{root}/{name}")
-    for name in there - tops:
-        if not name.startswith(_RESERVED) and os.path.islink(root / name):
+    for name in existing - top_level_names:
+        if not name.startswith(_RESERVED_PREFIX) and os.path.islink(root / name):
             os.unlink(root / name)

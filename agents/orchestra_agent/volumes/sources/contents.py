@@ -30,7 +30,7 @@ _ESCAPES: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class File:
+class VolumeFile:
     """One file of a volume."""
 
     data: bytes
@@ -40,28 +40,28 @@ class File:
 
 
 # The files of a volume, by their paths in it.
-Files: TypeAlias = dict[str, File]
+Files: TypeAlias = dict[str, VolumeFile]
 # Returns the token for a projection. Raises: VolumeFailure.
-Tokens: TypeAlias = Callable[[core.ServiceAccountTokenProjection], bytes]
+TokenLookup: TypeAlias = Callable[[core.ServiceAccountTokenProjection], bytes]
 
 
-def no_tokens(wanted: core.ServiceAccountTokenProjection) -> bytes:
+def no_tokens(projection: core.ServiceAccountTokenProjection) -> bytes:
     """A `TokenLookup` that always fails, for callers that have no source of tokens."""
     raise VolumeFailure("projected: this node does not support serviceAccountToken")
 
 
 @dataclass(frozen=True, slots=True)
-class Sources:
+class ContentInputs:
     """The objects that files are made from."""
 
     pod: core.Pod
     node: NodeFacts
     # Returns one of the ConfigMaps or Secrets in the pod's namespace by kind and name; None if it is missing.
     configs: ConfigLookup
-    tokens: Tokens = no_tokens
+    tokens: TokenLookup = no_tokens
 
 
-def has_contents(source: core.VolumeSource) -> bool:
+def has_generated_files(source: core.VolumeSource) -> bool:
     """Returns whether a volume is a configMap, secret, downwardAPI or projected volume."""
     return any(source.HasField(kind) for kind in _SOURCES)
 
@@ -73,27 +73,34 @@ def is_secret(source: core.VolumeSource) -> bool:
     )
 
 
-def contents_of(source: core.VolumeSource, of: Sources) -> Files:
+def contents_of(source: core.VolumeSource, inputs: ContentInputs) -> Files:
     """Returns the files of a configMap, secret, downwardAPI or projected volume.
 
     Raises: VolumeFailure if a required object or key is missing; NotKnownYet if the master has not sent it
     yet.
     """
     if source.HasField("configMap"):
-        wanted = source.configMap
-        default = _default(wanted)
-        return _config(
-            CONFIG_MAP, wanted.localObjectReference.name, wanted.items, wanted.optional, default, of
+        projection = source.configMap
+        default = _default(projection)
+        return _config_files(
+            CONFIG_MAP,
+            projection.localObjectReference.name,
+            projection.items,
+            projection.optional,
+            default,
+            inputs,
         )
     if source.HasField("secret"):
         secret = source.secret
-        return _config(SECRET, secret.secretName, secret.items, secret.optional, _default(secret), of)
+        return _config_files(
+            SECRET, secret.secretName, secret.items, secret.optional, _default(secret), inputs
+        )
     if source.HasField("downwardAPI"):
-        return _downward(source.downwardAPI.items, _default(source.downwardAPI), of)
+        return _downward_api_files(source.downwardAPI.items, _default(source.downwardAPI), inputs)
     found: Files = {}
     default = _default(source.projected)
     for part in source.projected.sources:
-        found |= _projected(part, default, of)
+        found |= _projected(part, default, inputs)
     return found
 
 
@@ -102,77 +109,99 @@ def _default(
     | core.SecretVolumeSource
     | core.DownwardAPIVolumeSource
     | core.ProjectedVolumeSource,
-) -> File:
+) -> VolumeFile:
     """An empty file with the volume's default mode and owner."""
     mode = source.defaultMode if source.HasField("defaultMode") else _MODE_DEFAULT
-    return File(b"", mode, source.defaultUser if source.HasField("defaultUser") else -1)
+    return VolumeFile(b"", mode, source.defaultUser if source.HasField("defaultUser") else -1)
 
 
-def _projected(part: core.VolumeProjection, default: File, of: Sources) -> Files:
+def _projected(part: core.VolumeProjection, default: VolumeFile, inputs: ContentInputs) -> Files:
     if part.HasField("configMap"):
-        wanted = part.configMap
-        return _config(
-            CONFIG_MAP, wanted.localObjectReference.name, wanted.items, wanted.optional, default, of
+        projection = part.configMap
+        return _config_files(
+            CONFIG_MAP,
+            projection.localObjectReference.name,
+            projection.items,
+            projection.optional,
+            default,
+            inputs,
         )
     if part.HasField("secret"):
         secret = part.secret
-        return _config(SECRET, secret.localObjectReference.name, secret.items, secret.optional, default, of)
+        return _config_files(
+            SECRET, secret.localObjectReference.name, secret.items, secret.optional, default, inputs
+        )
     if part.HasField("downwardAPI"):
-        return _downward(part.downwardAPI.items, default, of)
+        return _downward_api_files(part.downwardAPI.items, default, inputs)
     if part.HasField("serviceAccountToken"):
-        return {part.serviceAccountToken.path: _token(part.serviceAccountToken, default, of)}
+        return {part.serviceAccountToken.path: _token(part.serviceAccountToken, default, inputs)}
     if part.HasField("clusterTrustBundle"):
-        return {part.clusterTrustBundle.path: _bundle(part.clusterTrustBundle, default, of)}
+        return {part.clusterTrustBundle.path: _bundle(part.clusterTrustBundle, default, inputs)}
     kinds = ", ".join(field.name for field, _ in part.ListFields()) or "an empty source"
     raise VolumeFailure(f"projected: this node does not support {kinds}: remove that source from the volume")
 
 
-def _bundle(wanted: core.ClusterTrustBundleProjection, default: File, of: Sources) -> File:
+def _bundle(
+    projection: core.ClusterTrustBundleProjection, default: VolumeFile, inputs: ContentInputs
+) -> VolumeFile:
     # The master sends the selected ClusterTrustBundles as a synthetic ConfigMap, with their PEM or an error.
-    name = trust_bundles.bundle_config_map_name(wanted)
-    found = of.configs(CONFIG_MAP, name)
+    name = trust_bundles.bundle_config_map_name(projection)
+    found = inputs.configs(CONFIG_MAP, name)
     data = dict(found.data) if isinstance(found, core.ConfigMap) else {}
-    if trust_bundles.PROBLEM in data or not (data or wanted.optional):
+    if trust_bundles.PROBLEM in data or not (data or projection.optional):
         raise VolumeFailure(f"{name}: {data.get(trust_bundles.PROBLEM, 'not found')}")
     pem = data.get(trust_bundles.CERTIFICATES, "").encode()
-    return File(pem, default.mode, wanted.user if wanted.HasField("user") else default.user)
+    return VolumeFile(pem, default.mode, projection.user if projection.HasField("user") else default.user)
 
 
-def _token(wanted: core.ServiceAccountTokenProjection, default: File, of: Sources) -> File:
-    if wanted.HasField("user") or default.user >= 0:
-        return File(of.tokens(wanted), default.mode, wanted.user if wanted.HasField("user") else default.user)
-    return token_file(of.tokens(wanted), of.pod.spec, default.mode)
+def _token(
+    projection: core.ServiceAccountTokenProjection, default: VolumeFile, inputs: ContentInputs
+) -> VolumeFile:
+    if projection.HasField("user") or default.user >= 0:
+        return VolumeFile(
+            inputs.tokens(projection),
+            default.mode,
+            projection.user if projection.HasField("user") else default.user,
+        )
+    return token_file(inputs.tokens(projection), inputs.pod.spec, default.mode)
 
 
-def token_file(token: bytes, spec: core.PodSpec, mode: int = _MODE_DEFAULT) -> File:
+def token_file(token: bytes, spec: core.PodSpec, mode: int = _MODE_DEFAULT) -> VolumeFile:
     """Returns the file for a ServiceAccount token.
 
     As under the kubelet, the mode is 0600 if all containers run as the same runAsUser or the pod has an
     fsGroup.
     """
-    usual = spec.securityContext.runAsUser if spec.securityContext.HasField("runAsUser") else -1
+    pod_user = spec.securityContext.runAsUser if spec.securityContext.HasField("runAsUser") else -1
     users = {
-        each.securityContext.runAsUser if each.securityContext.HasField("runAsUser") else usual
+        each.securityContext.runAsUser if each.securityContext.HasField("runAsUser") else pod_user
         for each in (*spec.initContainers, *spec.containers)
     }
     user = users.pop() if len(users) == 1 else -1
-    is_closed = user >= 0 or spec.securityContext.HasField("fsGroup")
-    return File(token, 0o600 if is_closed else mode, user)
+    is_private = user >= 0 or spec.securityContext.HasField("fsGroup")
+    return VolumeFile(token, 0o600 if is_private else mode, user)
 
 
-def _like(default: File, item: core.KeyToPath | core.DownwardAPIVolumeFile, data: bytes) -> File:
+def _item_file(
+    default: VolumeFile, item: core.KeyToPath | core.DownwardAPIVolumeFile, data: bytes
+) -> VolumeFile:
     """Returns a file with the item's mode and owner, or else the volume's defaults."""
-    return File(
+    return VolumeFile(
         data,
         item.mode if item.HasField("mode") else default.mode,
         item.user if item.HasField("user") else default.user,
     )
 
 
-def _config(
-    kind: str, name: str, items: Iterable[core.KeyToPath], optional: bool, default: File, of: Sources
+def _config_files(
+    kind: str,
+    name: str,
+    items: Iterable[core.KeyToPath],
+    optional: bool,
+    default: VolumeFile,
+    inputs: ContentInputs,
 ) -> Files:
-    found = of.configs(kind, name)
+    found = inputs.configs(kind, name)
     if found is None and not optional:
         raise VolumeFailure(f'{kind} "{name}" not found')
     data: dict[str, bytes] = {}
@@ -182,37 +211,39 @@ def _config(
         data = dict(found.data)
     chosen = list(items)
     if not chosen:
-        return {key: File(value, default.mode, default.user) for key, value in data.items()}
+        return {key: VolumeFile(value, default.mode, default.user) for key, value in data.items()}
     files: Files = {}
     for item in chosen:
         if item.key in data:
-            files[item.path] = _like(default, item, data[item.key])
+            files[item.path] = _item_file(default, item, data[item.key])
         elif not optional:
             raise VolumeFailure(f'{kind} "{name}" references non-existent key: {item.key}')
     return files
 
 
-def _downward(items: Iterable[core.DownwardAPIVolumeFile], default: File, of: Sources) -> Files:
+def _downward_api_files(
+    items: Iterable[core.DownwardAPIVolumeFile], default: VolumeFile, inputs: ContentInputs
+) -> Files:
     files: Files = {}
     for item in items:
         try:
-            files[item.path] = _like(default, item, _downward_value(item, of).encode())
+            files[item.path] = _item_file(default, item, _downward_value(item, inputs).encode())
         except EnvironmentFailure as error:
             raise VolumeFailure(f"downwardAPI: {error}") from None
     return files
 
 
-def _downward_value(item: core.DownwardAPIVolumeFile, of: Sources) -> str:
-    pod = of.pod
+def _downward_value(item: core.DownwardAPIVolumeFile, inputs: ContentInputs) -> str:
+    pod = inputs.pod
     if item.HasField("resourceFieldRef"):
         if not item.resourceFieldRef.containerName:
             raise EnvironmentFailure(f"{item.path}: resourceFieldRef needs a containerName")
-        return resource_value(pod, pod.spec.containers[0], item.resourceFieldRef, of.node)
+        return resource_value(pod, pod.spec.containers[0], item.resourceFieldRef, inputs.node)
     if item.fieldRef.fieldPath == "metadata.labels":
         return _lines(pod.metadata.labels)
     if item.fieldRef.fieldPath == "metadata.annotations":
         return _lines(pod.metadata.annotations)
-    return field_value(pod, item.fieldRef.fieldPath, of.node)
+    return field_value(pod, item.fieldRef.fieldPath, inputs.node)
 
 
 def _lines(values: Mapping[str, str]) -> str:

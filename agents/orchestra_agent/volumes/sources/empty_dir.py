@@ -22,7 +22,7 @@ _MODE: Final = 0o777
 _KEEPS_GROUP: Final = 0o2000
 
 
-def is_like_kubelet(pod: core.Pod, spawner_root: str) -> bool:
+def follows_kubelet_defaults(pod: core.Pod, spawner_root: str) -> bool:
     """Returns whether a pod's volumes get exactly the kubelet's modes and sizes.
 
     They do if the node can mount volumes (`spawner_root` is not empty) and a container of the pod names an
@@ -71,6 +71,8 @@ def memory_limit(source: core.EmptyDirVolumeSource, pod: core.Pod, node: NodeFac
         limits += [limits_of_pod(pod, 0).memory, node.memory_bytes]
     elif "memory" in pod.spec.resources.limits:
         limits.append(parse_quantity(pod.spec.resources.limits["memory"].string).value())
-    elif amounts and all("memory" in found for found in amounts):
-        limits.append(sum(parse_quantity(found["memory"].string).value() for found in amounts))
+    elif amounts and all("memory" in container_limits for container_limits in amounts):
+        limits.append(
+            sum(parse_quantity(container_limits["memory"].string).value() for container_limits in amounts)
+        )
     return min((limit for limit in limits if limit > 0), default=0)

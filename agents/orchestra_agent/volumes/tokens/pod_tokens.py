@@ -34,8 +34,8 @@ from orchestra_agent.pod_model.spec.configs import NotKnownYet
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.sources.atomic_writer import write_files
-from orchestra_agent.volumes.sources.contents import File, token_file
-from orchestra_agent.volumes.sources.empty_dir import fs_group, is_like_kubelet, provide_empty_dir
+from orchestra_agent.volumes.sources.contents import VolumeFile, token_file
+from orchestra_agent.volumes.sources.empty_dir import follows_kubelet_defaults, fs_group, provide_empty_dir
 from orchestra_agent.volumes.tokens.node_tokens import NodeTokens
 
 _CALL_SECONDS: Final = 3.0
@@ -68,11 +68,11 @@ class PodTokens:
         self._pod = pod
         self._node = node
         # The token's folder as the spawner sees it, and as the agent does.
-        self._place = directory.account(pod, in_memory=bool(spawner_root))
-        self._path = f"{spawner_root}{self._place}"
+        self._folder_in_spawner = directory.service_account_folder(pod, in_memory=bool(spawner_root))
+        self._path = f"{spawner_root}{self._folder_in_spawner}"
         # Without a mount namespace the folder is on disk, where other users of the node must not read it.
         self._mode = 0o755 if spawner_root else 0o700
-        self._is_like_kubelet = is_like_kubelet(pod, spawner_root)
+        self._follows_kubelet_defaults = follows_kubelet_defaults(pod, spawner_root)
         self._changed = changed
         self._warn = warn
         self._masters = masters
@@ -83,22 +83,22 @@ class PodTokens:
         self._projected: dict[tuple[str, int], bytes] = {}
         # The reason to report for a missing token: the last error, or at first this text. An open cluster is
         # one that runs without TLS and authentication.
-        self._why = "static pods, and the pods of an open cluster, get none"
+        self._failure_reason = "static pods, and the pods of an open cluster, get none"
         # The `identity.state` (certificate authorities and masters) with which the tokens were fetched.
-        self._made_for: object = None
+        self._fetched_with_state: object = None
         # The time of the next renewal or retry, by `boot_time_ns`; 0 before the first attempt.
         self._due_ns = 0
         self._backoff = Backoff(*_RETRY_MS)
-        self._working = asyncio.Lock()
+        self._refresh_lock = asyncio.Lock()
         self._task: asyncio.Task[None] | None = None
         # Set once the first attempt has ended, successfully or not. Containers wait for it before they start.
-        self.tried = asyncio.Event()
+        self.first_attempt_done = asyncio.Event()
 
     def start(self) -> None:
         """Starts the background task that fetches and renews the tokens, if the pod gets any."""
-        wants = self._is_automatic or list(projected_tokens(self._pod))
-        if self._node.identity is None or is_static(self._pod) or not wants:
-            self.tried.set()
+        needs_tokens = self._is_automatic or list(projected_tokens(self._pod))
+        if self._node.identity is None or is_static(self._pod) or not needs_tokens:
+            self.first_attempt_done.set()
         elif self._task is None:
             self._node.pods.add(self)
             self._task = asyncio.create_task(self._run())
@@ -111,76 +111,78 @@ class PodTokens:
             try:
                 await self.refresh()
             finally:
-                is_first = not self.tried.is_set()
-                self.tried.set()
+                is_first = not self.first_attempt_done.is_set()
+                self.first_attempt_done.set()
             if is_first and list(projected_tokens(self._pod)):
                 self._changed()
             # The sleep is capped, because the event loop's clock stops while the machine is suspended.
             left_s = (self._due_ns - boot_time_ns()) / NS_PER_SECOND if self._due_ns else TOKEN_SECONDS_MIN
             await asyncio.sleep(min(left_s, TOKEN_SECONDS_MIN / 2))
 
-    def projected(self, wanted: core.ServiceAccountTokenProjection) -> bytes:
+    def projected(self, projection: core.ServiceAccountTokenProjection) -> bytes:
         """The token of a projected volume. Raises: VolumeFailure, NotKnownYet."""
-        token = self._projected.get((wanted.audience, wanted.expirationSeconds))
-        if token is None and not self.tried.is_set():
+        token = self._projected.get((projection.audience, projection.expirationSeconds))
+        if token is None and not self.first_attempt_done.is_set():
             raise NotKnownYet("the token is on its way")
         if token is None:
-            raise VolumeFailure(f"serviceAccountToken: {self._why}")
+            raise VolumeFailure(f"serviceAccountToken: {self._failure_reason}")
         return token
 
     async def refresh(self) -> None:
         """Fetches all tokens of the pod, unless they are current."""
         identity = self._node.identity
-        async with self._working:
+        async with self._refresh_lock:
             if identity is None or identity.tls is None or self not in self._node.pods:
                 return
             state = identity.state
             began_ns = boot_time_ns()
-            if state == self._made_for and began_ns < self._due_ns:
+            if state == self._fetched_with_state and began_ns < self._due_ns:
                 return
             try:
                 seconds = await self._fetch_all(identity, identity.tls)
             except (CallError, OSError) as error:
                 why = error.cause if isinstance(error, CallError) else str(error)
-                if why != self._why and (not isinstance(error, CallError) or error.code is Code.NOT_FOUND):
+                if why != self._failure_reason and (
+                    not isinstance(error, CallError) or error.code is Code.NOT_FOUND
+                ):
                     self._warn(f"the pod has no token of its ServiceAccount: {why}")
-                self._why = why
-                self._made_for = None
+                self._failure_reason = why
+                self._fetched_with_state = None
                 self._due_ns = boot_time_ns() + self._backoff.next_ms() * NS_PER_MS
             else:
                 self._backoff.reset()
-                self._made_for = state
+                self._fetched_with_state = state
                 self._due_ns = began_ns + seconds * NS_PER_SECOND // 2
 
     async def _fetch_all(self, identity: NodeIdentity, tls: Tls) -> int:
         """Fetches all tokens. Returns the shortest lifetime among them, in seconds."""
         shortest = TOKEN_SECONDS
         if self._is_automatic:
-            is_unasked = not self._pod.spec.HasField("automountServiceAccountToken")
+            is_implicit = not self._pod.spec.HasField("automountServiceAccountToken")
             try:
                 token = self._node.take_offered(self._pod.metadata.uid, identity.state)
-                token = token or (await self._ask(identity, automatic=is_unasked)).token.encode()
+                token = token or (await self._request_token(identity, automatic=is_implicit)).token.encode()
             except CallError:
-                self._provide(identity, tls, self._read(service_account_files.TOKEN) or b"")
+                self._write_automounted_files(identity, tls, self._read(service_account_files.TOKEN) or b"")
                 raise
             if token:
-                self._provide(identity, tls, token)
+                self._write_automounted_files(identity, tls, token)
             else:
                 # The master answers with no token if the ServiceAccount has turned automounting off.
                 self._is_automatic = False
                 self.folder = None
-        for wanted in projected_tokens(self._pod):
-            seconds = max(wanted.expirationSeconds or TOKEN_SECONDS, TOKEN_SECONDS_MIN)
-            answer = await self._ask(
-                identity, audiences=filter(None, [wanted.audience]), expiration_seconds=seconds
+        for projection in projected_tokens(self._pod):
+            seconds = max(projection.expirationSeconds or TOKEN_SECONDS, TOKEN_SECONDS_MIN)
+            answer = await self._request_token(
+                identity, audiences=filter(None, [projection.audience]), expiration_seconds=seconds
             )
-            self._projected[wanted.audience, wanted.expirationSeconds] = answer.token.encode()
+            self._projected[projection.audience, projection.expirationSeconds] = answer.token.encode()
             shortest = min(shortest, answer.expiration_seconds)
-        if self._projected and self.tried.is_set():
+        if self._projected and self.first_attempt_done.is_set():
             self._changed()
         return shortest
 
-    async def _ask(
+    async def _request_token(
         self,
         identity: NodeIdentity,
         *,
@@ -204,7 +206,7 @@ class PodTokens:
         answer: pb.TokenResponse = await identity.calls.CreateToken(request, timeout=_CALL_SECONDS)
         return answer
 
-    def _provide(self, identity: NodeIdentity, tls: Tls, token: bytes) -> None:
+    def _write_automounted_files(self, identity: NodeIdentity, tls: Tls, token: bytes) -> None:
         """Writes the automounted token, the CA certificates, the namespace and the masters' addresses."""
         texts = {
             service_account_files.AUTHORITIES: tls.authorities,
@@ -213,10 +215,10 @@ class PodTokens:
             service_account_files.TOKEN: token,
         }
         folder = Path(self._path)
-        own = Path(self._path, service_account_files.TOKEN)
+        token_path = Path(self._path, service_account_files.TOKEN)
         # The kubelet's layout has symlinks. A pod that release 0.4.0 has started keeps its plain files.
-        if self._is_like_kubelet and (own.is_symlink() or not own.exists()):
-            files = {name: File(text, _FILE_MODE) for name, text in texts.items()}
+        if self._follows_kubelet_defaults and (token_path.is_symlink() or not token_path.exists()):
+            files = {name: VolumeFile(text, _FILE_MODE) for name, text in texts.items()}
             # Only the host's root can give the token to any uid. A rootless agent may not have it mapped.
             if user_ids.machine_user() == 0:
                 files[service_account_files.TOKEN] = token_file(token, self._pod.spec)
@@ -228,7 +230,7 @@ class PodTokens:
                 if text != self._read(name):
                     (folder / ".next").write_bytes(text)
                     (folder / ".next").replace(folder / name)
-        self.folder = self._place
+        self.folder = self._folder_in_spawner
 
     def _read(self, name: str) -> bytes | None:
         try:
@@ -239,7 +241,7 @@ class PodTokens:
     def stop(self) -> None:
         """Stops renewing the tokens. The files stay, since the pod keeps running when the agent restarts."""
         self._node.pods.discard(self)
-        self.tried.set()
+        self.first_attempt_done.set()
         if self._task is not None:
             self._task.cancel()
             self._task = None

@@ -16,7 +16,7 @@ from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.sources.atomic_writer import remove_replaced, write_files
-from orchestra_agent.volumes.sources.contents import File
+from orchestra_agent.volumes.sources.contents import VolumeFile
 from orchestra_agent.volumes.sources.host_path import check_shared
 from tests.images import Link, busybox, layer
 from tests.integration.machine import SLEEP, Machine
@@ -111,9 +111,9 @@ async def test_mounts_in_a_config_map_outlive_its_updates(
     files = [
         replace(inner, source=str(secret), target=f"/conf/{name}") for name in ("covered", "new", "in/key")
     ]
-    write_files(conf, dict.fromkeys(("app", "covered", "in/other"), File(b"old\n", 0o644)))
+    write_files(conf, dict.fromkeys(("app", "covered", "in/other"), VolumeFile(b"old\n", 0o644)))
     await isolated.start("p", SLEEP, mounts=(inner, *files, outer), root=image)
-    write_files(conf, dict.fromkeys(("app", "covered", "in/other"), File(b"new\n", 0o644)))
+    write_files(conf, dict.fromkeys(("app", "covered", "in/other"), VolumeFile(b"new\n", 0o644)))
     remove_replaced(conf)
     assert await sh(isolated, "cd /conf; cat app covered new in/key tls/key") == ["new", *["key"] * 4]
     assert await sh(isolated, "touch /conf/file 2>/dev/null || echo refused") == ["refused"]

@@ -24,10 +24,10 @@ from orchestra_agent.runtime.spawner.control_groups.cgroups import Cgroups, node
 from orchestra_agent.runtime.spawner.linux import process_tags, syscalls
 from orchestra_agent.volumes import freezer
 from orchestra_agent.volumes.copier import sender, tree
-from orchestra_agent.volumes.copier.frames import Frames
+from orchestra_agent.volumes.copier.frames import FrameStream
 from orchestra_agent.volumes.copier.pause import paused
 from orchestra_agent.volumes.copier.tree import BLOCK_BYTES
-from orchestra_agent.volumes.copier.verbs import carry_out
+from orchestra_agent.volumes.copier.verbs import run_command
 from tests.needs import needs_root
 
 FILE, LINK = stat.S_IFREG | 0o644, stat.S_IFLNK | 0o777
@@ -42,10 +42,10 @@ def home(tmp_path):
 def run(home, verb, *frames, pause=contextlib.nullcontext, thresholds=(), **fields):
     received = io.BytesIO()
     for frame in frames:
-        Frames(received, received).send(**frame)
+        FrameStream(received, received).send(**frame)
     received.seek(0)
-    return carry_out(
-        CopyCommand(verb=verb, **fields), home, Frames(received, io.BytesIO()), pause, thresholds
+    return run_command(
+        CopyCommand(verb=verb, **fields), home, FrameStream(received, io.BytesIO()), pause, thresholds
     )
 
 
@@ -353,7 +353,7 @@ def switch(request, container):
     cgroupfs.make(group := f"{top}/{node}/pod/main.1")
     for pid in (pids := process_tags.members(tag)):
         cgroupfs.write(f"{group}/cgroup.procs", str(pid))
-    yield (found := freezer.switch_of(pids[0]))
+    yield (found := freezer.freezer_file_of(pids[0]))
     freezer.thaw([found])
     for pid in process_tags.members(tag):
         cgroupfs.write(f"{top}/cgroup.procs", str(pid))

@@ -30,7 +30,7 @@ def bridged():
     services, volumes = ServiceCatalog(), VolumeCatalog()
     services.set_service(core.Service(metadata={"name": "web"}))
     services.set_slice(slice_of("newer", web=True, db=True, only=True))
-    volumes.held["v"] = None
+    volumes.last_known["v"] = None
     volumes.use("db", {"v"})
     bridge = RestoreGracePeriod(services, volumes)
     assert not bridge.keep_if_serving(pod("web"))

@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 
 from orchestra.pb import core
-from orchestra_agent.volumes.directory import PodDirectory, remove_others
+from orchestra_agent.volumes.directory import PodDirectory, remove_orphaned_directories
 from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.files.subpath import read_subpath
-from orchestra_agent.volumes.mounts import covered_claims, mounts_of
+from orchestra_agent.volumes.mounts import hidden_volume_warnings, mounts_of
 from orchestra_agent.volumes.sources.empty_dir import provide_empty_dir
 
 
@@ -58,13 +58,13 @@ def test_removing_follows_no_symlink(place: PodDirectory, tmp_path: Path) -> Non
     outside.mkdir()
     (outside / "kept").write_text("x")
     (place.volume("data") / "link").symlink_to(outside)
-    remove_others(tmp_path, set)
+    remove_orphaned_directories(tmp_path, set)
     assert not place.path.exists()
     assert (outside / "kept").exists()
 
 
 def test_removing_a_missing_directory_is_no_error(tmp_path: Path) -> None:
-    remove_others(tmp_path / "none", set)
+    remove_orphaned_directories(tmp_path / "none", set)
 
 
 def test_the_directory_of_a_pod_added_meanwhile_stays(place: PodDirectory, tmp_path: Path) -> None:
@@ -74,7 +74,7 @@ def test_the_directory_of_a_pod_added_meanwhile_stays(place: PodDirectory, tmp_p
         coming.mkdir()
         return set()
 
-    remove_others(tmp_path, uids)
+    remove_orphaned_directories(tmp_path, uids)
     assert coming.exists()
     assert not place.path.exists()
 
@@ -180,5 +180,5 @@ def test_a_volume_of_the_image_in_a_claim_is_warned_of(mounts, is_covered):
     container = found.spec.containers.add()
     for path, name in mounts.items():
         container.volumeMounts.add(name=name, mountPath=path)
-    warnings = list(covered_claims(found, container, ["/data/db/"]))
+    warnings = list(hidden_volume_warnings(found, container, ["/data/db/"]))
     assert [each.endswith("mount the volume at /data/db") for each in warnings] == [True] * is_covered

@@ -12,7 +12,7 @@ def started(tmp_path, uid: str, name: str = "web") -> PodDirectory:
     directory = PodDirectory.of(tmp_path / "data", pod)
     directory.make(pod, logs_in=tmp_path / "log")
     directory.log("c", 1).write_text(uid)
-    directory.name_log("c", 1, uid)
+    directory.link_log_for_shippers("c", 1, uid)
     return directory
 
 

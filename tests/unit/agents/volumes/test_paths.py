@@ -5,7 +5,7 @@ import pytest
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.validation import validate_create
 from orchestra_agent.volumes.sources.atomic_writer import write_files
-from orchestra_agent.volumes.sources.contents import File
+from orchestra_agent.volumes.sources.contents import VolumeFile
 from tests.unit.store import samples
 
 
@@ -19,5 +19,5 @@ def test_a_path_outside_of_the_volume_is_refused(tmp_path, path):
     (tmp_path / "kept").write_text("mine")
     (tmp_path / "volume").mkdir()
     with pytest.raises(OSError, match="outside of the volume"):
-        write_files(tmp_path / "volume", {path: File(b"token", 0o644)})
+        write_files(tmp_path / "volume", {path: VolumeFile(b"token", 0o644)})
     assert (tmp_path / "kept").read_text() == "mine"

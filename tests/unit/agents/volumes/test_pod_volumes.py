@@ -58,7 +58,7 @@ async def test_prepare_waits_for_the_master_and_then_for_missing_objects(tmp_pat
     say(configs, "one")
     await volumes.refresh()
     assert await asyncio.wait_for(preparing, SECONDS)
-    assert await volumes.fill(refused.append)
+    assert await volumes.populate(refused.append)
     assert file.read_text() == "one"
     assert len(refused) == 1
 
@@ -73,7 +73,7 @@ async def test_files_of_a_deleted_object_stay_unless_it_is_optional(
         configs.end_list()
         volumes, file = volumes_of(tmp_path / str(optional), pod(optional=optional), configs)
         assert await volumes.prepare(print)
-        assert await volumes.fill(print)
+        assert await volumes.populate(print)
         say(configs, "", removed=True)
         await volumes.refresh()
         assert file.exists() != optional
@@ -86,7 +86,7 @@ async def test_refresh_retries_after_a_disk_error(tmp_path: Path, caplog: pytest
     configs.end_list()
     volumes, file = volumes_of(tmp_path, pod(), configs)
     assert await volumes.prepare(print)
-    assert await volumes.fill(print)
+    assert await volumes.populate(print)
     os.rename(file.parent, tmp_path / "away")
     file.parent.touch()
     say(configs, "two")

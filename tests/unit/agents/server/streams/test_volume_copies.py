@@ -6,7 +6,7 @@ from orchestra.objects import volumes
 from orchestra.objects.volumes.versions import advance
 from orchestra.pb.copies_v1_pb2 import CopyCommand
 from orchestra_agent.server.streams.volume_copies import objection
-from orchestra_agent.volumes.persistent_volumes.catalog import OUTDATED, VolumeCatalog
+from orchestra_agent.volumes.persistent_volumes.catalog import OUTDATED_MESSAGE, VolumeCatalog
 from tests.unit.control.controllers.storage.plans.copies.test_planner import World
 
 
@@ -22,7 +22,7 @@ from tests.unit.control.controllers.storage.plans.copies.test_planner import Wor
         ({"verb": "REMOVE", "folders": ["data"]}, "n1", "", "the volume's data is on this node"),
         ({"verb": "RETIRE"}, "n1", "held", "the volume's data is on this node"),
         ({"verb": "RETIRE"}, "n2", "used", "a pod still uses the volume"),
-        ({"verb": "REMOVE", "folders": ["data"]}, "n2", "outdated", OUTDATED),
+        ({"verb": "REMOVE", "folders": ["data"]}, "n2", "outdated", OUTDATED_MESSAGE),
         ({"uid": "another"}, "n1", "", "the volume was deleted"),
         ({"revision": 2}, "n1", "", "the node has not heard of the volume's last change"),
     ],
@@ -33,7 +33,7 @@ def test_objections_for_a_volume_on_n1(fields, node, state, why):
     if "held" in state:
         volume.metadata.annotations[volumes.HOLD] = "it moves"
     if "outdated" in state:
-        advance(catalog.held.setdefault("v", World().volume))
+        advance(catalog.last_known.setdefault("v", World().volume))
     if "used" in state:
         catalog.use("pod", {"v"})
     assert objection(CopyCommand(**{"volume": "v", "uid": "u"} | fields), catalog, node) == why

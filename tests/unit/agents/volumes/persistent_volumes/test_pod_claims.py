@@ -10,11 +10,11 @@ from orchestra.objects import volumes
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, storage
 from orchestra_agent.volumes.directory import PodDirectory
-from orchestra_agent.volumes.files.ownership import give_to_group
+from orchestra_agent.volumes.files.ownership import apply_fs_group
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 from orchestra_agent.volumes.persistent_volumes.folders import DiskFolders
 from orchestra_agent.volumes.persistent_volumes.pod_claims import PersistentVolumes, VolumeAccess
-from orchestra_agent.volumes.persistent_volumes.provisioner import VolumeKeeper
+from orchestra_agent.volumes.persistent_volumes.provisioner import VolumeProvisioner
 from orchestra_agent.volumes.persistent_volumes.system_mounts import format_if_blank, nfs_arguments
 from tests.conformance.claims import volume
 from tests.conformance.place import message
@@ -33,7 +33,7 @@ async def test_only_what_a_master_orders_and_no_pod_uses_is_erased(tmp_path: Pat
         (tmp_path / "volumes" / name / "data").mkdir(parents=True)
     catalog, reports = VolumeCatalog(), asyncio.Queue[wire.VolumeReport]()
     catalog.handle(wire.Orders(orders=[_erasure("stored")]))
-    keeper = VolumeKeeper("n1", catalog, DiskFolders(tmp_path, are_mounted=True), reports.put_nowait)
+    keeper = VolumeProvisioner("n1", catalog, DiskFolders(tmp_path, are_mounted=True), reports.put_nowait)
     running = asyncio.create_task(keeper.run())
     # The provisioner's step, and that of a task that it must not start.
     for _ in range(2):
@@ -55,9 +55,9 @@ def test_fs_group_stays_in_the_volume(tmp_path: Path) -> None:
     for path in (top / "file", outside):
         path.touch(0o600)
     (top / "link").symlink_to(outside)
-    give_to_group(top, os.getegid(), skip_if_top_matches=True)
+    apply_fs_group(top, os.getegid(), skip_if_top_matches=True)
     (top / "later").touch(0o600)
-    give_to_group(top, os.getegid(), skip_if_top_matches=True)
+    apply_fs_group(top, os.getegid(), skip_if_top_matches=True)
     assert [path.stat().st_mode & 0o777 for path in (top / "file", outside, top / "later")] == [
         0o660,
         0o600,
@@ -76,7 +76,7 @@ def test_fs_group_changes_nothing_while_another_pod_uses_the_volume(tmp_path: Pa
     for others, mode in (({"v"}, 0o600), (set(), 0o660)):
         catalog.use("first", others)
         taken = PersistentVolumes(pod, PodDirectory.of(tmp_path, pod), VolumeAccess(catalog), "")
-        taken.take("n1")
+        taken.acquire("n1")
         taken.provide(pod.spec.volumes[0], os.getegid())
         assert key.stat().st_mode & 0o777 == mode
 

@@ -6,11 +6,11 @@ from pathlib import Path
 import pytest
 
 from orchestra_agent.volumes.sources.atomic_writer import remove_replaced, write_files
-from orchestra_agent.volumes.sources.contents import File
+from orchestra_agent.volumes.sources.contents import VolumeFile
 
 
-def both(text: str) -> dict[str, File]:
-    return {"a": File(text.encode(), 0o644), "in/b": File(text.encode(), 0o600)}
+def both(text: str) -> dict[str, VolumeFile]:
+    return {"a": VolumeFile(text.encode(), 0o644), "in/b": VolumeFile(text.encode(), 0o600)}
 
 
 def names(root: Path) -> set[str]:
@@ -30,7 +30,7 @@ def test_only_changes_are_written_and_old_files_removed(tmp_path: Path) -> None:
     before = os.readlink(tmp_path / "..data")
     assert not write_files(tmp_path, both("1"))
     assert os.readlink(tmp_path / "..data") == before
-    assert write_files(tmp_path, {"a": File(b"1", 0o600)})
+    assert write_files(tmp_path, {"a": VolumeFile(b"1", 0o600)})
     assert names(tmp_path) == {"..data", "a"}
     # A program may just be opening a file in it.
     assert (tmp_path / before / "a").exists()
@@ -57,7 +57,7 @@ def test_a_failed_update_leaves_the_old_files(tmp_path: Path) -> None:
     before = sorted(os.listdir(tmp_path))
     # `a` cannot be a file and a directory.
     with pytest.raises(OSError, match="Not a directory"):
-        write_files(tmp_path, {"a": File(b"2", 0o644), "a/b": File(b"2", 0o644)})
+        write_files(tmp_path, {"a": VolumeFile(b"2", 0o644), "a/b": VolumeFile(b"2", 0o644)})
     assert sorted(os.listdir(tmp_path)) == before
     assert (tmp_path / "a").read_text() == "1"
 

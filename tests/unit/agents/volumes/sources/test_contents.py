@@ -9,7 +9,7 @@ from orchestra.pb import core
 from orchestra_agent.pod_model.spec.configs import Config
 from orchestra_agent.pod_model.spec.environment import NodeFacts
 from orchestra_agent.volumes.failures import VolumeFailure
-from orchestra_agent.volumes.sources.contents import File, Sources, contents_of
+from orchestra_agent.volumes.sources.contents import ContentInputs, VolumeFile, contents_of
 
 NODE = NodeFacts("n1", "127.77.0.10", 4000, 8 << 30, {})
 OBJECTS: dict[tuple[str, str], Config] = {
@@ -18,23 +18,28 @@ OBJECTS: dict[tuple[str, str], Config] = {
 }
 
 
-def files(**source: Any) -> dict[str, File]:
+def files(**source: Any) -> dict[str, VolumeFile]:
     spec = {"containers": [{"name": "main"}], "volumes": [{"name": "v", **source}]}
     annotations = {"z": 'say "hi"\n', "a": "ü\x01"}
     metadata = {"name": "p", "labels": {"app": "web"}, "annotations": annotations}
     pod, problems = from_manifest({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
     assert not problems
     assert isinstance(pod, core.Pod)
-    return contents_of(pod.spec.volumes[0].volumeSource, Sources(pod, NODE, lambda *key: OBJECTS.get(key)))
+    return contents_of(
+        pod.spec.volumes[0].volumeSource, ContentInputs(pod, NODE, lambda *key: OBJECTS.get(key))
+    )
 
 
 def test_every_key_becomes_a_file_unless_items_choose() -> None:
-    assert files(configMap={"name": "it"}) == {"text": File(b"a", 0o644), "bin": File(b"\xff\x00", 0o644)}
+    assert files(configMap={"name": "it"}) == {
+        "text": VolumeFile(b"a", 0o644),
+        "bin": VolumeFile(b"\xff\x00", 0o644),
+    }
     items = [{"key": "text", "path": "in/side", "mode": 0o400}]
     assert files(configMap={"name": "it", "items": items, "defaultMode": 0o600}) == {
-        "in/side": File(b"a", 0o400)
+        "in/side": VolumeFile(b"a", 0o400)
     }
-    assert files(secret={"secretName": "it", "defaultMode": 0o440}) == {"word": File(b"sesame", 0o440)}
+    assert files(secret={"secretName": "it", "defaultMode": 0o440}) == {"word": VolumeFile(b"sesame", 0o440)}
 
 
 @pytest.mark.parametrize(
